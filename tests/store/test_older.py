@@ -44,9 +44,12 @@ CHANGED = {
         "first boot's files": "digests of the program",
         "user-data bootcmd": "clearer messages",
     },
+    "0.2.0+457a81a": {},
 }
 #: Files that have other comments, which `imagegen diff` ignores.
-REWORDED = {"etcdctl.env", "meta-data", "network-config"}
+REWORDED = dict.fromkeys(
+    ("0.1.0", "0.2.0"), frozenset({"etcdctl.env", "meta-data", "network-config"})
+)
 
 
 @pytest.fixture(params=[(v, layout) for v in VERSIONS for layout in SPECS], ids="-".join)
@@ -132,14 +135,14 @@ def test_build_reproduces_the_old_output(older):
         if name not in files and name != MANIFEST and (older.output / name).read_bytes() != data
     }
     changed = {Path(name).name for name in differing | other_files}
-    assert changed - {"user-data", "seed.iso"} == REWORDED
+    assert changed - {"user-data", "seed.iso"} == REWORDED.get(older.version, set())
     new_manifest = json.loads((older.output / MANIFEST).read_text())
     for entry in (*new_manifest["members"], *manifest["members"]):
         entry.pop("options", None)  # new since 0.2.0
         entry["files"] = entry["files"].keys()
     if "store_id" not in manifest:
         del new_manifest["store_id"]  # new since 0.1.0
-    assert new_manifest | {"imagegen_version": older.version} == manifest
+    assert new_manifest | {"imagegen_version": older.version.partition("+")[0]} == manifest
 
 
 def test_old_output_passes_the_check(built):
