@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 
 import jsonschema
 import pytest
@@ -24,6 +23,7 @@ from imagegen.store.record import MemberAdded, MemberRemoved
 from tests.conftest import EXAMPLES, NOW
 from tests.day2.test_membership import make_changed_cluster
 from tests.helpers.command import Run
+from tests.helpers.guest_root import GuestRoot
 from tests.helpers.releases import archive, elf, install_section
 from tests.helpers.schemas import forbid_more_fields
 from tests.live.site import Site
@@ -100,9 +100,7 @@ def test_releases_in_between(tmp_path):
 def test_script_rejects_unknown_arguments(word, tmp_path):
     cluster = make_changed_cluster()
     script = render_upgrade_script(cluster, cluster.members[0], Templates(None))
-    (tmp_path / "apply.sh").write_bytes(script.data)
-    command = ("sh", tmp_path / "apply.sh", *word.split())
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = GuestRoot(tmp_path).run(script.data.decode(), *word.split())
     assert (done.returncode, done.stdout, done.stderr) == (2, "", "usage: sh apply.sh [back]\n")
 
 

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-from pathlib import Path
-
 import pytest
 import yaml
 
@@ -15,6 +12,7 @@ from imagegen.pki.issue import issue_pki
 from tests.conftest import EXAMPLES, NOW, make_cluster
 from tests.documents.rendered import documents
 from tests.helpers.cloud_init import RELEASES, VERSIONS, merged, run_in
+from tests.helpers.guest_root import GuestRoot
 
 EXTRA = """
 users: [{name: us, groups: [adm]}]
@@ -200,21 +198,19 @@ INSTANCE = documents("icc-etcd").member.instance_id
 )
 def test_cloud_init_repeats_its_work_after_a_power_cut(tmp_path, version, kept, again):
     """Remove cloud-init's marks until first boot has a result, because they outlive lost files."""
-    [[shell, option, script]] = yaml.safe_load(documents("icc-etcd").user_data)["bootcmd"]
-    script = script.replace("/var/lib", f"{tmp_path}/lib").replace(guest.CONSOLE, f"{tmp_path}/c")
-    marks = tmp_path / "lib/cloud/instance/sem"
+    bootcmd = yaml.safe_load(documents("icc-etcd").user_data)["bootcmd"]
+    root = GuestRoot(tmp_path)
+    marks = root.locate("/var/lib/cloud/instance/sem")
 
     def boots() -> str:
-        subprocess.run([shell, option, script], check=True)
-        console = tmp_path / "c"
+        root.run_commands(bootcmd)
+        console = root.locate(guest.CONSOLE)
         return console.read_text() if console.exists() else ""
 
     assert boots() == ""
     run_in(version, _MARKS, str(marks).encode())
     assert len(list(marks.iterdir())) == 3
     for path, text in kept.items():
-        file = Path(path.replace("/var/lib", f"{tmp_path}/lib"))
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text)
+        root.write(path, text)
     assert ("icc-etcd-1: interrupted by a power cut" in boots()) is again
     assert marks.exists() is not again

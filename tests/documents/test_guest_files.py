@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import subprocess
 from dataclasses import replace
@@ -22,6 +21,7 @@ from imagegen.pki.pem import parse_certificates
 from tests.conftest import EXAMPLES, NOW, make_cluster, require_program
 from tests.documents.rendered import RENDERED, built, documents, files_of
 from tests.helpers.cloud_init import VERSIONS, run_in
+from tests.helpers.guest_root import GuestRoot
 
 
 @pytest.mark.parametrize("example", RENDERED)
@@ -174,18 +174,16 @@ result = modes
 """
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="cloud-init gives files to root")
 @pytest.mark.parametrize("version", VERSIONS)
 def test_cloud_init_never_makes_a_key_readable(version, tmp_path):
     """Create a private file before cloud-init writes it, because it sets the mode afterwards."""
     config = yaml.safe_load(documents("icc-etcd").user_data)
     keys = [file for file in config["write_files"] if file["path"].endswith("-key.pem")]
-    [[*shell, script]] = config["bootcmd"]
+    root = GuestRoot(tmp_path)
+    root.run_commands(config["bootcmd"])
     for file in keys:
-        assert f" {file['path']};" in script
-        script = script.replace(file["path"], f"{tmp_path}{file['path']}")
-        file["path"] = f"{tmp_path}{file['path']}"
-    subprocess.run([*shell, script], check=True, timeout=10)
+        file["path"] = str(root.locate(file["path"]))
+        file["owner"] = "-1:-1"  # unchanged, because only root can give a file away
     assert run_in(version, _WRITTEN, yaml.safe_dump(keys).encode()) == ["0o600"] * len(keys)
     for file in keys:
         assert Path(file["path"]).read_text() == file["content"]
