@@ -25,6 +25,7 @@ from imagegen.build.options import Options, resolve_secrets, resolve_targets
 from imagegen.build.pinned_files import read_bundle
 from imagegen.build.prepare import PreparedCluster
 from imagegen.build.previous_options import record_options
+from imagegen.build.terraform_module import check_module_changes
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
@@ -113,10 +114,13 @@ def package_members(
         label = guest.get_bundle_label([file.sha256 for file in cluster.spec.install.bundled_files])
         image = build_image(bundle, when=cluster.identity.created, label=label)
         bundle_iso = create_artifact(BUNDLE_DISC, image)
+    module_warnings = check_module_changes(
+        cluster, selected, artifacts, options.output / cluster.name
+    )
     return PackagedMembers(
         artifacts=artifacts,
         entries=entries,
-        warnings=[*problems, *check_capabilities(cluster.spec, payloads)],
+        warnings=[*problems, *check_capabilities(cluster.spec, payloads), *module_warnings],
         bundle_iso=bundle_iso,
     )
 

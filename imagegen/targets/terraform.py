@@ -16,6 +16,10 @@ of a resource are stored there in plain text, and anyone with access to the stat
 On clouds with a metadata service, so can any process in the guest. Because the module can
 be used anywhere, it contains private keys only if the operator asks for them.
 
+Providers replace a machine when its user-data changes, and user-data changes with every renewal,
+setting and version of imagegen. A module cannot set the lifecycle of its caller's resources, so the
+operator has to add :data:`LIFECYCLE_LINES`.
+
 ``tests/targets/providers.tf`` uses the module with five providers.
 """
 
@@ -23,6 +27,7 @@ from __future__ import annotations
 
 import json
 import re
+from textwrap import indent
 
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.documents.node_documents import NodeDocuments
@@ -30,6 +35,23 @@ from imagegen.documents.output_names import KEYS_DISC
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.spec.secrets import Secrets
 from imagegen.targets.target import Exposure, Payload, PayloadOptions, Target
+
+#: The module's folder in the cluster's directory, and the ending of each member's file in it.
+MODULE, ENDING = "terraform", ".tf.json"
+
+#: Makes Terraform replace a machine only when the member's instance-id changes. Creating the
+#: terraform_data does not trigger a replacement, so existing machines are kept. The trigger is its
+#: ``id``, because a reference to the whole resource would also react to updates in place.
+LIFECYCLE_LINES = """\
+resource "terraform_data" "instance_id" {
+  for_each         = module.etcd
+  triggers_replace = each.value.instance_id
+}
+# In the machine's resource, and in each resource that holds its seed:
+lifecycle {
+  ignore_changes       = [user_data] # every argument that you set from the module
+  replace_triggered_by = [terraform_data.instance_id[each.key].id]
+}"""
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -53,7 +75,16 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     output = {"description": description, "sensitive": True, "value": value}
     module = {"output": {(f"_{name}" if name[0].isdigit() else name): output}}
     data = json.dumps(module, indent=2) + "\n"
-    return Payload(files={f"terraform/{name}.tf.json": data.encode()})
+    return Payload(files={f"{MODULE}/{name}{ENDING}": data.encode()})
+
+
+def read_instance_id(data: bytes) -> str | None:
+    """Return the instance-id in a member's file of the module, or None if the file is damaged."""
+    try:
+        [output] = json.loads(data)["output"].values()
+        return str(output["value"]["instance_id"])
+    except (AttributeError, KeyError, TypeError, ValueError):
+        return None
 
 
 def escape_template(text: str) -> str:
@@ -75,7 +106,10 @@ TARGETS = (
         " openstack_compute_instance_v2 and hcloud_server; source_raw.data of"
         " proxmox_virtual_environment_file (bpg), for user, meta and network data. The state"
         " contains these values in plain text. Clouds assign their own instance-id; libvirt and bpg"
-        " use the one in meta_data",
+        " use the one in meta_data. Add these lines:\n"
+        f"{indent(LIFECYCLE_LINES, ' ' * 7)}\n"
+        "     Without them, a later build makes Terraform replace all machines, and etcd's data is"
+        " lost",
         source="https://developer.hashicorp.com/terraform/language/syntax/json",
         unverified="tested with Terraform 1.15, but without a provider. OpenTofu was not tested",
         package=package,

@@ -715,7 +715,7 @@ def test_the_example_module_is_valid(tmp_path):
     (tmp_path / "main.tf").write_text(example)
     module, problems = TerraformConfig.load_config_dir(str(tmp_path))
     assert not problems
-    assert len(module["ManagedResources"]) == 8
+    assert len(module["ManagedResources"]) == 9
     # libvirt_cloudinit_disk alone only writes a local file, which no machine could read.
     assert "libvirt_volume.seed" in module["ManagedResources"]
     assert "url = libvirt_cloudinit_disk.seed[each.key].path" in example
