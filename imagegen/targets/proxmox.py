@@ -23,13 +23,13 @@ _SCRIPT = r"""
 # Creates the member's machine on this Proxmox VE node. Run it as root, then: qm start VMID.
 # Settings:
 #   VMID     an unused machine ID
-#   IMAGE    a cloud image on this node
+#   IMAGE    the image to copy: a file on this node, the name or ID of a template on this
+#            node, or a volume such as local-lvm:base-9000-disk-0
 #   STORAGE  storage for the member's disks and the ISO that Proxmox creates from the snippets
-#   SNIPPETS, SNIPPET_STORAGE  directory and storage for snippets (default:
-#            /var/lib/vz/snippets, local). The storage must allow content type snippets, and
-#            be shared by all nodes if the machine is to migrate
-#   ISOS, ISO_STORAGE  directory and storage for the ISO with private keys (default:
-#            /var/lib/vz/template/iso, local)
+#   SNIPPET_STORAGE  storage for snippets (default: local). It must allow content type
+#            snippets, and be shared by all nodes if the machine is to migrate
+#   ISO_STORAGE  storage for the ISO with private keys (default: local)
+#   SNIPPETS, ISOS  the directories of these storages (default: what pvesm path reports)
 #   NET_0    first NIC, in the syntax of qm's --net0 without the model (default:
 #            bridge=vmbr0); NET_1 for the second, and so on
 #   MEMORY   memory in MiB (default: 1024)
@@ -37,9 +37,74 @@ _SCRIPT = r"""
 #   DATA_SIZE  size of the data disk in GiB, if the spec has one (default: 10)
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
 : "${VMID:?set it to an unused machine ID}" "${STORAGE:?set it to a storage for the disks}"
-image=$(realpath -e -- "${IMAGE:?set it to a cloud image on this node}")
-snippets=${SNIPPETS:-/var/lib/vz/snippets}
-snippet_storage=${SNIPPET_STORAGE:-local}
+: "${IMAGE:?set it to a cloud image, a template or a volume on this node}"
+
+fail() {
+  printf '%s\n' "$@" >&2
+  exit 1
+}
+
+# Print the directory in which Proxmox looks for a volume.
+find_directory() { # VOLUME STORAGE_VARIABLE DIRECTORY_VARIABLE
+  local path given=${!3:-}
+  if [ -n "$given" ] && ! command -v pvesm >/dev/null; then
+    echo "$given"
+    return
+  fi
+  path=$(pvesm path "$1") || fail "set $2 to a storage for $1; pvesm status lists the storages"
+  if [ -n "$given" ] && [ "$(realpath -m -- "$given")" != "$(realpath -m -- "${path%/*}")" ]; then
+    fail "$3 is $given, but Proxmox looks for $1 in ${path%/*}." \
+      "Unset $3, and select the storage with $2."
+  fi
+  echo "${path%/*}"
+}
+
+# Set image and firmware from a template. Its other settings do not apply to the member.
+use_template() { # NAME or ID
+  local ids key value device efi_type
+  local -A config
+  ids=$(qm list | awk -v wanted="$1" 'NR > 1 && ($1 == wanted || $2 == wanted) { print $1 }')
+  [ -n "$ids" ] || fail "IMAGE: $1 is not a file, a volume or a template on this node; see qm list"
+  [[ $ids != *$'\n'* ]] || fail "several machines are named $1. Set IMAGE to one of:" "$ids"
+  while read -r key value; do config[${key%:}]=$value; done < <(qm config "$ids")
+  [ "${config[template]:-}" = 1 ] ||
+    fail "machine $ids is not a template. To make it one: qm template $ids"
+  if [ "${config[bios]:-}" = ovmf ]; then
+    firmware=(--bios ovmf)
+    # This disk has the boot entries.
+    value=${config[efidisk0]:-}
+    if [ -n "$value" ]; then
+      if [[ $value == *efitype=4m* ]]; then efi_type=4m; else efi_type=2m; fi
+      firmware+=(--efidisk0 "$STORAGE:0,import-from=${value%%,*},efitype=$efi_type")
+    fi
+  fi
+  value=${config[boot]:-}
+  for device in ${value//[=;]/ } ${config[bootdisk]:-} scsi0 virtio0 sata0 ide0; do
+    value=${config[$device]:-}
+    if [[ $device =~ ^(scsi|virtio|sata|ide) && -n $value && $value != *media=cdrom* ]]; then
+      image=${value%%,*}
+      return
+    fi
+  done
+  fail "template $ids does not have a boot disk. Set IMAGE to a volume from: qm config $ids"
+}
+
+volume=${SNIPPET_STORAGE:-local}:snippets/$prefix
+snippets=$(find_directory "$volume.user.yaml" SNIPPET_STORAGE SNIPPETS)
+keys=${ISO_STORAGE:-local}:iso/$prefix.keys.iso
+if [ "$split" = yes ]; then
+  isos=$(find_directory "$keys" ISO_STORAGE ISOS)
+fi
+
+firmware=()
+if [ -e "$IMAGE" ]; then
+  image=$(realpath -- "$IMAGE")
+elif [[ $IMAGE =~ ^[[:alnum:]._-]+: ]]; then
+  pvesm path "$IMAGE" >/dev/null || fail "IMAGE is not a volume; see pvesm list ${IMAGE%%:*}"
+  image=$IMAGE
+else
+  use_template "$IMAGE"
+fi
 
 if qm status "$VMID" >/dev/null 2>&1; then
   echo "machine $VMID already exists. To update its documents, copy the snippets again:" >&2
@@ -51,12 +116,11 @@ install -d -m 0755 -- "$snippets"
 install -m 0600 -t "$snippets" -- \
   "$here/$prefix.user.yaml" "$here/$prefix.meta.yaml" "$here/$prefix.network.yaml"
 
-volume=$snippet_storage:snippets/$prefix
 # The ISO is a SCSI disk, because Debian's cloud kernel lacks IDE and SATA on some machine types.
 machine=(
   --name "$name" --ostype l26 --memory "${MEMORY:-1024}" --cores "${CPUS:-2}" --cpu host
   --scsihw virtio-scsi-pci --virtio0 "$STORAGE:0,import-from=$image" --boot order=virtio0
-  --serial0 socket --vga serial0 --rng0 source=/dev/urandom
+  --serial0 socket --vga serial0 --rng0 source=/dev/urandom "${firmware[@]}"
   --citype nocloud --scsi1 "$STORAGE:cloudinit"
   --cicustom "user=$volume.user.yaml,meta=$volume.meta.yaml,network=$volume.network.yaml"
 )
@@ -65,10 +129,9 @@ if [ "$data" = yes ]; then
 fi
 # When the member has its keys, run qm set VMID --delete scsi2, and delete the file.
 if [ "$split" = yes ]; then
-  isos=${ISOS:-/var/lib/vz/template/iso}
   install -d -m 0755 -- "$isos"
   install -m 0600 -- "$here/../keys.iso" "$isos/$prefix.keys.iso"
-  machine+=(--scsi2 "${ISO_STORAGE:-local}:iso/$prefix.keys.iso,media=cdrom")
+  machine+=(--scsi2 "$keys,media=cdrom")
 fi
 for index in "${!macs[@]}"; do
   network=NET_$index

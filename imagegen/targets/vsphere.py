@@ -27,6 +27,7 @@ from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.plain_config import check_plain_support
 from imagegen.media.encodings import Encoding, encode_document
+from imagegen.spec.distributions import get_cloud_init_version
 from imagegen.spec.secrets import Secrets
 from imagegen.targets.target import (
     Exposure,
@@ -43,6 +44,8 @@ _LASTING = (
     *("prefer_fqdn_over_hostname", "preserve_hostname", "resize_rootfs"),
 )
 _LASTING_PATH = "/etc/cloud/cloud.cfg.d/98-imagegen.cfg"
+#: This version of cloud-init tries datasource VMware before OVF (canonical/cloud-init#5912).
+_GUESTINFO_BEFORE_OVF = (25, 1)
 
 _SCRIPT = r"""
 # Sets the documents of the member's machine, which must exist and be powered off. Its image
@@ -53,6 +56,7 @@ _SCRIPT = r"""
 #   DATASTORE, FOLDER  where to upload the ISO with private keys (default: govc's datastore,
 #               folder imagegen)
 #   CONTROLLER  controller of the machine's CD drive (default: the first IDE controller)
+#   ALLOW_VAPP  yes accepts a machine with vApp options, if its cloud-init is 25.1 or later
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
 : "${VM:?set it to the inventory path of the machine}" "${GOVC_URL:?set it to the vCenter}"
 
@@ -60,6 +64,19 @@ state=$(govc vm.info "$VM")
 if [[ $state != *poweredOff* ]]; then
   echo "$VM does not exist or is not powered off: guestinfo is read at boot" >&2
   exit 1
+fi
+# With vApp options, vSphere gives the guest an OVF environment, which older cloud-init prefers.
+if [ "$prefers_ovf" = yes ] && [ "${ALLOW_VAPP:-}" != yes ]; then
+  settings=$(govc vm.info -json "$VM")
+  vapp='"[vV]AppConfig": *[{]'
+  if [[ $settings =~ $vapp ]]; then
+    cat >&2 <<MESSAGE
+$VM has vApp options: cloud-init before 25.1, as in Debian 12, reads them and ignores guestinfo.
+Remove them in the vSphere Client: select the machine, then Configure, vApp Options, Edit, and
+clear "Enable vApp options". If the image has cloud-init 25.1 or later, set ALLOW_VAPP=yes instead.
+MESSAGE
+    exit 1
+  fi
 fi
 if [ ${#macs[@]} -gt 0 ]; then
   echo "The machine's NICs must have the MAC addresses in network-config: ${macs[*]}"
@@ -98,11 +115,13 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
         "userdata": encode_document(documents.user_data.encode(), Encoding.GZIP_BASE64),
     }
     member = documents.member
+    cloud_init = get_cloud_init_version(documents.cluster.spec.distribution)
     script = render_bash_script(
         _SCRIPT,
         prefix=f"{documents.cluster.name}.{member.name}",
         macs=[mac for mac in list_mac_addresses(documents.cluster, member) if mac],
         split=documents.secrets == Secrets.SPLIT,
+        prefers_ovf=cloud_init < _GUESTINFO_BEFORE_OVF,
     )
     folder = f"{documents.folder}/vsphere"
     return Payload(

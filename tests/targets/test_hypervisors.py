@@ -686,26 +686,69 @@ def test_virt_install_accepts_the_options(secrets, tmp_path):
 
 # Proxmox VE
 
+# Prints in the formats of qm, and records `qm create`. MACHINES has the settings of each ID.
 _QM = """
 import json, os, sys
-if sys.argv[1] == "status":
-    sys.exit(0 if os.environ.get("TAKEN") == sys.argv[2] else 2)
-with open(os.environ["TOLD"], "a") as file:
-    file.write(json.dumps(sys.argv[1:]) + "\\n")
+machines = json.loads(os.environ["MACHINES"])
+command, *rest = sys.argv[1:]
+if command == "status":
+    sys.exit(0 if rest[0] in machines else 2)
+elif command == "list":
+    print("      VMID NAME                 STATUS     MEM(MB)    BOOTDISK(GB) PID")
+    for vmid, settings in machines.items():
+        print(f"{vmid:>10} {settings['name']:<20} stopped    1024               8.00 0")
+elif command == "config":
+    for key, value in sorted(machines[rest[0]].items()):
+        print(f"{key}: {value}")
+else:
+    with open(os.environ["WORK"] + "/told", "a") as file:
+        file.write(json.dumps(sys.argv[1:]) + "\\n")
 """
+
+_PVESM = """#!/bin/sh
+case "$1 $2" in
+"path local:snippets/"*) echo "$WORK/snippets/${2#*/}" ;;
+"path local:iso/"*) echo "$WORK/isos/${2#*/}" ;;
+"path nas:"*) echo "$WORK/nas/${2#*:}" ;;
+"path local-lvm:base-"*) echo "/dev/pve/${2#*:}" ;;
+*) echo "storage '${2%%:*}' does not exist" >&2; exit 255 ;;
+esac
+"""
+
+_MACHINES = {
+    "200": {"name": "web", "scsi0": "local-lvm:vm-200-disk-0,size=8G"},
+    "9000": {
+        "name": "debian-13-etcd", "template": 1, "boot": "order=ide2;net0;scsi1",
+        "ide2": "local-lvm:vm-9000-cloudinit,media=cdrom", "net0": "virtio=BC:24:11:00:00:01",
+        "scsi0": "local-lvm:base-9000-disk-0", "scsi1": "local-lvm:base-9000-disk-1,size=8G",
+    },
+    "9001": {
+        "name": "uefi", "template": 1, "bios": "ovmf", "virtio0": "nas:9001/base-9001-disk-1.qcow2",
+        "efidisk0": "nas:9001/base-9001-disk-0.qcow2,efitype=4m,pre-enrolled-keys=1,size=528K",
+    },
+    "9002": {"name": "twin", "template": 1},
+    "9003": {"name": "twin", "template": 1},
+}  # fmt: skip
+
+
+def try_create_script(
+    node: NodeDocuments, work: Path, **env: str
+) -> subprocess.CompletedProcess[str]:
+    folder = write_member(work / "out", "proxmox", node)
+    (work / "image.qcow2").touch()
+    bin_ = write_program(work / "bin", "qm", _QM).parent
+    write_program(bin_, "pvesm", _PVESM)
+    return run(
+        folder / "proxmox/create.sh",
+        env={"PATH": f"{bin_}:{os.environ['PATH']}", "WORK": str(work), "VMID": "101",
+             "STORAGE": "local-lvm", "IMAGE": str(work / "image.qcow2"),
+             "MACHINES": json.dumps(_MACHINES), **env},
+    )  # fmt: skip
 
 
 def run_create_script(node: NodeDocuments, work: Path, **env: str) -> dict[str, str]:
     """Run create.sh, and return the settings that it passes to qm."""
-    folder = write_member(work / "out", "proxmox", node)
-    (work / "image.qcow2").touch()
-    bin_ = write_program(work / "bin", "qm", _QM).parent
-    done = run(
-        folder / "proxmox/create.sh",
-        env={"PATH": f"{bin_}:{os.environ['PATH']}", "TOLD": str(work / "told"), "VMID": "101",
-             "STORAGE": "local-lvm", "IMAGE": str(work / "image.qcow2"),
-             "SNIPPETS": str(work / "snippets"), "ISOS": str(work / "isos"), **env},
-    )  # fmt: skip
+    done = try_create_script(node, work, **env)
     assert done.returncode == 0, done.stderr
     (command,) = map(json.loads, (work / "told").read_text().splitlines())
     assert command[:2] == ["create", "101"]
@@ -779,21 +822,61 @@ def test_snippets_have_unique_names():
     assert len(names) == len(set(names)) == 12
 
 
-def test_an_existing_proxmox_machine_is_kept(tmp_path):
-    """The error explains how to update the documents."""
-    folder = write_member(tmp_path / "out", "proxmox", documents("icc-etcd"))
-    bin_ = write_program(tmp_path / "bin", "qm", _QM).parent
-    (tmp_path / "image").touch()
-    refused = run(
-        folder / "proxmox/create.sh",
-        env={"PATH": f"{bin_}:{os.environ['PATH']}", "TOLD": str(tmp_path / "told"),
-             "VMID": "101", "TAKEN": "101", "STORAGE": "local", "IMAGE": str(tmp_path / "image"),
-             "SNIPPETS": str(tmp_path / "snippets")},
-    )  # fmt: skip
+def test_files_are_installed_in_the_selected_storages(tmp_path):
+    node = documents("icc-etcd", "split")
+    settings = run_create_script(node, tmp_path, SNIPPET_STORAGE="nas", ISO_STORAGE="nas")
+    volumes = [part.split("=")[1] for part in settings["--cicustom"].split(",")]
+    volumes.append(settings["--scsi2"].removesuffix(",media=cdrom"))
+    installed = [path for path in (tmp_path / "nas").rglob("*") if path.is_file()]
+    assert {f"nas:{path.relative_to(tmp_path / 'nas')}" for path in installed} == set(volumes)
+
+
+def test_the_directories_of_the_storages_can_be_named(tmp_path):
+    directories = {"SNIPPETS": f"{tmp_path}/nas/snippets/", "ISOS": f"{tmp_path}/isos"}
+    run_create_script(
+        documents("icc-etcd", "split"), tmp_path, SNIPPET_STORAGE="nas", **directories
+    )
+    assert len(list((tmp_path / "nas/snippets").iterdir())) == 3
+    assert len(list((tmp_path / "isos").iterdir())) == 1
+
+
+@pytest.mark.parametrize("image", ["debian-13-etcd", "9000", "local-lvm:base-9000-disk-1"])
+def test_a_proxmox_machine_starts_from_a_template_or_a_volume(image, tmp_path):
+    """The template's disk is the first in its boot order that is not a CD."""
+    settings = run_create_script(documents("icc-etcd"), tmp_path, IMAGE=image)
+    assert settings["--virtio0"] == "local-lvm:0,import-from=local-lvm:base-9000-disk-1"
+    assert "--bios" not in settings
+
+
+def test_a_proxmox_machine_has_the_firmware_of_its_template(tmp_path):
+    settings = run_create_script(documents("icc-etcd"), tmp_path, IMAGE="uefi")
+    source = "local-lvm:0,import-from=nas:9001/base-9001-disk"
+    assert settings["--virtio0"] == f"{source}-1.qcow2"
+    assert settings["--bios"] == "ovmf"
+    assert settings["--efidisk0"] == f"{source}-0.qcow2,efitype=4m"
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "remedy"),
+    [
+        ("VMID", "200", "qm cloudinit update 200"),
+        ("SNIPPET_STORAGE", "typo", "set SNIPPET_STORAGE"),
+        ("ISO_STORAGE", "typo", "set ISO_STORAGE"),
+        ("SNIPPETS", "{work}/nas/snippets", "select the storage with SNIPPET_STORAGE"),
+        ("ISOS", "{work}/nas/iso", "select the storage with ISO_STORAGE"),
+        ("IMAGE", "{work}/missing.qcow2", "qm list"),
+        ("IMAGE", "typo:base-1-disk-0", "pvesm list typo"),
+        ("IMAGE", "web", "qm template 200"),
+        ("IMAGE", "twin", "9002\n9003"),
+        ("IMAGE", "9002", "qm config 9002"),
+    ],
+)
+def test_create_script_changes_nothing_if_a_setting_is_wrong(variable, value, remedy, tmp_path):
+    node = documents("icc-etcd", "split")
+    refused = try_create_script(node, tmp_path, **{variable: value.format(work=tmp_path)})
     assert refused.returncode == 1
-    assert "qm cloudinit update 101" in refused.stderr
-    assert not (tmp_path / "told").exists()
-    assert not (tmp_path / "snippets").exists()
+    assert remedy in refused.stderr
+    assert {path.name for path in tmp_path.iterdir()} == {"out", "bin", "image.qcow2"}
 
 
 # vSphere
@@ -805,7 +888,9 @@ work = pathlib.Path(os.environ["WORK"])
 with (work / "told").open("a") as file:
     file.write(json.dumps(sys.argv[1:]) + "\\n")
 command, *rest = sys.argv[1:]
-if command == "vm.info":
+if command == "vm.info" and "-json" in rest:
+    print(os.environ["VM_JSON"])
+elif command == "vm.info":
     print("  Power state:  " + os.environ["POWER"])
 elif command == "device.cdrom.add":
     print("cdrom-3001")
@@ -850,7 +935,7 @@ result = {"config": merged(source.userdata_raw) if source.userdata_raw else None
 
 
 def set_guestinfo(
-    node: NodeDocuments, work: Path, power: str = "poweredOff"
+    node: NodeDocuments, work: Path, power: str = "poweredOff", **env: str
 ) -> tuple[subprocess.CompletedProcess[str], list[list[str]]]:
     """Run the script, and return its result and the govc commands that it ran."""
     folder = write_member(work / "out", "vsphere", node)
@@ -860,7 +945,8 @@ def set_guestinfo(
     done = run(
         folder / "vsphere/set-guestinfo.sh",
         env={"PATH": f"{bin_}:{os.environ['PATH']}", "WORK": str(work), "POWER": power,
-             "VM": "/dc/vm/a machine", "GOVC_URL": "vcenter.example.org"},
+             "VM": "/dc/vm/a machine", "GOVC_URL": "vcenter.example.org",
+             "VM_JSON": '{"virtualMachines": [{"config": {"vAppConfig": null}}]}', **env},
     )  # fmt: skip
     return done, [json.loads(line) for line in (work / "told").read_text().splitlines()]
 
@@ -948,6 +1034,51 @@ def test_a_running_machine_keeps_its_guestinfo(tmp_path):
     assert done.returncode == 1
     assert "powered off" in done.stderr
     assert [command[0] for command in commands] == ["vm.info"]
+
+
+# As govc prints it, in new versions and in old ones.
+_VAPP_OPTIONS = (
+    json.dumps({"virtualMachines": [{"config": {"vAppConfig": {"property": []}}}]}, indent=2),
+    '{"VirtualMachines":[{"Config":{"VAppConfig":{"Property":[{"Id":"user-data"}]}}}]}',
+)
+
+
+def render_for_distribution(distribution: str | None) -> NodeDocuments:
+    spec = yaml.safe_load((EXAMPLES / "icc-etcd.yaml").read_text())
+    spec.pop("distribution", None)
+    cluster = make_cluster(
+        json.dumps(spec | {"distribution": distribution} if distribution else spec)
+    )
+    _, pki = build_example("icc-etcd")
+    return render_node(cluster, cluster.members[0], pki, Templates(), secrets="split")
+
+
+@pytest.mark.parametrize("machine", _VAPP_OPTIONS, ids=["new", "old"])
+@pytest.mark.parametrize("distribution", ["debian-12", None])
+def test_vapp_options_are_refused_for_old_cloud_init(distribution, machine, tmp_path):
+    """The script stops before it uploads the keys."""
+    done, commands = set_guestinfo(render_for_distribution(distribution), tmp_path, VM_JSON=machine)
+    assert done.returncode == 1
+    assert "Enable vApp options" in done.stderr
+    assert {command[0] for command in commands} == {"vm.info"}
+
+
+def test_vapp_options_can_be_allowed(tmp_path):
+    node = render_for_distribution(None)
+    done, _ = set_guestinfo(node, tmp_path, VM_JSON=_VAPP_OPTIONS[0], ALLOW_VAPP="yes")
+    assert done.returncode == 0, done.stderr
+    assert (tmp_path / "settings/guestinfo.userdata").exists()
+
+
+@pytest.mark.parametrize(
+    ("distribution", "version"), [("debian-12", "22.4"), ("debian-13", "25.1")]
+)
+def test_vapp_options_are_refused_only_if_cloud_init_prefers_them(distribution, version, tmp_path):
+    code = "from cloudinit.settings import CFG_BUILTIN; result = CFG_BUILTIN['datasource_list']"
+    order = run_in(version, code)
+    node = render_for_distribution(distribution)
+    done, _ = set_guestinfo(node, tmp_path, VM_JSON=_VAPP_OPTIONS[0])
+    assert (done.returncode == 1) is (order.index("OVF") < order.index("VMware"))
 
 
 # Limits
