@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python3 -I
 """Back up the etcd cluster with restic, and test that the newest backup can be restored.
 
 A timer starts this program on every member at random times. The program checks in the repository
@@ -28,6 +28,10 @@ STATE = Path(os.environ["STATE_DIRECTORY"])
 WORK = STATE / "work"  # exists only during a run; restic stores this path in each backup
 SOCKETS = {"listen-client": 1, "advertise-client": 1, "listen-peer": 2}  # Unix sockets in WORK
 FAILURES = ("repository", "etcd", "disk", "backup", "proof")  # they have the exit statuses 10 to 14
+FACTS = (
+    *("future_snapshots", "last_success_timestamp_seconds"),
+    *("proven_timestamp_seconds", "proven_keys"),
+)
 Snapshot = tuple[float, str, dict[str, str]]  # time, ID and tags of a backup
 
 
@@ -155,6 +159,43 @@ def prove(backup: Snapshot, file: Path) -> None:
     print(f"restored backup {number[:8]}: revision {revision}, {keys} keys")
 
 
+def open_directory(path: Path) -> int:
+    """Open a directory, and follow only links that no other user could have created."""
+    opened = os.open("/", os.O_RDONLY)
+    for name in path.parts[1:]:
+        parent, status = opened, os.fstat(opened)
+        is_trusted = status.st_uid in (0, os.geteuid()) and not status.st_mode & 0o022
+        try:
+            flags = os.O_RDONLY | os.O_DIRECTORY | (0 if is_trusted else os.O_NOFOLLOW)
+            opened = os.open(name, flags, dir_fd=parent)
+        finally:
+            os.close(parent)
+    return opened
+
+
+def replace_file(path: Path, content: bytes) -> None:
+    """Replace a file that everyone may read with one rename, and never write through a link."""
+    directory, new = open_directory(path.parent), f".{path.name}.new"
+    with suppress(FileNotFoundError):
+        os.unlink(new, dir_fd=directory)
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
+    with os.fdopen(os.open(new, flags, 0o600, dir_fd=directory), "wb") as file:
+        file.write(content)
+        file.flush()
+        os.fchmod(file.fileno(), 0o644)
+        os.fsync(file.fileno())
+    os.rename(new, path.name, src_dir_fd=directory, dst_dir_fd=directory)
+    os.close(directory)
+
+
+def read_facts() -> dict[str, float]:
+    """Return the metrics that the last run has saved, although user backup controls their file."""
+    descriptor = os.open(STATE / "facts.json", os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    with os.fdopen(descriptor, "rb") as file:
+        saved = json.loads(file.read(4096) or b"{}")
+    return {name: float(saved[name]) for name in FACTS if name in saved}
+
+
 def publish(directory: Path) -> None:
     """Write the metrics, if this machine has node exporter."""
     reason = os.environ["SERVICE_RESULT"].replace("success", "")
@@ -162,16 +203,13 @@ def publish(directory: Path) -> None:
     if reason == "exit-code":  # after a timeout, the exit status is not the reason
         reason = known.get(os.environ["EXIT_STATUS"], reason)
     facts = {"interval_seconds": CONFIG["every"], "last_run_timestamp_seconds": time.time()}
-    with suppress(OSError, ValueError):  # the file may be missing or damaged
-        facts |= json.loads((STATE / "facts.json").read_text())
+    with suppress(OSError, RecursionError, TypeError, ValueError):  # it may be missing or damaged
+        facts |= read_facts()
     label = f'cluster="{CONFIG["cluster"]}"'
     lines = [f"imagegen_backup_{name}{{{label}}} {float(value)}\n" for name, value in facts.items()]
     lines.append(f'imagegen_backup_failed{{{label},reason="{reason}"}} {int(bool(reason))}\n')
     if directory.is_dir():
-        new = directory / "imagegen_backup.new"  # node exporter reads only *.prom
-        new.write_text("".join(lines))
-        new.chmod(0o644)
-        new.replace(new.with_suffix(".prom"))
+        replace_file(directory / "imagegen_backup.prom", "".join(lines).encode())
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python3 -I
 """Turn a new machine into a healthy member of its etcd cluster.
 
     firstboot run           imagegen-firstboot.service: install etcd, give it its keys, start it
@@ -1055,7 +1055,8 @@ def open_path(path: str | Path) -> int:
     for name in Path(path).parts[1:]:
         folder = opened
         # etcd's user could replace anything in its own folders with a link to any file.
-        is_trusted = os.fstat(folder).st_uid == os.geteuid()
+        status = os.fstat(folder)
+        is_trusted = status.st_uid == os.geteuid() and not status.st_mode & 0o022
         flags = os.O_RDONLY | os.O_NONBLOCK | (not is_trusted) * os.O_NOFOLLOW
         try:
             with suppress(FileExistsError):

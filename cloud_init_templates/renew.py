@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python3 -I
 """Install new certificates and CRLs from a web server, and report when they expire.
 
 imagegen-renewal.timer starts this program on every member. It does not trust the server, and checks
@@ -120,16 +120,33 @@ def find_connections() -> Iterator[tuple[str, Files]]:
             return
 
 
+def open_directory(path: Path) -> int:
+    """Open a directory, and follow only links that no other user could have created."""
+    opened = os.open("/", os.O_RDONLY)
+    for name in path.parts[1:]:
+        parent, status = opened, os.fstat(opened)
+        is_trusted = status.st_uid in (0, os.geteuid()) and not status.st_mode & 0o022
+        try:
+            flags = os.O_RDONLY | os.O_DIRECTORY | (0 if is_trusted else os.O_NOFOLLOW)
+            opened = os.open(name, flags, dir_fd=parent)
+        finally:
+            os.close(parent)
+    return opened
+
+
 def replace_file(path: Path, content: bytes) -> None:
-    """Replace a file with one rename, and keep its owner and mode."""
-    new, status = path.with_name(f".{path.name}.new"), path.stat()
-    with new.open("wb") as file:
-        os.fchown(file.fileno(), status.st_uid, status.st_gid)
-        os.fchmod(file.fileno(), status.st_mode & 0o777)
+    """Replace a file that everyone may read with one rename, and never write through a link."""
+    directory, new = open_directory(path.parent), f".{path.name}.new"
+    with suppress(FileNotFoundError):
+        os.unlink(new, dir_fd=directory)
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
+    with os.fdopen(os.open(new, flags, 0o600, dir_fd=directory), "wb") as file:
         file.write(content)
         file.flush()
+        os.fchmod(file.fileno(), 0o644)
         os.fsync(file.fileno())
-    new.replace(path)
+    os.rename(new, path.name, src_dir_fd=directory, dst_dir_fd=directory)
+    os.close(directory)
 
 
 def install(path: Path, content: bytes) -> None:
@@ -204,10 +221,7 @@ def write_metrics(metrics: dict[str, float]) -> None:
         f"imagegen_{name.replace('{', labels, 1)} {value}\n" for name, value in metrics.items()
     ]
     if directory.is_dir():
-        new = directory / "imagegen_renewal.new"
-        new.write_text("".join(lines))
-        new.chmod(0o644)
-        new.replace(directory / "imagegen_renewal.prom")
+        replace_file(directory / "imagegen_renewal.prom", "".join(lines).encode())
 
 
 def main() -> None:

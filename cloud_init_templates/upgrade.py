@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """Upgrade etcd on a running member, or return to the release that ran before.
 
     upgrade CONFIG          install the configured release, or the package sources' newest one

@@ -102,7 +102,8 @@ def _make_lost_error(name: str) -> ImagegenError:
 
 
 def _make_command(program: str) -> str:
-    return f"exec python3 -c {shlex.quote(program)}"
+    # Without -I, Python would import modules from the login's home directory, and run them as root.
+    return f"exec python3 -I -c {shlex.quote(program)}"
 
 
 def _wait_for_cluster(rollout: Rollout, clock: Callable[[], datetime]) -> StatusReport:
