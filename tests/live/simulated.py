@@ -27,10 +27,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
+from imagegen.etcd.quota import DEFAULT_QUOTA
 from imagegen.etcd.versions import Version, count_voters_needed_to_add
 from imagegen.live.client import Caller, HttpResponse, SystemClock, create_caller
 from imagegen.live.errors import Cause, UnreachableError, classify_refusal
-from imagegen.live.findings.performance import DEFAULT_QUOTA
 from imagegen.live.messages import (
     HashKvResponse,
     Header,

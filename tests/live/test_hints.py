@@ -26,8 +26,8 @@ from imagegen.cli.output import print_problems
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.delivery import Delivery, write_deliveries
 from imagegen.day2.upgrade import render_upgrade_script
+from imagegen.etcd.quota import DEFAULT_QUOTA
 from imagegen.etcd.versions import Version
-from imagegen.live.findings.performance import DEFAULT_QUOTA
 from imagegen.spec.read import parse_spec
 from imagegen.store.identity import determine_identity
 from imagegen.store.store import Store

@@ -404,3 +404,32 @@ def test_grow_and_shrink(etcd, tmp_path):
         assert "not a member of the cluster" in command(
             lab, "remove", "cluster.yaml", leader, refused=True
         )
+
+
+@pytest.mark.parametrize(
+    ("verb", "names", "running", "wanted"),
+    [("add", "abcd", "8GiB", None), ("replace", "abc", "2GiB", "512KiB")],
+)
+def test_a_new_member_needs_the_quota_of_the_others(etcd, tmp_path, verb, names, running, wanted):
+    """Refuse before any change; the setting in the hint is sufficient."""
+
+    def set_quota(quota: str | None) -> None:
+        setting = f"etcd: {{quota: {quota}}}\n" if quota else ""
+        (tmp_path / "cluster.yaml").write_text(spec_for(etcd, spec_of(names) + setting))
+
+    with formed(f"{spec_of('abc')}etcd: {{quota: {running}}}\n", etcd, tmp_path) as lab:
+        for number in range(8):
+            lab.etcdctl("put", f"large-{number}", "x" * 100_000)
+        ids = listed(lab)
+        if verb == "replace":
+            member(lab, "c").kill()
+        set_quota(wanted)
+        refusal = command(lab, verb, "cluster.yaml", names[-1], refused=True)
+        assert ("the database has" if wanted else "the other members have 8.0 GiB") in refusal
+        assert listed(lab) == ids
+        assert not record(tmp_path).joined_members
+        set_quota(refusal.split("`etcd.quota: ")[1].partition("`")[0])
+        command(lab, verb, "cluster.yaml", names[-1])
+        lab.new_machine(names[-1]).boot()
+        assert "promoted" in command(lab, verb, "cluster.yaml", names[-1], "--wait", "1m")
+        lab.etcdctl("put", "still", "writable")

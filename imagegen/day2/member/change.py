@@ -37,7 +37,11 @@ from imagegen.day2.member.planner import (
     plan_remove,
     plan_replace,
 )
-from imagegen.day2.member.safety import find_down_members, find_version_problems
+from imagegen.day2.member.safety import (
+    find_down_members,
+    find_quota_problems,
+    find_version_problems,
+)
 from imagegen.documents.output_names import get_member_folder
 from imagegen.documents.templates import Templates
 from imagegen.etcd.destructive_advice import Advice, give_advice
@@ -268,6 +272,7 @@ def _make_plan(request: MemberRequest, stored: StoreContents) -> MembershipPlan:
     plan = MembershipPlan(subject=subject, view=view, steps=steps)
     if steps:
         _check_output_locations(request)
+        raise_errors(find_quota_problems(expected.cluster, request.name, view))
     if any(step.act is StepKind.ADD for step in steps):
         _check_seed(request, plan, stored)
     return plan

@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from imagegen.base.problems import Problem
+from imagegen.cluster.cluster import Cluster
 from imagegen.etcd import versions
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
+from imagegen.etcd.quota import NO_QUOTA, QUOTA, format_quota, read_quota
 from imagegen.live.cluster_state import ClusterState
+from imagegen.live.findings.performance import format_size
 from imagegen.live.messages import ListedMember
 from imagegen.spec.model import Spec
 
@@ -161,3 +164,41 @@ def find_version_problems(spec: Spec, view: ClusterState) -> Iterator[Problem]:
         problems.append((message, hint))
     for message, hint in problems:
         yield Problem(where="etcd.version", what=message, hint=hint)
+
+
+def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iterator[Problem]:
+    """Yield a problem if a new member's quota is too small for the running cluster.
+
+    A member that reaches its quota raises an alarm, and then all members reject writes.
+    """
+    [member] = (member for member in cluster.members if member.name == name)
+    quota = read_quota(cluster.settings(member))
+    if quota == NO_QUOTA:
+        return
+    others = [probe for probe in view.own_probes if probe.name != name]
+    quotas = [probe.metrics.quota for probe in others if probe.metrics.quota]
+    limit = min((other for other in quotas if other != NO_QUOTA), default=NO_QUOTA)
+    # A database that has reached its own quota has stopped the writes already.
+    sizes = [
+        probe.status.db_size
+        for probe in others
+        if probe.status and not 0 < probe.metrics.quota <= probe.status.db_size
+    ]
+    size = max(sizes, default=0)
+    if quota <= size:
+        reason = f"the database has {format_size(size)}, so all members would reject writes"
+    elif quotas and not 0 < limit <= quota:
+        theirs = format_size(limit) if limit > 0 else "none"
+        reason = f"the other members have {theirs}, so all would reject writes at the smaller size"
+    else:
+        return
+    if quotas and limit == NO_QUOTA:
+        setting = f"etcd.settings: {{{QUOTA}: {NO_QUOTA}}}"
+    else:
+        setting = f"etcd.quota: {format_quota(limit if limit > size else 2 * size)}"
+    yield Problem(
+        where="etcd.quota",
+        what=f"{name} would have a quota of {format_size(quota)}, but {reason}",
+        hint=f"Set `{setting}` in the spec, then run this command again. To lower the quota, do "
+        "so afterwards for all members: imagegen apply SPEC",
+    )

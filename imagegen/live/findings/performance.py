@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from imagegen.etcd.quota import read_quota
 from imagegen.live.findings.context import (
     Finding,
     FindingContext,
@@ -19,8 +20,6 @@ from imagegen.pki.model import BACKDATED
 
 #: Share of its quota that a database may use without a warning.
 NEARLY_FULL = 0.8
-#: etcd's quota if none is set (etcd.io, dev-guide/limit).
-DEFAULT_QUOTA = 2 * 1024**3
 #: Seconds that a member may answer later than the fastest member. etcd's own alerts use the same
 #: limit for slow communication (etcd-io/etcd, contrib/mixin).
 SLOW = 0.15
@@ -49,8 +48,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
 def get_quota(context: FindingContext, probe: MemberProbe) -> int:
     """Return the size limit of a member's database in bytes, or -1 if it has none."""
     settings = context.known.cluster.settings(probe.member) if probe.member else {}
-    specified = int(settings.get("ETCD_QUOTA_BACKEND_BYTES", "0"))
-    return probe.metrics.quota or specified or DEFAULT_QUOTA
+    return probe.metrics.quota or read_quota(settings)
 
 
 def _check_size(context: FindingContext, probe: MemberProbe, status: Status) -> Iterator[Finding]:

@@ -1,0 +1,24 @@
+"""The size limit of a member's database (etcd.io, dev-guide/limit)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+#: The variable that sets the quota, in bytes.
+QUOTA = "ETCD_QUOTA_BACKEND_BYTES"
+#: etcd's quota if the variable is missing or 0.
+DEFAULT_QUOTA = 2 * 1024**3
+NO_QUOTA = -1
+
+
+def read_quota(settings: Mapping[str, str]) -> int:
+    """Return the quota in bytes that etcd has with these variables, or NO_QUOTA."""
+    return int(settings.get(QUOTA, "0")) or DEFAULT_QUOTA
+
+
+def format_quota(size: int) -> str:
+    """Format a number of bytes exactly, as a spec accepts it."""
+    for unit, factor in (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10)):
+        if size % factor == 0:
+            return f"{size // factor}{unit}"
+    return str(size)
