@@ -1,12 +1,14 @@
 #!/usr/bin/python3 -I
 """Install new certificates and CRLs from a web server, and report when they expire.
 
-imagegen-renewal.timer starts this program on every member. It does not trust the server, and checks
-each file. Members install certificates at random times within a day, so that a faulty publication
-does not reach all of them at once. Then each member connects to itself and to another member, and
-restores the old file if that fails.
+imagegen-renewal.timer starts this program on every member, and so does each start of etcd. It does
+not trust the server, and checks each file completely, because etcd may not be running. Members
+install certificates at random times within a day, so that a faulty publication does not reach all
+of them at once. Then each member connects to itself and to another member, and restores the old
+file if that fails.
 """
 
+import base64
 import hashlib
 import json
 import os
@@ -28,6 +30,8 @@ STATE = Path(os.environ["STATE_DIRECTORY"])
 #: failed.
 SCHEDULE = STATE / "schedule.json"
 DAY = 24 * 3600
+#: Seconds within which the timer starts this program again.
+NEXT_RUN = 1800
 SIZE_LIMIT = 1 << 20
 TRUST = ("-no-CApath", "-no-CAstore", "-CAfile")
 Files = dict[str, str]  # the path of a certificate or CRL, of its CA, and of a certificate's key
@@ -37,14 +41,47 @@ class RejectedError(Exception):
     """A published file cannot be used. The message is the reason in the metrics."""
 
 
-def openssl(*arguments: object, reason: str = "file") -> str:
+def openssl(*arguments: object, reason: str = "file", data: bytes = b"") -> str:
     """Run openssl and return its output, or raise RejectedError if it fails."""
     command = ["openssl", *map(str, arguments)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603
+    done = subprocess.run(command, input=data, capture_output=True, check=False)  # noqa: S603
     if done.returncode:
-        print(done.stderr.strip())
+        print(done.stderr.decode(errors="replace").strip())
         raise RejectedError(reason)
-    return done.stdout + done.stderr
+    return (done.stdout + done.stderr).decode(errors="replace")
+
+
+def is_exact(kind: str, der: bytes) -> bool:
+    """Tell whether the bytes are one certificate (x509) or CRL (crl), and nothing else.
+
+    openssl ignores bytes after the end and tolerates other encodings; etcd does not.
+    """
+    try:
+        lines = openssl(kind, "-inform", "DER", data=der).splitlines()
+    except RejectedError:
+        return False
+    return base64.b64decode("".join(lines[1:-1])) == der
+
+
+def is_intact_certificate(path: Path) -> bool:
+    """Tell whether etcd can read every certificate in a file. It reads only PEM."""
+    text = path.read_bytes()
+    blocks = re.findall(
+        rb"(?m)^-----BEGIN CERTIFICATE-----\r?\n([^-]+)-----END CERTIFICATE-----\r?$", text
+    )
+    try:
+        certificates = [base64.b64decode(b"".join(b.split()), validate=True) for b in blocks]
+    except ValueError:
+        return False
+    is_complete = 0 < len(blocks) == text.count(b"-----") / 4
+    return is_complete and all(is_exact("x509", der) for der in certificates)
+
+
+def is_signed_crl(path: Path, ca: str) -> bool:
+    """Tell whether this CA has signed a CRL."""
+    with suppress(RejectedError):
+        return "verify OK" in openssl("crl", "-inform", "DER", "-noout", "-in", path, *TRUST, ca)
+    return False
 
 
 def read_time(path: object, *options: str) -> float:
@@ -64,25 +101,34 @@ def is_newer_certificate(new: Path, present: Files) -> bool:
     if os.path.realpath(present["path"]) == os.path.realpath(present["key"]):
         # A script with new keys was interrupted. The file also contains the only copy of the key.
         raise RejectedError("key")
-    # PEM is the only format that etcd reads.
-    public_key = openssl("x509", "-inform", "PEM", "-noout", "-pubkey", "-in", new)
+    if not is_intact_certificate(new):
+        raise RejectedError("file")
+    public_key = openssl("x509", "-noout", "-pubkey", "-in", new)
     if public_key != openssl("pkey", "-pubout", "-in", present["key"]):
         raise RejectedError("key")
     openssl("x509", "-noout", "-checkend", "0", "-in", new, reason="expired")
     trust = (*TRUST, present["ca"], "-partial_chain", "-untrusted", new)
     for purpose in ("sslserver", "sslclient"):
         openssl("verify", *trust, "-purpose", purpose, new, reason="ca")
+    if not is_intact_certificate(Path(present["path"])):
+        return True
     if not read_names(present["path"]) <= read_names(new):
         raise RejectedError("names")
     return is_newer(read_time(present["path"]), read_time(new))
 
 
 def is_newer_crl(new: Path, present: Files) -> bool:
-    """Check that a CRL is from this member's CA, and tell whether it is newer."""
-    read = ("crl", "-inform", "DER", "-noout", "-in")
-    if "verify OK" not in openssl(*read, new, *TRUST, present["ca"]):
+    """Check that a CRL is from this member's CA; tell whether it is newer, or repairs the file."""
+    old = Path(present["path"])
+    if not is_exact("crl", new.read_bytes()):
+        raise RejectedError("file")
+    if not is_signed_crl(new, present["ca"]):
         raise RejectedError("ca")
-    numbers = [openssl(*read, path, "-crlnumber") for path in (present["path"], new)]
+    if not is_exact("crl", old.read_bytes()) or not is_signed_crl(old, present["ca"]):
+        return True
+    numbers = [
+        openssl("crl", "-inform", "DER", "-noout", "-crlnumber", "-in", path) for path in (old, new)
+    ]
     return is_newer(*(int(number.partition("=")[2], 16) for number in numbers))
 
 
@@ -149,9 +195,22 @@ def replace_file(path: Path, content: bytes) -> None:
     os.close(directory)
 
 
+def changes_subject(old: bytes, new: bytes) -> bool:
+    """Tell whether both files are certificates, with different subjects."""
+    with suppress(RejectedError):
+        before, after = (openssl("x509", "-noout", "-subject", data=text) for text in (old, new))
+        return before != after
+    return False
+
+
 def install(path: Path, content: bytes) -> None:
     """Replace a file that etcd reads for each connection, and restore it if connections fail."""
     old, working = path.read_bytes(), list(find_connections())
+    is_tested = any(url not in CONFIG["own_urls"] for url, _ in working)
+    if not is_tested and CONFIG["other_urls"] and changes_subject(old, content):
+        # Members and etcd's users are known by their common name. Only another member can tell
+        # whether a new one is accepted.
+        raise RejectedError("names")
     replace_file(path, content)
     for _ in range(3):
         if all(connects(*item) for item in working):
@@ -169,10 +228,12 @@ def is_time(name: str, content: bytes, expiry: float) -> bool:
     with suppress(OSError, ValueError):  # no file yet, or truncated by a power failure
         schedule = json.loads(SCHEDULE.read_text())
     digest, now = hashlib.sha256(content).hexdigest(), time.time()
-    later = now + random.uniform(0, max(0, min(DAY, (expiry - now) / 3)))  # noqa: S311
+    later = now + random.uniform(0, max(0, min(DAY, (expiry - now - NEXT_RUN) / 3)))  # noqa: S311
     if schedule.get(name, [""])[0] != digest:
         schedule[name] = [digest, later, ""]
     _, start, failure = schedule[name]
+    if expiry < now:  # an expired certificate is worth nothing, whatever failed before
+        start = now
     if now >= start:
         schedule[name] = [digest, later, "connection"]  # the failure to report later
     SCHEDULE.write_text(json.dumps(schedule))
@@ -185,7 +246,7 @@ def update(name: str, present: Files) -> None:
     """Install the published version of a file if it is valid and newer."""
     path, new = Path(present["path"]), STATE / "new"
     try:
-        with urlopen(f"{CONFIG['url']}/{name}", timeout=30) as response:  # noqa: S310
+        with urlopen(f"{CONFIG['url']}/{name}", timeout=10) as response:  # noqa: S310
             content = response.read(SIZE_LIMIT)
     except (OSError, HTTPException) as problem:
         print(f"{name}: {problem}")
@@ -194,8 +255,10 @@ def update(name: str, present: Files) -> None:
     if "key" not in present:
         if is_newer_crl(new, present):
             install(path, content)
-    elif is_newer_certificate(new, present) and is_time(name, content, read_time(path)):
-        install(path, content)
+    elif is_newer_certificate(new, present):
+        expiry = read_time(path) if is_intact_certificate(path) else 0
+        if is_time(name, content, expiry):
+            install(path, content)
 
 
 def read_times() -> Iterator[tuple[str, float]]:

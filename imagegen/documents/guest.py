@@ -30,8 +30,9 @@ ETCD = "/usr/local/bin/etcd"
 RELEASES = "/opt/etcd"
 #: The programs of a release: links like ETCD.
 PROGRAMS = (ETCD, "/usr/local/bin/etcdctl", "/usr/local/bin/etcdutl")
-#: In this file, first boot sets cloud-init's datasources for boots without the seed.
-DATASOURCES = "/etc/cloud/cloud.cfg.d/99-imagegen.cfg"
+#: In this file, first boot sets cloud-init's datasources for boots without the seed. The last
+#: file counts, and images have names such as 99_nocloud.cfg.
+DATASOURCES = "/etc/cloud/cloud.cfg.d/zz-imagegen.cfg"
 CONSOLE = "/dev/console"
 BACKUP_PROGRAM = "/usr/local/lib/imagegen/backup"
 BACKUP_CONFIG = "/etc/imagegen/backup.json"
@@ -45,6 +46,7 @@ BACKUP_KEY = "/etc/imagegen/backup-client-key.pem"
 RENEWAL_PROGRAM = "/usr/local/lib/imagegen/renew"
 RENEWAL_CONFIG = "/etc/imagegen/renewal.json"
 RENEWAL_SERVICE = "/etc/systemd/system/imagegen-renewal.service"
+RENEWAL_DROPIN = "/etc/systemd/system/etcd.service.d/05-imagegen-renewal.conf"
 RENEWAL_TIMER = "/etc/systemd/system/imagegen-renewal.timer"
 #: The directory in which node exporter looks for metrics files (Debian's and Ubuntu's default).
 METRICS = "/var/lib/prometheus/node-exporter"

@@ -110,6 +110,7 @@ TIMER_FILES: Mapping[str, tuple[GuestPath, ...]] = {
         "renewal": {
             guest.RENEWAL_TIMER: "the timer for certificates",
             guest.RENEWAL_SERVICE: "the unit for certificates",
+            guest.RENEWAL_DROPIN: "the drop-in that renews certificates before etcd starts",
             guest.RENEWAL_PROGRAM: "the certificate program",
             guest.RENEWAL_CONFIG: "the certificate program's configuration",
         },

@@ -66,6 +66,8 @@ def render_renewal_files(
     for path, required in units.items():
         name = f"{path.rpartition('/')[2]}.j2"
         files[path] = templates.render_checked(name, parse_unit, required, **context)
+    if plan.url:
+        files[guest.RENEWAL_DROPIN] = templates.render("etcd-renewal.conf.j2")
     return files
 
 

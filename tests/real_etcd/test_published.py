@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import ssl
 import sys
 import time
 from collections.abc import Iterator
@@ -215,6 +216,62 @@ def test_members_install_a_published_crl_at_once(etcd, tmp_path):
         assert not cluster.try_as("reader")
 
 
+def test_files_are_checked_completely_while_etcd_is_stopped(etcd, tmp_path):
+    """Reject what openssl tolerates and etcd does not, and replace a damaged file."""
+    with running(tmp_path, etcd, "{layout: lab}") as lab, serve(lab, tmp_path):
+        cluster, member = Cluster(tmp_path, lab), lab.members[0]
+        cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "writer")
+        cluster.apply_all("revoke")
+        cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
+        publish(lab, "--before", "2000")
+        for stopped in lab.members:
+            stopped.stop()
+        crl, leaf = (
+            tmp_path / "www/small" / name
+            for name in ("client-crl.der", "members/small-1/member.pem")
+        )
+        good = {path: path.read_bytes() for path in (crl, leaf)}
+        installed = {name: read(member, name) for name in ("client-crl.der", "kubernetes.pem")}
+        longer = ssl.PEM_cert_to_DER_cert(good[leaf].decode()) + b"\0"
+        for damaged_crl, damaged_leaf in (
+            (good[crl] + b"\n", ssl.DER_cert_to_PEM_cert(longer).encode()),
+            (b"\x30\x83\0" + good[crl][2:], good[leaf] + good[leaf][:300]),
+        ):
+            crl.write_bytes(damaged_crl)
+            leaf.write_bytes(damaged_leaf)
+            assert fetch(member) == dict.fromkeys(installed, "file")
+            assert {name: read(member, name) for name in installed} == installed
+
+        # An earlier version has installed a damaged file with the newest number.
+        crl.write_bytes(good[crl])
+        leaf.write_bytes(
+            sign_again(
+                member.folder / "etc/etcd/kubernetes.pem",
+                tmp_path / "pki/small",
+                ca="ca",
+                common_name="stranger",
+            )
+        )
+        (member.folder / "etc/etcd/client-crl.der").write_bytes(good[crl] + b"\n")
+        fetch(member)
+        hurry(member)
+        assert fetch(member) == {"kubernetes.pem": "names"}
+        assert read(member, "client-crl.der") == good[crl]
+        leaf.write_bytes(good[leaf])
+        (member.folder / "etc/etcd/kubernetes.pem").write_bytes(b"")
+        assert fetch(member) == {}
+        for stopped in lab.members:
+            stopped.start()
+        lab.wait_until_healthy()
+
+
+def hurry(member: Member) -> None:
+    """Let the next run install the certificates that are waiting for their random time."""
+    schedule = member.folder / "var/lib/imagegen-renewal/schedule.json"
+    entries = json.loads(schedule.read_text()).items()
+    schedule.write_text(json.dumps({name: [entry[0], 0, ""] for name, entry in entries}))
+
+
 def test_a_booted_member_renews_its_certificates(tmp_path):
     """Enable the timer as first boot does, and run the unit with its restrictions."""
     served = tmp_path / "served"
@@ -232,14 +289,43 @@ def test_a_booted_member_renews_its_certificates(tmp_path):
             *("certs", "renew", "cluster.yaml", "--before", "2000", "--publish", "served/published")
         )
         assert done.returncode == 0, done.stderr
-        schedule = member.folder / "var/lib/imagegen-renewal/schedule.json"
         for _ in range(2):
             done = member.run("systemctl", "start", "imagegen-renewal")
             assert done.returncode == 0, member.run("journalctl", "-u", "imagegen-renewal").stdout
-            entries = json.loads(schedule.read_text()).items()
-            schedule.write_text(json.dumps({name: [entry[0], 0, ""] for name, entry in entries}))
+            hurry(member)
         for file in (served / "published/small/members/small-1").iterdir():
             assert read(member, file.name) == file.read_bytes()
         metrics = (member.folder / guest.METRICS.lstrip("/") / "imagegen_renewal.prom").read_text()
         assert metrics.count('reason=""} 0') == 2
+        lab.wait_until_healthy()
+
+
+def test_members_that_were_off_renew_expired_certificates(tmp_path):
+    """Renew before etcd starts, although no member has a quorum; never keep etcd from starting."""
+    served = tmp_path / "served"
+    served.mkdir()
+    offer(served, package("3.4"), package("3.4", "etcd-client"))
+    spec = spec_of_debian(12) + "renewal: {url: 'http://192.0.2.1:8080/published'}\n"
+    with booted(spec, "3.4", tmp_path, served, Packaged) as lab:
+        lab.etcdctl("put", "before", "kept")
+        for member in lab.members:
+            member.stop()
+            for name, ca in (("server.pem", "client-ca"), ("peer.pem", "peer-ca")):
+                path = member.folder / "etc/etcd" / name
+                path.write_bytes(sign_again(path, tmp_path / "pki/small", ca=ca, days=-0.001))
+        done = lab.imagegen("certs", "renew", "cluster.yaml", "--publish", "served/published")
+        assert done.returncode == 0, done.stderr
+        for member in lab.members:
+            member.start()
+        lab.wait_until_healthy()
+        assert lab.etcdctl("get", "before", "--print-value-only") == "kept"
+
+        # A renewal that never ends, as with a server that sends a byte now and then.
+        member = lab.members[0]
+        dropin = member.folder / "etc/systemd/system/imagegen-renewal.service.d/hang.conf"
+        dropin.parent.mkdir()
+        dropin.write_text("[Service]\nExecStartPre=/bin/sleep infinity\n")
+        member.run("systemctl", "daemon-reload")
+        assert member.run("systemctl", "restart", "etcd", timeout=120).returncode == 0
+        assert member.run("systemctl", "is-active", "imagegen-renewal").stdout == "activating\n"
         lab.wait_until_healthy()
