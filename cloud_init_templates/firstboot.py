@@ -318,7 +318,7 @@ def ignore_missing_seed(config: dict[str, Any]) -> None:
     listed, it looks for each of them, and stays off if it finds neither.
     """
     if is_seed_detachable(config):
-        path = locate(config, "etc/cloud/cloud.cfg.d/99-imagegen.cfg")
+        path = locate(config, "etc/cloud/cloud.cfg.d/zz-imagegen.cfg")
         write_file(path, "datasource_list: [ NoCloud, ConfigDrive ]\n")
 
 
@@ -326,7 +326,7 @@ def is_seed_detachable(config: dict[str, Any]) -> bool:
     """Tell whether cloud-init read its documents from a disk that can be detached."""
     path = locate(config, "var/lib/cloud/instance/datasource")
     source = path.read_text() if path.exists() else ""
-    return "DataSourceNoCloud" in source and "/dev/" in source
+    return ("NoCloud" in source or "ConfigDrive" in source) and "/dev/" in source
 
 
 def locate(config: dict[str, Any], path: str) -> Path:

@@ -18,6 +18,12 @@ from imagegen.spec.model import Install, Spec
 _DEFAULTS = {"owner": "root:root", "permissions": "0644"}
 #: The home directory of user etcd in Debian's package.
 _HOME = "/var/lib/etcd"
+#: If an image lists only one datasource and None, cloud-init treats a machine without its seed as a
+#: new one, and replaces its network settings. With two it looks for them, and stays off.
+_IGNORE_MISSING_SEED = (
+    "if grep -Eqs '(NoCloud|ConfigDrive).*/dev/' /var/lib/cloud/instance/datasource; then "
+    f"echo 'datasource_list: [NoCloud, ConfigDrive]' >{guest.DATASOURCES}; fi"
+)
 
 
 def check_plain_support(spec: Spec, feature: str) -> None:
@@ -74,6 +80,7 @@ def compose_steps(spec: Spec) -> dict[str, list[str]]:
     private = list(list_private_files(spec))
     release = list(_list_release_commands(install))
     steps = {
+        "seed": [_IGNORE_MISSING_SEED],
         "check": ["set -e"] if release else [],
         "release": release,
         "data": [shlex.join(["install", "-d", "-o", user, "-g", user, "-m", "0700", *directories])]

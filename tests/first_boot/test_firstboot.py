@@ -71,6 +71,7 @@ def test_it_runs_on_every_guest() -> None:
     [
         ("DataSourceNoCloud: DataSourceNoCloud [seed=/dev/sr0][dsmode=net]\n", True),
         ("DataSourceNoCloud: DataSourceNoCloud [seed=/var/lib/cloud/seed/nocloud]\n", False),
+        ("DataSourceConfigDrive: DataSourceConfigDrive [net,ver=2][source=/dev/vdb]\n", True),
         ("DataSourceEc2Local: DataSourceEc2Local\n", False),
         (None, False),
     ],
@@ -83,7 +84,7 @@ def test_cloud_init_tolerates_a_detached_seed(
     alone.configure(addresses=["192.0.2.77"])
     if source:
         write(alone.root / "var/lib/cloud/instance/datasource", source)
-    listing = alone.root / "etc/cloud/cloud.cfg.d/99-imagegen.cfg"
+    listing = alone.root / "etc/cloud/cloud.cfg.d/zz-imagegen.cfg"
     listing.parent.mkdir(parents=True)
     process = alone.run()
     eventually(lambda: "192.0.2.77" in alone.result.get("reason", ""))
