@@ -42,6 +42,7 @@ from imagegen.build.store_guard import check_store_matches, check_store_may_be_c
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.templates import Templates
 from imagegen.store.identity import build_record
+from imagegen.store.member_programs import check_member_programs
 from imagegen.store.store import Store
 
 
@@ -109,6 +110,7 @@ def build_cluster(loaded: LoadedSpec, options: Options) -> BuiltCluster:
             *prepared.problems,
             *packaged.warnings,
             *unapplied,
+            *check_member_programs(spec, build_record(cluster, record)),
             *check_served_software(cluster, prepared.pki, options.served),
             *collect_notes(loaded, options.now),
         ),

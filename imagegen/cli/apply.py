@@ -40,16 +40,21 @@ def apply(
     loaded, options = load_spec_and_options(
         spec, now, pki=pki, output=output, templates=templates, members=members
     )
-    delivery = apply_settings(loaded, options, directory=directory)
+    delivery = apply_settings(loaded, options, directory=directory, record=not ssh)
     print_problems(delivery.problems)
     for name in delivery.members:
         print(f"wrote {delivery.directory / name / SCRIPT}")
     if ssh:
         from imagegen.cli.rollout import open_rollout, print_rebuild
+        from imagegen.store.member_programs import record_applied_programs
+        from imagegen.store.store import Store
 
         arguments = ("restart",) if restart else ()
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(delivery.directory, delivery.members, *arguments)
+        store = Store(options.pki, loaded.spec.cluster)
+        with store.lock():
+            record_applied_programs(store, delivery.members, at=options.now)
         print_rebuild(spec, options)
         return
     print(f"""

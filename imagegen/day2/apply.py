@@ -27,6 +27,7 @@ from imagegen.documents.output_names import APPLY
 from imagegen.documents.templates import Templates
 from imagegen.etcd.variable_combinations import find_renamed_variables
 from imagegen.etcd.variables import SETTINGS
+from imagegen.store.member_programs import record_applied_programs
 from imagegen.store.store import Store
 
 
@@ -39,9 +40,13 @@ class SettingsDelivery(ResultWithProblems):
 
 
 def apply_settings(
-    loaded: LoadedSpec, options: Options, *, directory: Path | None = None
+    loaded: LoadedSpec, options: Options, *, directory: Path | None = None, record: bool = True
 ) -> SettingsDelivery:
-    """Write a script with the spec's settings for each member, or for those in ``options``."""
+    """Write a script with the spec's settings for each member, or for those in ``options``.
+
+    The scripts also update imagegen's programs on the members. With ``record``, the store records
+    this at once, because it cannot learn when the operator runs them.
+    """
     store = Store(options.pki, loaded.spec.cluster)
     with store.open_locked() as stored:
         prepared = prepare_without_signing(loaded, options, stored)
@@ -68,9 +73,12 @@ def apply_settings(
             )
         target = directory or build_directory / APPLY
         delivery.write_deliveries(cluster, deliveries, target, templates)
+        names = tuple(item.member.name for item in deliveries)
+        if record:
+            record_applied_programs(store, names, at=options.now)
     return SettingsDelivery(
         directory=target,
-        members=tuple(item.member.name for item in deliveries),
+        members=names,
         problems=(*prepared.problems, *changes.find_unchangeable_settings(differences)),
     )
 

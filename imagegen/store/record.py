@@ -163,8 +163,25 @@ class DataLost:
     accepted: bool = False
 
 
+@frozen
+class ProgramsApplied:
+    """`imagegen apply` has updated a member's programs, or has written the script that does so."""
+
+    KIND: ClassVar = "programs-applied"
+
+    at: datetime
+    name: str
+    imagegen_version: str
+
+
 Event: TypeAlias = (
-    SnapshotRestored | MemberAdded | MemberRemoved | MemberPromoted | ObservedStatus | DataLost
+    SnapshotRestored
+    | MemberAdded
+    | MemberRemoved
+    | MemberPromoted
+    | ObservedStatus
+    | DataLost
+    | ProgramsApplied
 )
 
 
@@ -244,7 +261,9 @@ class ClusterRecord:
     @property
     def has_run(self) -> bool:
         """Return whether an event shows that the cluster has run."""
-        return any(not isinstance(event, SnapshotRestored) for event in self.events)
+        return any(
+            not isinstance(event, SnapshotRestored | ProgramsApplied) for event in self.events
+        )
 
     @property
     def current_members(self) -> dict[str, RecordedMember]:

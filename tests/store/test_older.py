@@ -44,7 +44,10 @@ CHANGED = {
         "first boot's files": "digests of the program",
         "user-data bootcmd": "clearer messages",
     },
-    "0.2.0+457a81a": {},
+    "0.2.0+457a81a": {
+        "/usr/local/lib/imagegen/firstboot": "it ignores the files of other users",
+        "first boot's files": "digests of the program",
+    },
 }
 #: Files that have other comments, which `imagegen diff` ignores.
 REWORDED = dict.fromkeys(
