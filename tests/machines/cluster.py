@@ -98,19 +98,19 @@ class Cluster:
         directory: Path,
         found: set[Software],
     ) -> None:
-        self.network, self.client = network, output / "client"
+        self.network, self.output, self.client = network, output, output / "client"
         self.found = found
         """What its members ran whenever it was whole."""
         manifest = json.loads((output / "manifest.json").read_text())
         self.cluster_id: str = manifest["cluster_id"]
         self.members: list[Member] = []
-        for entry in manifest["members"]:
+        for number, entry in enumerate(manifest["members"], start=1):
             documents = output / "members" / entry["name"]
             machine = Machine(
                 directory / entry["name"],
                 image,
                 network,
-                mac=_read_mac(documents / "network-config"),
+                mac=_read_mac(documents / "network-config") or f"52:54:00:00:00:{number:02x}",
                 seed=_find_file(documents / "seed.iso"),
                 keys=_find_file(documents / "keys.iso"),
             )
@@ -200,7 +200,7 @@ def _find_file(path: Path) -> Path | None:
     return path if path.exists() else None
 
 
-def _read_mac(network_config: Path) -> str:
-    """Return the MAC address of a member's first NIC, or a default if its documents have none."""
+def _read_mac(network_config: Path) -> str | None:
+    """Return the MAC address of a member's first NIC, if its documents have one."""
     match = re.search(r"\b(?:[0-9a-f]{2}:){5}[0-9a-f]{2}\b", network_config.read_text())
-    return match[0] if match else "52:54:00:00:00:01"
+    return match[0] if match else None

@@ -17,6 +17,7 @@ PACKAGES = (
     "dnsmasq-base",  # DHCP, for seeds from a web server
     "e2fsprogs",  # mke2fs and debugfs, for disks without loop devices
     "etcd-client",
+    "fdisk",  # sfdisk, for disks with partitions
     "genisoimage",  # seeds for guests that test the suite itself
     "iproute2",
     "mmdebstrap",

@@ -1,15 +1,18 @@
 """Create disk images for the guests from Debian's packages.
 
 QEMU loads the kernel itself, without a bootloader, and loads it again after a reset. So the disk is
-a plain ext4 file system, which needs neither partitions nor loop devices.
+a plain ext4 file system, which needs neither partitions nor loop devices. `cloud_image` creates
+disks with a bootloader.
 """
 
+import fcntl
 import hashlib
 import os
 import shutil
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Self
@@ -21,7 +24,6 @@ from .architecture import AMD64, Architecture
 from .host import BootError, run, run_foreign_programs
 from .network import PACKAGE_SOURCE
 
-# Applied one after another to a new root directory.
 SCRIPTS = (Path(__file__).with_name("guest.sh"), lab.SCRIPT)
 
 UNUSED_AFTER = 7 * 24 * 3600.0
@@ -69,10 +71,12 @@ class Image:
 
     path: Path
     release: Release
+    has_bootloader: bool = False
+    """Whether the disk has partitions and GRUB. Otherwise QEMU loads kernel and initrd."""
 
     @property
     def disk(self) -> Path:
-        """Return the raw root file system; machines write to overlays of it."""
+        """Return the raw disk; machines write to overlays of it."""
         return self.path / "disk.raw"
 
     @property
@@ -124,69 +128,99 @@ def get_cache_directory() -> Path:
 
 def build_image(release: Release, mirror: DebianMirror, cache: Path) -> Image:
     """Return the release's image, from the cache if its recipe has not changed."""
-    sources = mirror.list_sources(release.codename)
-    settings = {
-        "PACKAGE_SOURCE": PACKAGE_SOURCE,
-        "INSTALLABLE": " ".join(INSTALLABLE),
-        "DATASOURCES": release.architecture.datasources,
-        "DEVICE": "/dev/vda",
-    }
-    bootstrap = (
-        "mmdebstrap",
-        "--mode=root",
-        "--variant=minbase",
-        "--format=directory",
-        f"--architectures={release.architecture.name}",
-        f"--include={','.join(release.packages)}",
+    system = SystemRecipe(
+        release=release,
+        sources=mirror.list_sources(release.codename),
+        packages=release.packages,
+        scripts=SCRIPTS,
+        settings={
+            "INSTALLABLE": " ".join(INSTALLABLE),
+            "DATASOURCES": release.architecture.datasources,
+            "DEVICE": "/dev/vda",
+        },
     )
-    # Without lazy initialization, the kernel does not do it during first boot.
-    mke2fs = ("mke2fs", "-q", "-t", "ext4", "-E", "lazy_itable_init=0,lazy_journal_init=0")
-    # The image does not depend on the path of this checkout.
-    recipe = (
-        *sources,
-        *settings.items(),
-        *bootstrap,
-        *mke2fs,
-        *(script.read_text() for script in SCRIPTS),
-    )
-    digest = hashlib.sha256(repr(recipe).encode()).hexdigest()[:12]
-    image = Image(cache / f"{release.name}-{digest}", release)
-    if image.path.exists():
-        os.utime(image.path)
-        return image
 
-    cache.mkdir(parents=True, exist_ok=True)
-    _forget_unused(cache, release)
-    with tempfile.TemporaryDirectory(dir=cache, prefix="new-") as new:
-        root, work = Path(new) / "root", replace(image, path=Path(new) / "image")
-        pool = work.packages / release.codename
+    def create(folder: Path) -> None:
+        image = Image(folder, release)
+        with system.install(image) as root:
+            (kernel,) = root.glob("boot/vmlinuz-*")
+            (initrd,) = root.glob("boot/initrd.img-*")
+            shutil.copy(kernel, image.kernel)
+            shutil.copy(initrd, image.initrd)
+            format_root(root, image.disk, size="4G")
+
+    return Image(get_cached(cache, release.name, system.describe(), create), release)
+
+
+@dataclass(frozen=True, kw_only=True)
+class SystemRecipe:
+    """How mmdebstrap creates a root directory, and the package source for it."""
+
+    release: Release
+    sources: tuple[str, ...]
+    packages: tuple[str, ...]
+    scripts: tuple[Path, ...]
+    """Applied one after another to the new root directory."""
+    settings: Mapping[str, str]
+    """The environment of the scripts."""
+
+    def describe(self) -> tuple[object, ...]:
+        """Return all that the system depends on, which the path of this checkout is not part of."""
+        scripts = (script.read_text() for script in self.scripts)
+        return (*self.sources, *self.packages, *self.settings.items(), PACKAGE_SOURCE, *scripts)
+
+    @contextmanager
+    def install(self, image: Image) -> Iterator[Path]:
+        """Fill the image's package source, and yield a temporary root directory."""
+        pool = image.packages / self.release.codename
         pool.mkdir(parents=True)
-        with run_foreign_programs(release.architecture):
-            run(
-                # In its own mount namespace, so that a killed run leaves no mounts in a deleted
-                # folder.
-                *("unshare", "--mount"),
-                *bootstrap,
-                *(f"--customize-hook={script}" for script in SCRIPTS),
-                release.codename,
-                str(root),
-                *sources,
-                env=os.environ | settings | {"POOL": str(pool)},
-                timeout=1800,
-            )
-        (kernel,) = root.glob("boot/vmlinuz-*")
-        (initrd,) = root.glob("boot/initrd.img-*")
-        shutil.copy(kernel, work.kernel)
-        shutil.copy(initrd, work.initrd)
-        run(*mke2fs, "-d", str(root), str(work.disk), "4G", timeout=300)
-        # Another run may have created the same image in the meantime.
-        if not image.path.exists():
-            work.path.rename(image.path)
-    return image
+        settings = {**self.settings, "PACKAGE_SOURCE": PACKAGE_SOURCE, "POOL": str(pool)}
+        with tempfile.TemporaryDirectory(dir=image.path.parent) as folder:
+            root = Path(folder, "root")
+            with run_foreign_programs(self.release.architecture):
+                run(
+                    # In its own mount namespace, so that a killed run leaves no mounts in a deleted
+                    # folder.
+                    *("unshare", "--mount"),
+                    *("mmdebstrap", "--mode=root", "--variant=minbase", "--format=directory"),
+                    f"--architectures={self.release.architecture.name}",
+                    f"--include={','.join(self.packages)}",
+                    *(f"--customize-hook={script}" for script in self.scripts),
+                    *(self.release.codename, str(root), *self.sources),
+                    env=os.environ | settings,
+                    timeout=1800,
+                )
+            yield root
 
 
-def _forget_unused(cache: Path, release: Release) -> None:
+def format_root(root: Path, disk: Path, *, size: str, offset: int = 0) -> None:
+    """Create a file system with the files of a root directory, ``offset`` bytes into a disk."""
+    # Without lazy initialization, the kernel does not do it during first boot.
+    options = f"lazy_itable_init=0,lazy_journal_init=0,offset={offset}"
+    run("mke2fs", "-qF", "-t", "ext4", "-E", options, "-d", str(root), str(disk), size, timeout=600)
+
+
+def get_cached(cache: Path, name: str, recipe: object, create: Callable[[Path], None]) -> Path:
+    """Return the folder of a recipe in the cache. If it is missing, ``create`` fills a new one."""
+    path = cache / f"{name}-{hashlib.sha256(repr(recipe).encode()).hexdigest()[:12]}"
+    cache.mkdir(parents=True, exist_ok=True)
+    with (cache / f".{name}.lock").open("w") as lock:
+        # Another run may be creating the same image.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if path.exists():
+            os.utime(path)
+            return path
+        _forget_unused(cache, name)
+        with tempfile.TemporaryDirectory(dir=cache, prefix="new-") as folder:
+            new = Path(folder, "image")
+            new.mkdir()
+            create(new)
+            new.rename(path)
+    return path
+
+
+def _forget_unused(cache: Path, name: str) -> None:
     """Delete images of earlier recipes that no running test can still use."""
-    for path in cache.glob(f"{release.codename}-*"):
+    for path in cache.glob(f"{name}-*"):
         if time.time() - path.stat().st_mtime > UNUSED_AFTER:
             shutil.rmtree(path)

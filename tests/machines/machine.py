@@ -8,7 +8,7 @@ import secrets
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -24,6 +24,12 @@ from .network import Network
 #: MiB for each machine.
 MEMORY = 512
 CRASH = re.compile(r"Kernel panic|Oops:|Out of memory: Killed process")
+#: QEMU's options for the guest agent, whose socket is in the machine's folder.
+AGENT_OPTIONS = (
+    *("-device", "virtio-serial-pci"),
+    *("-chardev", "socket,id=agent,path=agent.sock,server=on,wait=off"),
+    *("-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"),
+)
 
 
 class GuestCrashedError(BootError):
@@ -197,7 +203,9 @@ class Machine(lab.VirtualMachine):
         """A further disk that is only read."""
         self.serial: str | None = None
         """What its firmware says is its serial number (SMBIOS type 1)."""
-        self.image = image
+        self.options: Sequence[str] = ()
+        """More options for QEMU, which override the usual ones."""
+        self.image, self.mac = image, mac
         self._cards = {network.add_port(): mac}
         self._process: int | None = None
         self.powered_on = 0.0
@@ -253,8 +261,11 @@ class Machine(lab.VirtualMachine):
         """Power on the machine without waiting."""
         assert not self._process, f"{self.name} is on"
         self.powered_on = time.monotonic()
-        super().power_on(at=at)
+        self._start(at)
         self._process, self.console = self.process, Console(self)
+
+    def _start(self, at: datetime | None) -> None:
+        super().power_on(at=at)
 
     def power_off(self) -> None:
         """Cut the power: data that the guest has not written to its disks is lost."""
@@ -351,13 +362,12 @@ class Machine(lab.VirtualMachine):
         command = [
             *(f"qemu-system-{kind.machine}", "-name", self.name, "-m", str(MEMORY)),
             *("-machine", f"{kind.board},accel={kind.accelerator}", "-cpu", kind.cpu),
-            *("-kernel", str(self.image.kernel), "-initrd", str(self.image.initrd)),
-            *("-append", kind.kernel_arguments),
             *lab.list_hardware_options(self._cards),
-            *("-device", "virtio-serial-pci"),
-            *("-chardev", "socket,id=agent,path=agent.sock,server=on,wait=off"),
-            *("-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"),
+            *AGENT_OPTIONS,
         ]
+        if not self.image.has_bootloader:
+            command += ["-kernel", str(self.image.kernel), "-initrd", str(self.image.initrd)]
+            command += ["-append", kind.kernel_arguments]
         if self.serial:
             command += ["-smbios", f"type=1,serial={self.serial}"]
         if self.data_disk:
@@ -372,7 +382,7 @@ class Machine(lab.VirtualMachine):
                 f"driver=raw,node-name=keys,read-only=on,file.driver=file,file.filename={self.keys}"
             )
             command += ["-blockdev", node, "-device", "virtio-blk-pci,drive=keys,id=keys-disk"]
-        return command
+        return [*command, *self.options]
 
 
 def _send(monitor: socket.socket, command: str, **arguments: object) -> dict[str, Any]:

@@ -20,7 +20,8 @@ from .host import TimedOutError, run, wait_for
 
 # The suite's address on the LAN; 10.240.0.1 is the gateway in the example.
 ADDRESSES = ("10.240.0.1/24", "fd00:240::1/64")
-PACKAGE_SOURCE = "http://10.240.0.1"
+HOST = "10.240.0.1"
+PACKAGE_SOURCE = f"http://{HOST}"
 
 _SERVE_TLS = """
 import functools, http.server, ssl, sys
@@ -128,13 +129,17 @@ class WebServer:
         """Return the server's URL for the guests."""
         return f"{'https' if self._pair else 'http'}://10.240.0.1:{self._port}"
 
+    @property
+    def arguments(self) -> tuple[str, ...]:
+        """Return the arguments for Python that run the server."""
+        folder, port = str(self._folder), str(self._port)
+        if self._pair:
+            return ("-c", _SERVE_TLS, folder, port, str(self._pair))
+        return ("-m", "http.server", port, "--bind", "::", "--directory", folder)
+
     def switch_on(self) -> None:
         """Start the server, and return when it answers."""
-        folder, port = str(self._folder), str(self._port)
-        serve = ("-m", "http.server", port, "--bind", "::", "--directory", folder)
-        if self._pair:
-            serve = ("-c", _SERVE_TLS, folder, port, str(self._pair))
-        self._server = self._network.spawn(sys.executable, *serve, log=self._log)
+        self._server = self._network.spawn(sys.executable, *self.arguments, log=self._log)
         ask = ("curl", "--silent", "--fail", "--insecure", "--output", "/dev/null", self.url)
         wait_for(
             lambda: self._network.client(*ask).returncode == 0,
