@@ -41,6 +41,10 @@ dpkg --root "$root" --listfiles apparmor | grep -x '/etc/apparmor.d/[^/]*' |
     while read -r path; do [ -d "$root$path" ] || rm -f "$root$path"; done
 rm -f "$root/var/lib/man-db/auto-update"
 
+# cloud-init looks for seeds before udev runs, so the initrd needs the drivers for CD drives.
+sed -i 's/^MODULES=.*/MODULES=most/' "$root/etc/initramfs-tools/conf.d/guest"
+chroot "$root" update-initramfs -u
+
 mkdir -p "$root/etc/default/grub.d"
 cat >"$root/etc/default/grub.d/90_guest.cfg" <<CFG
 GRUB_CMDLINE_LINUX="$KERNEL_ARGUMENTS"

@@ -1,8 +1,8 @@
 """Create disks like Debian's genericcloud images, which start through their own bootloader.
 
 They have a GPT, GRUB for BIOS, the packages of the official images, and cloud-init's default list
-of data sources. Unlike those images, they have no partition for UEFI, and their initrd has only the
-drivers for virtio disks. cloud.sh explains the other differences.
+of data sources. Unlike those images, they have no partition for UEFI. cloud.sh explains the other
+differences.
 """
 
 import shlex
