@@ -82,12 +82,6 @@ if TYPE_CHECKING:
     from typing import Any
 
     from imagegen.base.problems import ImagegenError, Problem
-    from imagegen.build.build import build_cluster, build_fleet
-    from imagegen.build.build import compare_cluster as compare
-    from imagegen.build.load import load_spec
-    from imagegen.build.options import Options, Start
-    from imagegen.build.prepare import prepare
-    from imagegen.build.snapshot import read_snapshot
     from imagegen.day2.apply import apply_settings
     from imagegen.day2.certificate_selection import RevocationRequest as RevocationRequest
     from imagegen.day2.member.change import (
@@ -112,9 +106,15 @@ if TYPE_CHECKING:
     from imagegen.inspection.seed.inspect import inspect_seed
     from imagegen.live.client import caller_as
     from imagegen.media.encodings import Encoding
-    from imagegen.spec.read import parse_spec
-    from imagegen.spec.reference import spec_schema
-    from imagegen.spec.secrets import Secrets
+    from imagegen.output.build import build_cluster, build_fleet
+    from imagegen.output.build import compare_cluster as compare
+    from imagegen.output.load import load_spec
+    from imagegen.output.options import Options, Start
+    from imagegen.output.prepare import prepare
+    from imagegen.output.snapshot import read_snapshot
+    from imagegen.specification.read import parse_spec
+    from imagegen.specification.reference import spec_schema
+    from imagegen.specification.secrets import Secrets
     from imagegen.targets.target import PayloadOptions
 
 
@@ -122,14 +122,14 @@ if TYPE_CHECKING:
 _SOURCES = {
     "ImagegenError": ("base.problems", "ImagegenError"),
     "Problem": ("base.problems", "Problem"),
-    "build_cluster": ("build.build", "build_cluster"),
-    "build_fleet": ("build.build", "build_fleet"),
-    "compare": ("build.build", "compare_cluster"),
-    "load_spec": ("build.load", "load_spec"),
-    "Options": ("build.options", "Options"),
-    "Start": ("build.options", "Start"),
-    "prepare": ("build.prepare", "prepare"),
-    "read_snapshot": ("build.snapshot", "read_snapshot"),
+    "build_cluster": ("output.build", "build_cluster"),
+    "build_fleet": ("output.build", "build_fleet"),
+    "compare": ("output.build", "compare_cluster"),
+    "load_spec": ("output.load", "load_spec"),
+    "Options": ("output.options", "Options"),
+    "Start": ("output.options", "Start"),
+    "prepare": ("output.prepare", "prepare"),
+    "read_snapshot": ("output.snapshot", "read_snapshot"),
     "apply_settings": ("day2.apply", "apply_settings"),
     "add_member": ("day2.member.change", "add_member"),
     "plan_addition": ("day2.member.change", "plan_addition"),
@@ -156,9 +156,9 @@ _SOURCES = {
     "inspect_seed": ("inspection.seed.inspect", "inspect_seed"),
     "caller_as": ("live.client", "caller_as"),
     "Encoding": ("media.encodings", "Encoding"),
-    "parse_spec": ("spec.read", "parse_spec"),
-    "spec_schema": ("spec.reference", "spec_schema"),
-    "Secrets": ("spec.secrets", "Secrets"),
+    "parse_spec": ("specification.read", "parse_spec"),
+    "spec_schema": ("specification.reference", "spec_schema"),
+    "Secrets": ("specification.secrets", "Secrets"),
     "PayloadOptions": ("targets.target", "PayloadOptions"),
 }
 

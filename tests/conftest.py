@@ -14,7 +14,7 @@ from hypothesis import settings
 
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
-from imagegen.spec.read import parse_spec
+from imagegen.specification.read import parse_spec
 from tests.helpers.network_guard import install_network_guard
 
 pytest_plugins = ["tests.real_etcd.versions"]

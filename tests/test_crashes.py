@@ -23,13 +23,13 @@ import pytest
 
 from imagegen.base.files import replace_file
 from imagegen.base.problems import ImagegenError, Problem
-from imagegen.build.build import build_cluster
-from imagegen.build.load import LoadedSpec, load_spec
-from imagegen.build.options import Options
 from imagegen.day2 import renew as renewal
 from imagegen.day2 import revoke as revocation
 from imagegen.day2.rotate_ca import rotate_ca
 from imagegen.inspection.path_check import check_path
+from imagegen.output.build import build_cluster
+from imagegen.output.load import LoadedSpec, load_spec
+from imagegen.output.options import Options
 from imagegen.pki.certificate_checks import check_authority, check_credential
 from imagegen.pki.model import Leaf, Pki, Role
 from imagegen.pki.pem import parse_certificates, parse_private_key

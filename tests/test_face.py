@@ -54,7 +54,7 @@ def test_import_loads_no_libraries():
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     )
     loaded = set(done.stdout.split())
-    assert not loaded & {"cryptography", "jinja2", "yaml", "typer", "imagegen.build"}
+    assert not loaded & {"cryptography", "jinja2", "yaml", "typer", "imagegen.output"}
 
 
 def test_example_in_the_docstring_works(tmp_path):

@@ -15,8 +15,8 @@ from tests.conftest import ROOT
 
 #: The stages, in the order in which data goes through them.
 STAGES = (
-    "_version", "base", "etcd", "media", "spec", "cluster", "pki", "store", "documents",
-    "targets", "build", "inspection", "live", "day2", "lab", "cli", "__main__",
+    "_version", "base", "etcd", "media", "specification", "cluster", "pki", "store", "documents",
+    "targets", "output", "inspection", "live", "day2", "lab", "cli", "__main__",
 )  # fmt: skip
 PUBLIC_API = "imagegen"
 CONTRIBUTING = (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8")
@@ -107,12 +107,18 @@ def test_diagram_in_contributing_matches_the_imports():
 @pytest.mark.parametrize(
     ("source", "expected"),
     [
-        ("from imagegen.spec.model import Spec", {"imagegen.spec.model"}),
+        ("from imagegen.specification.model import Spec", {"imagegen.specification.model"}),
         ("from imagegen.documents import guest", {"imagegen.documents.guest"}),
-        ("import imagegen.spec.model", {"imagegen.spec.model"}),
+        ("import imagegen.specification.model", {"imagegen.specification.model"}),
         ("from imagegen import parse_spec", {"imagegen"}),
-        ("def late():\n    from imagegen.spec.model import Spec", {"imagegen.spec.model"}),
-        ("if TYPE_CHECKING:\n    from imagegen.spec.model import Spec", {"imagegen.spec.model"}),
+        (
+            "def late():\n    from imagegen.specification.model import Spec",
+            {"imagegen.specification.model"},
+        ),
+        (
+            "if TYPE_CHECKING:\n    from imagegen.specification.model import Spec",
+            {"imagegen.specification.model"},
+        ),
         ("from pathlib import Path", set()),
     ],
 )

@@ -27,8 +27,8 @@ from imagegen.media.nocloud import build_seed
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki
 from imagegen.pki.pem import parse_certificates
-from imagegen.spec.read import parse_spec
-from imagegen.spec.setting_types import SIZE
+from imagegen.specification.read import parse_spec
+from imagegen.specification.setting_types import SIZE
 from tests.conftest import NOW, make_cluster, require_program
 from tests.helpers.cloud_init import VERSIONS, run_in
 

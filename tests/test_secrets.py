@@ -322,10 +322,10 @@ imagegen.cli.entry.main()
 #: Functions with private keys among their arguments, and commands that call them.
 FUNCTIONS_WITH_KEYS = {
     "imagegen.store.store:Store.save": "build embed.yaml --force",
-    "imagegen.build.prepare:prepare_with_store": "build embed.yaml --force",
-    "imagegen.build.packaging:render_node": "build embed.yaml --force",
-    "imagegen.build.build:write_artifacts": "build embed.yaml --new-cluster --force",
-    "imagegen.build.packaging:build_manifest": "build split.yaml --force",
+    "imagegen.output.prepare:prepare_with_store": "build embed.yaml --force",
+    "imagegen.output.packaging:render_node": "build embed.yaml --force",
+    "imagegen.output.build:write_artifacts": "build embed.yaml --new-cluster --force",
+    "imagegen.output.packaging:build_manifest": "build split.yaml --force",
     "imagegen.pki.issue:Signer": "build changed.yaml --new-cluster --force",
     "imagegen.day2.certificates:find_certificate_faults": "certs renew embed.yaml --new-keys",
     "imagegen.day2.delivery:write_deliveries": "certs renew embed.yaml --new-keys",

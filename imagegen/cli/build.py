@@ -24,9 +24,9 @@ from imagegen.documents.output_names import Software
 from imagegen.media.encodings import Encoding
 
 if TYPE_CHECKING:
-    from imagegen.build.build import FailedBuild
-    from imagegen.build.load import LoadedSpec
-    from imagegen.build.options import Options, Start
+    from imagegen.output.build import FailedBuild
+    from imagegen.output.load import LoadedSpec
+    from imagegen.output.options import Options, Start
 
 
 def build(
@@ -108,9 +108,9 @@ def build(
     The first build of a cluster also creates its store, which holds the CAs and keys.
     Back up the store: it cannot be regenerated.
     """
-    from imagegen.build.build import BuiltCluster, build_fleet
-    from imagegen.build.load import check_exposed_keys, load_specs
-    from imagegen.build.options import Options
+    from imagegen.output.build import BuiltCluster, build_fleet
+    from imagegen.output.load import check_exposed_keys, load_specs
+    from imagegen.output.options import Options
     from imagegen.targets.target import PayloadOptions
 
     if offline and not new_cluster:
@@ -220,8 +220,8 @@ def _announce_requests(urls: Iterable[str]) -> None:
 def _read_start(
     loaded: "list[LoadedSpec]", options: "Options", path: Path | None, bump: int
 ) -> "Start":
-    from imagegen.build.options import Start
-    from imagegen.build.snapshot import read_snapshot
+    from imagegen.output.options import Start
+    from imagegen.output.snapshot import read_snapshot
 
     if path is None:
         raise ImagegenError("--bump-revision requires --from-snapshot")
@@ -237,7 +237,7 @@ def _read_start(
 
 
 def _check_seed_url(url: str | None) -> str | None:
-    from imagegen.spec.setting_types import URL
+    from imagegen.specification.setting_types import URL
 
     # cloud-init appends file names to the URL, and splits the boot argument at each ";".
     if url and (not re.fullmatch(str(URL.pattern), url) or re.search("[?#;]", url)):

@@ -10,15 +10,15 @@ from imagegen.base.problems import Problem
 from imagegen.cli.output import format_count, print_notes, print_problems, print_table
 from imagegen.cli.parameters import format_command
 from imagegen.documents.output_names import BUNDLE_DISC, CLIENT, KEYS, KEYS_DISC, SNAPSHOT_DISC
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.secrets import Secrets
 
-#: Fields of :class:`~imagegen.build.artifacts.FileChanges`.
+#: Fields of :class:`~imagegen.output.artifacts.FileChanges`.
 CHANGES = ("added", "changed", "removed")
 
 if TYPE_CHECKING:
-    from imagegen.build.artifacts import FileChanges
-    from imagegen.build.build import BuiltCluster
-    from imagegen.build.options import Options
+    from imagegen.output.artifacts import FileChanges
+    from imagegen.output.build import BuiltCluster
+    from imagegen.output.options import Options
     from imagegen.targets.target import Target
 
 
@@ -96,8 +96,8 @@ def format_next_steps(
     results: "list[BuiltCluster]", options: "Options", specs: Sequence[Path], *, verbose: bool
 ) -> str:
     """Return the steps that the operator takes after a build of ``specs``."""
-    from imagegen.build.options import resolve_secrets, resolve_targets
     from imagegen.documents import guest
+    from imagegen.output.options import resolve_secrets, resolve_targets
     from imagegen.pki.model import DEFAULT_CLIENT
     from imagegen.targets.target import choose_secrets_by_target
 

@@ -18,11 +18,11 @@ from imagegen.cli.parameters import OUT, PKI, format_command, format_rebuild
 from imagegen.documents.output_names import CLIENT, RENEW, SCRIPT
 
 if TYPE_CHECKING:
-    from imagegen.build.options import Options
     from imagegen.day2.certificates import StoredCertificate
     from imagegen.day2.renew import RenewalPlan
     from imagegen.day2.revoke import RevocationPlan
     from imagegen.day2.rotate_ca import RotationPlan
+    from imagegen.output.options import Options
 
 COLUMNS = ("CERTIFICATE", "COMMON NAME", "EXPIRES", "DAYS", "SERIAL", "ISSUER", "")
 
@@ -48,9 +48,9 @@ def list_(
 
     Exit status 1 means that a certificate that is in use has expired.
     """
-    from imagegen.build.load import load_specs
-    from imagegen.build.options import Options
     from imagegen.day2.certificates import list_certificates
+    from imagegen.output.load import load_specs
+    from imagegen.output.options import Options
     from imagegen.store.store import Store
 
     options = Options(now=parse_now(now), pki=pki)

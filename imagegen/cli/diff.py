@@ -16,8 +16,8 @@ from imagegen.cli.parameters import OUT, PKI
 from imagegen.documents.output_names import MANIFEST
 
 if TYPE_CHECKING:
-    from imagegen.build.build import Comparison
-    from imagegen.build.changes import Change
+    from imagegen.output.build import Comparison
+    from imagegen.output.changes import Change
 
 
 def diff(
@@ -40,7 +40,7 @@ def diff(
     This compares the output of the last build with what a new build with the same options
     would write.
     """
-    from imagegen.build.build import compare_cluster
+    from imagegen.output.build import compare_cluster
 
     loaded, options = load_spec_and_options(
         spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates
@@ -61,7 +61,7 @@ def diff(
 
 
 def _print_comparison(comparison: "Comparison", members: int) -> None:
-    from imagegen.build.changes import ChangeEffect
+    from imagegen.output.changes import ChangeEffect
 
     for name in comparison.removed_members:
         print(f"{name}: no longer a member; `imagegen build --force` removes its files")

@@ -78,8 +78,8 @@ def init(
     SSH key may then log in.
     """
     from imagegen.base.files import open_new_file
-    from imagegen.build.client_files import CLIENT_NAMES
-    from imagegen.spec.starter import build_starter_spec
+    from imagegen.output.client_files import CLIENT_NAMES
+    from imagegen.specification.starter import build_starter_spec
 
     site: dict[str, Any] = {
         "cluster": cluster,
@@ -98,7 +98,7 @@ def init(
             arguments += [f"--{name.replace('_', '-')}", answer] if answer else []
     install = ""
     if etcd:
-        from imagegen.build.pinned_files import format_install_section, pin_file
+        from imagegen.output.pinned_files import format_install_section, pin_file
 
         install = format_install_section([pin_file(path) for path in etcd], bundle=False)
     text = build_starter_spec(
@@ -130,7 +130,7 @@ def _has_options(context: typer.Context) -> bool:
 
 def _ask(question: str, name: str, site: dict[str, Any]) -> Any:
     """Ask until the answer makes a valid spec together with the answers before it."""
-    from imagegen.spec.starter import build_starter_spec
+    from imagegen.specification.starter import build_starter_spec
 
     def parse(answer: Any) -> Any:
         if name == "for":
@@ -173,8 +173,8 @@ def _read_public_keys(path: Path) -> list[str]:
 
 def _require_kubeadm_minimum(text: str, arguments: Sequence[object]) -> None:
     """Raise an error if kubeadm would reject the etcd version of the new spec."""
-    from imagegen.build.client_files import EXAMPLE_URL, check_kubeadm_minimum
-    from imagegen.spec.read import parse_spec
+    from imagegen.output.client_files import EXAMPLE_URL, check_kubeadm_minimum
+    from imagegen.specification.read import parse_spec
 
     spec, _ = parse_spec(text, source="imagegen init")
     for problem in check_kubeadm_minimum(spec):

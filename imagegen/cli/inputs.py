@@ -13,10 +13,10 @@ from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.base.timestamps import parse_timestamp
 
 if TYPE_CHECKING:
-    from imagegen.build.load import LoadedSpec
-    from imagegen.build.options import Options
     from imagegen.live.client import CallerFactory
-    from imagegen.spec.model import Spec
+    from imagegen.output.load import LoadedSpec
+    from imagegen.output.options import Options
+    from imagegen.specification.model import Spec
 
 #: The default lifetime of a CA.
 CA_LIFETIME = timedelta(days=3650)
@@ -48,8 +48,8 @@ def load_spec_and_options(
     spec: Path, now: str | None, ca_passphrase_file: Path | None = None, **settings: Any
 ) -> "tuple[LoadedSpec, Options]":
     """Read a spec, and return it with the options of this run; ``settings`` are more options."""
-    from imagegen.build.load import load_specs
-    from imagegen.build.options import Options
+    from imagegen.output.load import load_specs
+    from imagegen.output.options import Options
 
     passphrase = read_passphrase(ca_passphrase_file)
     options = Options(now=parse_now(now), passphrase=passphrase, **settings)
@@ -59,8 +59,8 @@ def load_spec_and_options(
 
 def read_spec(path: Path) -> "Spec":
     """Return a spec, without reading the files that it imports."""
-    from imagegen.build.load import read_spec_text
-    from imagegen.spec.read import parse_spec
+    from imagegen.output.load import read_spec_text
+    from imagegen.specification.read import parse_spec
 
     return parse_spec(read_spec_text(path), source=str(path))[0]
 

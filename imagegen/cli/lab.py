@@ -160,7 +160,7 @@ def images(as_json: parameters.Json = False) -> None:
     Check a downloaded image against SHA512SUMS or SHA256SUMS in the same directory.
     """
     from imagegen.lab.virtualization import OWN
-    from imagegen.spec.distributions import CLOUD_INIT, CODENAMES
+    from imagegen.specification.distributions import CLOUD_INIT, CODENAMES
 
     urls = {}
     for name in sorted(CLOUD_INIT):

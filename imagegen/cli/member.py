@@ -93,8 +93,8 @@ def _join(
     **settings: Any,
 ) -> None:
     """Add or replace a member; ``settings`` go to :func:`load_spec_and_options`."""
-    from imagegen.build.load import check_exposed_keys
     from imagegen.day2.member import change
+    from imagegen.output.load import check_exposed_keys
 
     seconds = parse_duration(wait) if wait else 0
     plan, join = change.plan_addition, change.add_member

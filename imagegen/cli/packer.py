@@ -5,7 +5,7 @@ from imagegen.cli import parameters
 
 def export(directory: parameters.ExportDirectory) -> None:
     """Copy the Packer files to a directory. Its README.md explains how to build an image."""
-    from imagegen.build.golden_image import export_packer_files
+    from imagegen.output.golden_image import export_packer_files
 
     for path in export_packer_files(directory):
         print(path)
@@ -13,7 +13,7 @@ def export(directory: parameters.ExportDirectory) -> None:
 
 def seed(directory: parameters.ExportDirectory) -> None:
     """Write the seed that a Packer build boots from, with a user and a temporary SSH key."""
-    from imagegen.build.golden_image import write_build_seed
+    from imagegen.output.golden_image import write_build_seed
 
     for path in write_build_seed(directory):
         print(path)

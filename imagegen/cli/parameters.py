@@ -15,11 +15,11 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli.inputs import read_spec
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.secrets import Secrets
 
 if TYPE_CHECKING:
-    from imagegen.build.options import Options
-    from imagegen.spec import model
+    from imagegen.output.options import Options
+    from imagegen.specification import model
 
 PKI = Path("pki")
 OUT = Path("out")

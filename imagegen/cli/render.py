@@ -40,10 +40,10 @@ def render(
     The output includes private keys, except on a terminal. No file is changed, not even in the
     store.
     """
-    from imagegen.build.options import resolve_secrets, resolve_targets
-    from imagegen.build.prepare import prepare_without_signing
     from imagegen.documents.render import render_node
     from imagegen.documents.templates import Templates
+    from imagegen.output.options import resolve_secrets, resolve_targets
+    from imagegen.output.prepare import prepare_without_signing
     from imagegen.store.store import Store
     from imagegen.targets.target import choose_document_secrets
 

@@ -16,8 +16,6 @@ import typer
 from rich.live import Live
 from rich.text import Text
 
-from imagegen.build.load import LoadedSpec
-from imagegen.build.options import Options
 from imagegen.cli.parameters import format_rebuild
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.rollout import Event, Rollout
@@ -25,6 +23,8 @@ from imagegen.day2.ssh import SshHosts, list_secrets
 from imagegen.documents.output_names import SCRIPT
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
+from imagegen.output.load import LoadedSpec
+from imagegen.output.options import Options
 from imagegen.store.identity import determine_identity
 
 

@@ -22,7 +22,7 @@ class SchemaName(StrEnum):
     SPEC = "spec", ""  # generated from the code
     RESULT = "result", "documents/result"
     CHECK = "check", "inspection/check"
-    DIFF = "diff", "build/compare"
+    DIFF = "diff", "output/compare"
     INSPECT = "inspect", "inspection/seed/report"
     INSPECT_FILE = "inspect-file", "inspection/seed/file"
     TARGETS = "targets", "targets/target"
@@ -50,12 +50,12 @@ def schema(
     describe a member's result.json, and what each command prints with --json.
     """
     if markdown:
-        from imagegen.spec.reference import format_spec_reference
+        from imagegen.specification.reference import format_spec_reference
 
         print(format_spec_reference(), end="")
         return
     if document is SchemaName.SPEC:
-        from imagegen.spec.reference import spec_schema
+        from imagegen.specification.reference import spec_schema
 
         content = spec_schema()
     else:

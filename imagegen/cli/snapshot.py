@@ -32,9 +32,9 @@ def save(
     is enabled in etcd, pass a --user with the root role. The file contains everything that
     clients have written, but none of imagegen's private keys.
     """
-    from imagegen.build.snapshot import read_storage_version
     from imagegen.day2.snapshot import save_snapshot
     from imagegen.etcd.ids import format_id
+    from imagegen.output.snapshot import read_storage_version
 
     loaded, _ = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)

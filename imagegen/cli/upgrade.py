@@ -16,10 +16,10 @@ from imagegen.cli.parameters import OUT, PKI, format_command, format_rebuild
 from imagegen.documents.output_names import BUNDLE_DISC
 
 if TYPE_CHECKING:
-    from imagegen.build.load import LoadedSpec
-    from imagegen.build.options import Options
     from imagegen.cli.rollout import InteractiveRollout
     from imagegen.day2.upgrade import UpgradePlan
+    from imagegen.output.load import LoadedSpec
+    from imagegen.output.options import Options
 
 
 def upgrade(

@@ -13,8 +13,8 @@ from imagegen.base.problems import Problem, raise_errors
 from imagegen.base.values import frozen, renamed
 from imagegen.cluster.identity import Identity, JoinedMember, RecordedMember, compute_instance_id
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id
-from imagegen.spec.model import MemberPlan, MetricsPlan, Spec
-from imagegen.spec.setting_types import Address
+from imagegen.specification.model import MemberPlan, MetricsPlan, Spec
+from imagegen.specification.setting_types import Address
 
 LOOPBACK: tuple[Address, ...] = (IPv4Address("127.0.0.1"), IPv6Address("::1"))
 #: Wildcard addresses. The IPv6 one also accepts IPv4 connections.

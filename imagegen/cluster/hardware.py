@@ -6,8 +6,8 @@ import hashlib
 import re
 
 from imagegen.cluster.cluster import Cluster, Member
-from imagegen.spec.model import DataDisk
-from imagegen.spec.nics import find_mac_addresses
+from imagegen.specification.model import DataDisk
+from imagegen.specification.nics import find_mac_addresses
 
 #: udev's name for a virtio disk with a serial number, which can have 20 characters.
 _VIRTIO = re.compile(r"/dev/disk/by-id/virtio-([A-Za-z0-9._-]{1,20})")

@@ -15,10 +15,6 @@ from pathlib import Path
 
 from imagegen.base.problems import ResultWithProblems
 from imagegen.base.values import frozen
-from imagegen.build import changes
-from imagegen.build.load import LoadedSpec
-from imagegen.build.options import Options
-from imagegen.build.prepare import prepare_without_signing
 from imagegen.day2 import delivery
 from imagegen.day2.revoke import CRL_SETTINGS
 from imagegen.documents.guest_files import compose_etcd_settings
@@ -27,6 +23,10 @@ from imagegen.documents.output_names import APPLY
 from imagegen.documents.templates import Templates
 from imagegen.etcd.variable_combinations import find_renamed_variables
 from imagegen.etcd.variables import SETTINGS
+from imagegen.output import changes
+from imagegen.output.load import LoadedSpec
+from imagegen.output.options import Options
+from imagegen.output.prepare import prepare_without_signing
 from imagegen.store.member_programs import record_applied_programs
 from imagegen.store.store import Store
 

@@ -22,11 +22,6 @@ from imagegen.base.problems import (
 )
 from imagegen.base.values import frozen
 from imagegen.base.yaml import format_yaml_word
-from imagegen.build.artifacts import write_artifacts
-from imagegen.build.client_files import render_client_files, select_served_software
-from imagegen.build.load import LoadedSpec
-from imagegen.build.options import Options
-from imagegen.build.prepare import prepare_without_signing
 from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.documents.templates import Templates
 from imagegen.etcd.advisories import SAFE_AUTHENTICATION, SAFE_AUTHENTICATION_HINT
@@ -35,10 +30,15 @@ from imagegen.live import messages
 from imagegen.live.client import PATIENCE, Caller, CallerFactory, MemberClient, create_caller
 from imagegen.live.errors import DeniedError
 from imagegen.live.expected import ExpectedCluster
+from imagegen.output.artifacts import write_artifacts
+from imagegen.output.client_files import render_client_files, select_served_software
+from imagegen.output.load import LoadedSpec
+from imagegen.output.options import Options
+from imagegen.output.prepare import prepare_without_signing
 from imagegen.pki.issue import create_password
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import get_common_name, parse_certificates
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 from imagegen.store.store import Store
 
 #: etcd's name for its superuser, and for the role that permits everything.

@@ -17,10 +17,10 @@ from typing import IO
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
-from imagegen.build.load import LoadedSpec
-from imagegen.build.snapshot import Snapshot, write_snapshot
 from imagegen.documents.backup_files import compose_sftp_command
 from imagegen.documents.env_file import parse_env
+from imagegen.output.load import LoadedSpec
+from imagegen.output.snapshot import Snapshot, write_snapshot
 
 #: Variables that would replace the spec's repository or password, or conflict with them.
 _OTHER_SETTINGS = ("RESTIC_REPOSITORY_FILE", "RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND")

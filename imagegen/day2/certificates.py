@@ -10,14 +10,14 @@ from typing import Any
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.base.timestamps import SOON, format_timestamp
 from imagegen.base.values import frozen
-from imagegen.build.manifest import read_manifest
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.output_names import CLIENT
+from imagegen.output.manifest import read_manifest
 from imagegen.pki.certificate_checks import check_credential
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 from imagegen.pki.model import CLIENT_CA, DEFAULT_CLIENT, ONE_CA, Pki, Role
 from imagegen.pki.pem import get_common_name, parse_certificates
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 
 
 @frozen

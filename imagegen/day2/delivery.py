@@ -15,7 +15,6 @@ from pathlib import Path, PurePosixPath
 
 from imagegen._version import __version__
 from imagegen.base.values import frozen
-from imagegen.build.artifacts import Artifact, FileChanges, write_artifacts
 from imagegen.cluster.cluster import TOKEN_KEY, Cluster, Member, format_url_host
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
@@ -24,6 +23,7 @@ from imagegen.documents.member_timers import MemberTimers
 from imagegen.documents.output_names import SCRIPT
 from imagegen.documents.script_programs import load_script_programs
 from imagegen.documents.templates import Templates
+from imagegen.output.artifacts import Artifact, FileChanges, write_artifacts
 from imagegen.pki import pem
 from imagegen.pki.model import CertificateAuthority, Pki
 from imagegen.store.generation import name_member_pair

@@ -22,7 +22,7 @@ from imagegen.live.probe import parse_peer_response
 from imagegen.pki import pem
 from imagegen.pki.chain import is_issued_by
 from imagegen.pki.model import Pki, Role
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 from imagegen.store.generation import name_member_pair
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store

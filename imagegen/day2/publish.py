@@ -10,9 +10,9 @@ from pathlib import Path
 
 from imagegen.base.files import replace_file
 from imagegen.base.problems import ImagegenError, explain_os_errors
-from imagegen.build.options import Options
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.delivery import extract_certificates, list_crls
+from imagegen.output.options import Options
 from imagegen.pki.model import Pki
 from imagegen.pki.pem import name_certificate_file
 from imagegen.store.generation import name_client_pair, name_member_pair

@@ -21,13 +21,13 @@ from cryptography import x509
 from imagegen.base.problems import Problem, ResultWithProblems, raise_errors
 from imagegen.base.timestamps import SOON
 from imagegen.base.values import frozen
-from imagegen.build.load import LoadedSpec
-from imagegen.build.options import Options
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2 import certificates, delivery
 from imagegen.day2.publish import check_published_directory, publish
 from imagegen.documents.output_names import RENEW
 from imagegen.documents.templates import Templates
+from imagegen.output.load import LoadedSpec
+from imagegen.output.options import Options
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import (

@@ -25,8 +25,6 @@ from imagegen.base.problems import (
     raise_errors,
 )
 from imagegen.base.values import frozen
-from imagegen.build.load import LoadedSpec
-from imagegen.build.options import Options
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.certificate_selection import (
     RevocationEntry,
@@ -38,11 +36,13 @@ from imagegen.documents.output_names import REVOKE
 from imagegen.documents.templates import Templates
 from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
 from imagegen.live.handshake import fetch_all_certificates
+from imagegen.output.load import LoadedSpec
+from imagegen.output.options import Options
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Credential, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, encode_private_key, parse_certificates
 from imagegen.pki.sign import Signer, update_crl
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 from imagegen.store.identity import determine_identity
 from imagegen.store.store import Store
 

@@ -26,8 +26,6 @@ from cryptography import x509
 from imagegen.base.files import write_new_file
 from imagegen.base.problems import ImagegenError, Problem, ResultWithProblems, raise_errors
 from imagegen.base.values import frozen
-from imagegen.build.load import LoadedSpec
-from imagegen.build.options import Options
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2 import delivery
 from imagegen.day2.certificates import find_certificate_faults
@@ -39,6 +37,8 @@ from imagegen.live.errors import UnreachableError
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import probe_members
 from imagegen.live.revocation_check import accepts_certificate
+from imagegen.output.load import LoadedSpec
+from imagegen.output.options import Options
 from imagegen.pki import pem
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves

@@ -6,7 +6,6 @@ from pathlib import Path
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
-from imagegen.build.snapshot import Snapshot, write_snapshot
 from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.etcd.ids import format_id
 from imagegen.live.client import CallerFactory, create_caller
@@ -17,7 +16,8 @@ from imagegen.live.findings.data import describe_data
 from imagegen.live.hash_check import hash_members
 from imagegen.live.messages import Status
 from imagegen.live.probe import probe_members
-from imagegen.spec.model import Spec
+from imagegen.output.snapshot import Snapshot, write_snapshot
+from imagegen.specification.model import Spec
 
 
 @frozen

@@ -13,7 +13,7 @@ from imagegen.live.hash_check import HASHED_SIZE, hash_members
 from imagegen.live.probe import LOOK_AGAIN, probe_members
 from imagegen.live.report import StatusReport, create_report
 from imagegen.live.revocation_check import check_revocation_lists
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 
 
 def status(

@@ -25,10 +25,6 @@ from imagegen.base.problems import (
     raise_errors,
 )
 from imagegen.base.values import frozen
-from imagegen.build.artifacts import Artifact, write_artifacts
-from imagegen.build.load import LoadedSpec, check_etcd_release
-from imagegen.build.options import Options
-from imagegen.build.pinned_files import pin_file
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import firstboot_config, guest
 from imagegen.documents.guest_files import render_unit_files
@@ -43,8 +39,12 @@ from imagegen.live.client import PATIENCE, Caller, CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import LOOK_AGAIN, probe_members
 from imagegen.live.report import StatusReport, create_report
-from imagegen.spec.model import BundledFile, Install
-from imagegen.spec.secrets import Secrets
+from imagegen.output.artifacts import Artifact, write_artifacts
+from imagegen.output.load import LoadedSpec, check_etcd_release
+from imagegen.output.options import Options
+from imagegen.output.pinned_files import pin_file
+from imagegen.specification.model import BundledFile, Install
+from imagegen.specification.secrets import Secrets
 from imagegen.store.identity import determine_identity
 
 #: The programs that an upgrade script runs, besides the first-boot program.

@@ -15,7 +15,7 @@ from imagegen.documents import guest
 from imagegen.documents.readback import parse_unit
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
-from imagegen.spec.model import BackupPlan
+from imagegen.specification.model import BackupPlan
 
 if TYPE_CHECKING:
     from imagegen.pki.model import Pki

@@ -9,8 +9,8 @@ from typing import Any
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.etcd.variables import list_named_files
-from imagegen.spec.distributions import GROUPS
-from imagegen.spec.model import APPENDED, Spec
+from imagegen.specification.distributions import GROUPS
+from imagegen.specification.model import APPENDED, Spec
 
 #: cloud-config keys that allow a login as the image's default user.
 FOR_DEFAULT_USER = frozenset({"ssh_authorized_keys", "ssh_import_id", "password"})

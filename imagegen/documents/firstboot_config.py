@@ -20,8 +20,8 @@ from imagegen.media.encodings import decode_file_content
 from imagegen.media.iso_writer import DISC_LIMIT
 from imagegen.media.nocloud import LABELS
 from imagegen.pki.pem import describe_certificate
-from imagegen.spec.model import Install
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.model import Install
+from imagegen.specification.secrets import Secrets
 
 if TYPE_CHECKING:
     from imagegen.pki.model import Pki

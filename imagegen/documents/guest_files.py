@@ -20,8 +20,8 @@ from imagegen.documents.readback import parse_hosts, parse_unit
 from imagegen.documents.templates import Templates
 from imagegen.etcd.variables import list_named_files
 from imagegen.pki.pem import convert_crl_to_der
-from imagegen.spec.model import AptSource
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.model import AptSource
+from imagegen.specification.secrets import Secrets
 
 if TYPE_CHECKING:
     from imagegen.pki.model import Pki

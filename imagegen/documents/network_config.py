@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from imagegen.spec.model import MemberPlan, Nic, Route, Spec
-from imagegen.spec.nics import (
+from imagegen.specification.model import MemberPlan, Nic, Route, Spec
+from imagegen.specification.nics import (
     accepts_ra,
     choose_config_version,
     list_needs,
@@ -20,7 +20,7 @@ from imagegen.spec.nics import (
     name_nics,
     name_vlans,
 )
-from imagegen.spec.setting_types import Address
+from imagegen.specification.setting_types import Address
 
 
 def compose_network_config(spec: Spec, member: MemberPlan) -> dict[str, Any] | None:

@@ -11,8 +11,8 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.cloud_config import compose_system_settings, list_private_files
-from imagegen.spec.first_boot import GUARDED_HINT, NEEDS_PROGRAM
-from imagegen.spec.model import Install, Spec
+from imagegen.specification.first_boot import GUARDED_HINT, NEEDS_PROGRAM
+from imagegen.specification.model import Install, Spec
 
 #: cloud-init's defaults for the keys of a file in write_files.
 _DEFAULTS = {"owner": "root:root", "permissions": "0644"}

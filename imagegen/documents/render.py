@@ -31,8 +31,8 @@ from imagegen.documents.plain_config import (
     compose_steps,
 )
 from imagegen.documents.templates import Templates
-from imagegen.spec.model import APPENDED
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.model import APPENDED
+from imagegen.specification.secrets import Secrets
 
 if TYPE_CHECKING:
     from imagegen.pki.model import Pki

@@ -37,9 +37,9 @@ from imagegen.pki.pem import (
     parse_certificates,
     parse_private_key,
 )
-from imagegen.spec.distributions import MAY_BE
-from imagegen.spec.secrets import Secrets
-from imagegen.spec.setting_types import Address
+from imagegen.specification.distributions import MAY_BE
+from imagegen.specification.secrets import Secrets
+from imagegen.specification.setting_types import Address
 
 #: The hint for output that was changed after the build.
 FORCE = "run `imagegen build SPEC --force`"

@@ -15,7 +15,6 @@ from cryptography.x509 import Certificate
 
 from imagegen.base.parallel import map_parallel
 from imagegen.base.problems import ImagegenError, Problem, Severity, create_warning
-from imagegen.build.manifest import HINT, list_files, read_manifest
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
 from imagegen.documents.output_names import (
@@ -41,11 +40,12 @@ from imagegen.inspection.seed.write_files import PRIVATE_KEY
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.nocloud import REQUIRED
 from imagegen.media.seed_files import SeedVolume
+from imagegen.output.manifest import HINT, list_files, read_manifest
 from imagegen.pki.certificate_checks import check_credential
 from imagegen.pki.model import Credential, Leaf, Role
 from imagegen.pki.pem import parse_certificates
-from imagegen.spec.nics import find_addresses
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.nics import find_addresses
+from imagegen.specification.secrets import Secrets
 
 
 def is_output_directory(directory: Path) -> bool:

@@ -12,7 +12,6 @@ from datetime import datetime
 from pathlib import Path
 
 from imagegen.base.problems import ImagegenError, Problem, select_warnings
-from imagegen.build.load import collect_notes, load_spec, read_spec_text
 from imagegen.documents.cloud_config import normalize_extra_user_data
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.output_directory import check_output, is_output_directory
@@ -28,8 +27,9 @@ from imagegen.inspection.seed.source import (
     read_source,
 )
 from imagegen.inspection.seed.user_data import UserDataReader
-from imagegen.spec.document_reader import compose_yaml
-from imagegen.spec.model import Spec
+from imagegen.output.load import collect_notes, load_spec, read_spec_text
+from imagegen.specification.document_reader import compose_yaml
+from imagegen.specification.model import Spec
 
 
 def check_path(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:

@@ -26,9 +26,6 @@ from typing import Any
 from imagegen.base.files import make_private_directory, replace_file, write_new_file
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
-from imagegen.build.build import BuiltCluster, build_cluster
-from imagegen.build.load import LoadedSpec
-from imagegen.build.options import Options
 from imagegen.cluster.cluster import Member
 from imagegen.cluster.hardware import (
     assign_mac_addresses,
@@ -48,10 +45,13 @@ from imagegen.lab.machine import (
 from imagegen.lab.namespaces import KEEPER, open_namespaces
 from imagegen.lab.network import BRIDGE, FORWARDER, LabNetwork, choose_lab_address, list_ip_commands
 from imagegen.lab.programs import require_programs
-from imagegen.spec.distributions import get_cloud_init_version
-from imagegen.spec.model import MemberPlan, Spec
-from imagegen.spec.nics import find_addresses, list_nics
-from imagegen.spec.setting_types import Address
+from imagegen.output.build import BuiltCluster, build_cluster
+from imagegen.output.load import LoadedSpec
+from imagegen.output.options import Options
+from imagegen.specification.distributions import get_cloud_init_version
+from imagegen.specification.model import MemberPlan, Spec
+from imagegen.specification.nics import find_addresses, list_nics
+from imagegen.specification.setting_types import Address
 from imagegen.targets.nocloud import NOCLOUD_TAKES_URL
 
 LAB_FILE = "lab.json"

@@ -17,9 +17,9 @@ from urllib.parse import urlsplit
 
 from imagegen.cluster.cluster import Cluster
 from imagegen.lab.programs import run_program
-from imagegen.spec.model import Apt, Install, Nic, Spec
-from imagegen.spec.nics import list_nics
-from imagegen.spec.setting_types import Address, Interface
+from imagegen.specification.model import Apt, Install, Nic, Spec
+from imagegen.specification.nics import list_nics
+from imagegen.specification.setting_types import Address, Interface
 
 BRIDGE = "lan"
 #: Prefix length of networks with DHCP, for which the spec has none.

@@ -22,7 +22,7 @@ from imagegen.pki import pem
 from imagegen.pki.certificate_checks import check_leaf
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 from imagegen.store.generation import name_member_pair
 from imagegen.store.record import ClusterRecord, DataLost, MemberAdded, ObservedStatus
 from imagegen.store.store import Store, StoreContents

@@ -22,8 +22,8 @@ from imagegen.base.timestamps import SOON
 from imagegen.etcd.variables import ReleaseRange
 from imagegen.pki.model import CLIENT_AUTH, SERVER_AUTH
 from imagegen.pki.pem import get_extension, get_key_algorithm
-from imagegen.spec.distributions import DISTRIBUTIONS
-from imagegen.spec.model import Spec
+from imagegen.specification.distributions import DISTRIBUTIONS
+from imagegen.specification.model import Spec
 
 #: Curves that Go supports. It cannot decode certificates with keys on other curves.
 _GO_CURVES = ("secp224r1", "secp256r1", "secp384r1", "secp521r1")

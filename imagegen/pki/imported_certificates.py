@@ -41,7 +41,7 @@ from imagegen.pki.model import (
     find_members_common_name,
 )
 from imagegen.pki.pem import PrivateKey
-from imagegen.spec.model import Import, ImportedCa, ImportedCredential, Spec
+from imagegen.specification.model import Import, ImportedCa, ImportedCredential, Spec
 
 #: Ten times the size of a certificate with its whole chain.
 MAX_FILE_SIZE = 64 * 1024

@@ -34,7 +34,7 @@ from imagegen.pki.model import (
 )
 from imagegen.pki.pem import PrivateKey
 from imagegen.pki.sign import Signer, create_authority
-from imagegen.spec.model import PkiPlan
+from imagegen.specification.model import PkiPlan
 
 
 @frozen

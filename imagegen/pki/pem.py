@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import NameOID
 
 from imagegen.base.values import frozen
-from imagegen.spec.setting_types import Address
+from imagegen.specification.setting_types import Address
 
 San: TypeAlias = str | Address
 PrivateKey: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey

@@ -13,7 +13,7 @@ from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 from imagegen.store.record import ClusterRecord
 
 

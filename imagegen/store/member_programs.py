@@ -8,7 +8,7 @@ from datetime import datetime
 
 from imagegen._version import __version__
 from imagegen.base.problems import Problem, create_warning
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 from imagegen.store.record import ClusterRecord, ProgramsApplied
 from imagegen.store.store import Store
 

@@ -28,8 +28,8 @@ from typing import Any
 from imagegen.base.problems import ImagegenError
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.iso_writer import build_image
-from imagegen.spec.model import MemberPlan, NetworkPlan, Nic
-from imagegen.spec.nics import list_nics, name_nics, name_vlans
+from imagegen.specification.model import MemberPlan, NetworkPlan, Nic
+from imagegen.specification.nics import list_nics, name_nics, name_vlans
 from imagegen.targets.target import Payload, PayloadOptions, Target
 
 

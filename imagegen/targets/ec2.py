@@ -31,9 +31,9 @@ from typing import Any
 
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding, encode_document
-from imagegen.spec.nics import list_addresses_by_nic
-from imagegen.spec.secrets import Secrets
-from imagegen.spec.setting_types import Address
+from imagegen.specification.nics import list_addresses_by_nic
+from imagegen.specification.secrets import Secrets
+from imagegen.specification.setting_types import Address
 from imagegen.targets.target import (
     Exposure,
     NetworkCoverage,

@@ -27,7 +27,7 @@ from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.hardware import list_mac_addresses
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.templates import format_yaml_block, format_yaml_text
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import Payload, PayloadOptions, Target
 
 

@@ -33,7 +33,7 @@ from imagegen.cluster.hardware import get_data_disk_serial, list_mac_addresses
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.templates import format_yaml_block
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import Payload, PayloadOptions, SizeLimit, Target
 
 

@@ -19,8 +19,8 @@ from shlex import quote
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding, encode_document
-from imagegen.spec.nics import list_addresses_by_nic
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.nics import list_addresses_by_nic
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import (
     Exposure,
     NetworkCoverage,

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial
 from imagegen.documents.node_documents import NodeDocuments
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import Payload, PayloadOptions, SizeLimit, Target, render_bash_script
 
 _SCRIPT = r"""

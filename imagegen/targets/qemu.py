@@ -14,7 +14,7 @@ import hashlib
 from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import SEED
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import Payload, PayloadOptions, Target, render_bash_script
 
 _SCRIPT = r"""

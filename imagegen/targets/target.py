@@ -21,10 +21,10 @@ from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.hardware import suggest_virtio_device
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding
-from imagegen.spec.model import DataDisk, Spec
-from imagegen.spec.nics import list_network_settings
-from imagegen.spec.secrets import Secrets
-from imagegen.spec.suggestions import find_nearest
+from imagegen.specification.model import DataDisk, Spec
+from imagegen.specification.nics import list_network_settings
+from imagegen.specification.secrets import Secrets
+from imagegen.specification.suggestions import find_nearest
 
 #: Warn if less than this share of a limit is free.
 SIZE_WARNING_MARGIN = 0.10

@@ -33,7 +33,7 @@ from imagegen.base.yaml import load_trusted_yaml
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import KEYS_DISC
 from imagegen.media.encodings import Encoding, encode_document
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import Exposure, Payload, PayloadOptions, Target
 
 #: The module's folder in the cluster's directory, and the ending of each member's file in it.

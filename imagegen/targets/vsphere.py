@@ -27,8 +27,8 @@ from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.plain_config import check_plain_support
 from imagegen.media.encodings import Encoding, encode_document
-from imagegen.spec.distributions import get_cloud_init_version
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.distributions import get_cloud_init_version
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import (
     Exposure,
     Payload,

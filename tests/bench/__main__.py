@@ -24,12 +24,12 @@ from pathlib import Path
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from imagegen.build.load import load_spec
-from imagegen.build.options import Options
-from imagegen.build.prepare import prepare_with_store
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.media import nocloud as seed
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options
+from imagegen.output.prepare import prepare_with_store
 from imagegen.store.identity import build_record
 from imagegen.store.store import Store
 

@@ -4,12 +4,12 @@ import json
 from datetime import UTC, datetime
 from pathlib import Path
 
-from imagegen.build.load import load_spec
-from imagegen.build.options import Options
-from imagegen.build.prepare import prepare_with_store
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options
+from imagegen.output.prepare import prepare_with_store
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 
 #: With the same network settings as examples/icc-etcd.yaml.

@@ -7,11 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from imagegen.build.load import load_spec
-from imagegen.build.options import Options
 from imagegen.cli.rollout import InteractiveRollout, open_rollout
 from imagegen.day2.ssh import SshHosts
 from imagegen.day2.upgrade import plan_upgrade
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options
 from tests.conftest import NOW
 from tests.live.built import BuiltCluster
 

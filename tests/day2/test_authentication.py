@@ -9,9 +9,6 @@ from typing import Any
 
 import pytest
 
-from imagegen.build.build import build_cluster
-from imagegen.build.load import load_spec
-from imagegen.build.options import Options
 from imagegen.day2 import authentication
 from imagegen.day2.authentication import (
     AccessState,
@@ -25,6 +22,9 @@ from imagegen.day2.authentication import (
     rotate_password,
 )
 from imagegen.live import messages
+from imagegen.output.build import build_cluster
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options
 from imagegen.pki.pem import get_common_name, parse_certificates
 from imagegen.store.store import Store
 from tests.conftest import NOW

@@ -14,9 +14,6 @@ from random import Random
 import pytest
 
 from imagegen.base.problems import ImagegenError, Problem, ProblemsError
-from imagegen.build.build import build_cluster
-from imagegen.build.load import LoadedSpec, load_spec
-from imagegen.build.options import Options
 from imagegen.cli import member
 from imagegen.cli.status import status as command
 from imagegen.cluster.cluster import Cluster
@@ -50,8 +47,11 @@ from imagegen.live.messages import Downgrade, Header, ListedMember, Status
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe
 from imagegen.live.report import save_observation
+from imagegen.output.build import build_cluster
+from imagegen.output.load import LoadedSpec, load_spec
+from imagegen.output.options import Options
 from imagegen.pki.issue import issue_pki
-from imagegen.spec.read import parse_spec
+from imagegen.specification.read import parse_spec
 from imagegen.store.identity import build_record, determine_identity
 from imagegen.store.record import (
     ClusterRecord,

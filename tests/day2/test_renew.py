@@ -24,10 +24,6 @@ import pytest
 from cryptography import x509
 
 from imagegen.base.problems import ImagegenError, Problem, Severity
-from imagegen.build import artifacts
-from imagegen.build.load import LoadedSpec, load_spec
-from imagegen.build.options import Options
-from imagegen.build.prepare import prepare
 from imagegen.day2 import delivery as rollout
 from imagegen.day2 import renew as renewal
 from imagegen.day2 import revoke as revocation
@@ -41,6 +37,10 @@ from imagegen.documents.firstboot_program import prepare_program
 from imagegen.live.client import Caller
 from imagegen.live.errors import UnreachableError
 from imagegen.live.revocation_check import accepts_certificate
+from imagegen.output import artifacts
+from imagegen.output.load import LoadedSpec, load_spec
+from imagegen.output.options import Options
+from imagegen.output.prepare import prepare
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import (
     convert_crl_to_der,

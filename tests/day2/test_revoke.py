@@ -10,13 +10,13 @@ import yaml
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from imagegen.base.problems import ImagegenError, Severity
-from imagegen.build.prepare import prepare
 from imagegen.day2.certificate_selection import RevocationRequest
 from imagegen.day2.renew import RenewalRequest as Renewal
 from imagegen.day2.renew import renew
 from imagegen.day2.revoke import plan_revocation, revoke
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
+from imagegen.output.prepare import prepare
 from imagegen.pki.model import Leaf, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, parse_certificates, parse_revoked_serials
 from imagegen.pki.sign import Signer, create_authority

@@ -19,12 +19,12 @@ import pytest
 from cryptography import x509
 
 from imagegen.base.problems import ProblemsError
-from imagegen.build.build import build_cluster
-from imagegen.build.load import LoadedSpec, load_spec
-from imagegen.build.options import Options
 from imagegen.cluster.cluster import Member
 from imagegen.day2 import rotate_ca as rotating
 from imagegen.live.client import Caller
+from imagegen.output.build import build_cluster
+from imagegen.output.load import LoadedSpec, load_spec
+from imagegen.output.options import Options
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import parse_certificates
 from tests.conftest import NOW

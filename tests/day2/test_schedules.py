@@ -27,12 +27,12 @@ from typing import Any
 import pytest
 
 from imagegen.base.problems import ImagegenError, Problem
-from imagegen.build.build import build_cluster
-from imagegen.build.load import LoadedSpec, load_spec
-from imagegen.build.options import Options
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2.member.change import JoinResult, add_member, remove_member, replace_member
 from imagegen.day2.snapshot import choose_source
+from imagegen.output.build import build_cluster
+from imagegen.output.load import LoadedSpec, load_spec
+from imagegen.output.options import Options
 from imagegen.store.identity import determine_identity
 from imagegen.store.store import Store
 from tests.conftest import NOW

@@ -9,8 +9,6 @@ import pytest
 
 from imagegen.base.package_files import load_schema
 from imagegen.base.problems import ImagegenError, Severity
-from imagegen.build.load import load_spec
-from imagegen.build.options import Options
 from imagegen.cluster.identity import RecordedMember
 from imagegen.day2.upgrade import (
     build_upgrade_config,
@@ -19,6 +17,8 @@ from imagegen.day2.upgrade import (
     split_upgrade,
 )
 from imagegen.documents.templates import Templates
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options
 from imagegen.store.record import MemberAdded, MemberRemoved
 from tests.conftest import EXAMPLES, NOW
 from tests.day2.test_membership import make_changed_cluster

@@ -20,12 +20,12 @@ from random import Random
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.build.build import build_cluster
-from imagegen.build.load import load_spec
-from imagegen.build.options import Options
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.upgrade import UpgradePlan, plan_upgrade
 from imagegen.etcd.versions import Version
+from imagegen.output.build import build_cluster
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options
 from imagegen.store.identity import determine_identity
 from imagegen.store.store import Store
 from tests.conftest import NOW

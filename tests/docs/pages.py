@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
-from imagegen.spec.reference import format_spec_reference
+from imagegen.specification.reference import format_spec_reference
 from tests.conftest import ROOT
 from tests.docs.cli_reference import write_cli_reference
 from tests.docs.user_data import insert_user_data

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from imagegen.spec.first_boot import NEEDS_PROGRAM
+from imagegen.specification.first_boot import NEEDS_PROGRAM
 from tests.documents.rendered import documents
 
 _PEM = re.compile(r"-----BEGIN .*?-----END [^\n]*", re.DOTALL)

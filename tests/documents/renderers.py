@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from imagegen.spec.network_renderers import Renderer
+from imagegen.specification.network_renderers import Renderer
 from tests.helpers.cloud_init import run_in
 
 _RENDER = """

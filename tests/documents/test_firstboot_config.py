@@ -12,7 +12,7 @@ from imagegen.documents.firstboot_config import compose_firstboot_config, select
 from imagegen.etcd.ids import format_id
 from tests.conftest import NOW, TEMPLATES, make_cluster
 from tests.documents.rendered import built, documents, files_of
-from tests.spec.specs import PLAIN
+from tests.specification.specs import PLAIN
 
 
 def test_member_json_has_the_ids_but_no_secret():

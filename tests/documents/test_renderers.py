@@ -12,10 +12,10 @@ import pytest
 import yaml
 
 from imagegen.documents.network_config import compose_network_config
-from imagegen.spec.distributions import CLOUD_INIT
-from imagegen.spec.model import Nic, Spec
-from imagegen.spec.network_renderers import LOSSES, NetworkFeature, Renderer, find_losses
-from imagegen.spec.nics import (
+from imagegen.specification.distributions import CLOUD_INIT
+from imagegen.specification.model import Nic, Spec
+from imagegen.specification.network_renderers import LOSSES, NetworkFeature, Renderer, find_losses
+from imagegen.specification.nics import (
     accepts_ra,
     find_needs,
     list_needs,

@@ -82,7 +82,7 @@ ALLOWED = {
     "imagegen/cli/commands.py": r"^member (replace|remove) cluster.yaml ",
     "imagegen/documents/render.py": r"^--from-snapshot$",
     "imagegen/lab/drills.py": r".",
-    "imagegen/spec/first_boot.py": r"^--from-snapshot$",
+    "imagegen/specification/first_boot.py": r"^--from-snapshot$",
     "imagegen/store/identity.py": r"^--new-cluster needs a new token",
 }
 

@@ -13,7 +13,7 @@ import pytest
 
 from tests.conftest import require_program
 from tests.etcd.program import Etcd
-from tests.spec.specs import PLAIN, find_problems
+from tests.specification.specs import PLAIN, find_problems
 
 NOBODY = 65534
 

@@ -17,8 +17,8 @@ from imagegen.cluster.identity import Identity
 from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.pem import parse_certificates, parse_private_key
-from imagegen.spec.model import Spec
-from imagegen.spec.read import parse_spec
+from imagegen.specification.model import Spec
+from imagegen.specification.read import parse_spec
 
 LARGEST = 96 * 1024
 NOW = datetime(2026, 12, 1, 12, 0, tzinfo=UTC)

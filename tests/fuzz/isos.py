@@ -23,7 +23,7 @@ from imagegen.documents.templates import Templates
 from imagegen.inspection.seed.inspect import inspect_seed
 from imagegen.media.iso_writer import build_image
 from imagegen.pki.issue import issue_pki
-from imagegen.spec.read import parse_spec
+from imagegen.specification.read import parse_spec
 
 from . import yaml_text
 

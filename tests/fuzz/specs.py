@@ -21,11 +21,11 @@ from imagegen.documents.templates import Templates
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.leaves import plan_member_leaves
 from imagegen.pki.model import Pki
-from imagegen.spec.model import Spec
-from imagegen.spec.openpgp import find_expiry
-from imagegen.spec.read import parse_spec
-from imagegen.spec.reference import spec_schema
-from imagegen.spec.starter import build_starter_spec
+from imagegen.specification.model import Spec
+from imagegen.specification.openpgp import find_expiry
+from imagegen.specification.read import parse_spec
+from imagegen.specification.reference import spec_schema
+from imagegen.specification.starter import build_starter_spec
 from tests.helpers.openpgp import PUBLIC_KEY
 
 from . import yaml_text

@@ -29,7 +29,7 @@ from imagegen.lab.drills import DRILLS, DrillResult, DrillStep
 from imagegen.lab.lab import LabOptions, check_lab_requirements, open_running_lab, remove_lab
 from imagegen.lab.machine import VirtualMachine
 from imagegen.lab.network import LabNetwork
-from imagegen.spec.read import parse_spec
+from imagegen.specification.read import parse_spec
 from tests.conftest import require_program
 from tests.first_boot.lab import eventually
 from tests.helpers.command import Run

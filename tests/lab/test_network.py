@@ -17,9 +17,9 @@ import pytest
 from imagegen.lab.namespaces import open_namespaces
 from imagegen.lab.network import _GATEWAY, BRIDGE, FORWARDER, LabNetwork, list_ip_commands
 from imagegen.lab.programs import run_program
-from imagegen.spec.model import Apt, Install
+from imagegen.specification.model import Apt, Install
 from tests.conftest import ROOT, make_cluster, require_program
-from tests.spec.specs import STATIC
+from tests.specification.specs import STATIC
 
 #: A server outside of the lab, and the router in the lab.
 SERVER, ROUTER = "198.51.100.1", "192.0.2.254"

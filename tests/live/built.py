@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from imagegen.build.build import build_cluster
-from imagegen.build.load import load_spec
-from imagegen.build.options import Options
+from imagegen.output.build import build_cluster
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options
 from tests.conftest import NOW
 from tests.live.builders import SPEC
 from tests.live.simulated import Simulated, caller_for

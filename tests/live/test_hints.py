@@ -28,7 +28,7 @@ from imagegen.day2.delivery import Delivery, write_deliveries
 from imagegen.day2.upgrade import render_upgrade_script
 from imagegen.etcd.quota import DEFAULT_QUOTA
 from imagegen.etcd.versions import Version
-from imagegen.spec.read import parse_spec
+from imagegen.specification.read import parse_spec
 from imagegen.store.identity import determine_identity
 from imagegen.store.store import Store
 from tests.conftest import ROOT, make_cluster

@@ -29,12 +29,12 @@ from urllib.parse import urlsplit
 import pytest
 import yaml
 
-from imagegen.build.build import build_cluster
-from imagegen.build.load import load_spec
-from imagegen.build.options import Options
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
 from imagegen.inspection.seed.write_files import decode_content
+from imagegen.output.build import build_cluster
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options
 from tests.conftest import ROOT, require_program
 from tests.machines.writer import PREFIX, Writer
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.spec.starter import build_starter_spec
+from imagegen.specification.starter import build_starter_spec
 from tests.conftest import ROOT
 from tests.docs.pages import list_shell_lines
 from tests.helpers.command import edit

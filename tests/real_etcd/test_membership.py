@@ -145,7 +145,7 @@ def test_a_machine_without_power_counts_as_lost(etcd, tmp_path):
 #: Ends the command like SIGKILL, before or after the Nth call of one of these functions.
 KILLED = """
 import os, signal, sys
-from imagegen.build import build
+from imagegen.output import build
 from imagegen.live import client
 from imagegen.store import store
 from imagegen.cli.entry import main

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.build.snapshot import read_snapshot
 from imagegen.documents import guest
 from imagegen.media.iso_reader import read_seed
+from imagegen.output.snapshot import read_snapshot
 from imagegen.store.record import ClusterRecord
 
 from .lab import Lab, eventually

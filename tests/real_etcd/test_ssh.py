@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.build.pinned_files import format_install_section, pin_file
+from imagegen.output.pinned_files import format_install_section, pin_file
 from tests.conftest import EXAMPLES
 from tests.helpers.releases import real_archive
 

@@ -18,9 +18,9 @@ from typing import Any, TypeAlias
 import pytest
 import yaml
 
-from imagegen.build.pinned_files import format_install_section, pin_file
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version
+from imagegen.output.pinned_files import format_install_section, pin_file
 from tests.conftest import EXAMPLES, ROOT
 from tests.helpers.releases import real_archive, upstream
 

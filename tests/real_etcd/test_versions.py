@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
-from imagegen.spec.read import parse_spec
+from imagegen.specification.read import parse_spec
 from tests.conftest import EXAMPLES, ROOT
 
 from .versions import (

@@ -8,7 +8,7 @@ import pytest
 
 from imagegen.base.problems import ImagegenError, ProblemsError
 from imagegen.cluster.cluster import Cluster
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 from imagegen.store.identity import build_record, determine_identity
 from imagegen.store.record import ObservedStatus
 from tests.conftest import NOW, make_cluster

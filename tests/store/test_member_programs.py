@@ -8,7 +8,7 @@ import pytest
 
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.report import create_report
-from imagegen.spec.read import parse_spec
+from imagegen.specification.read import parse_spec
 from imagegen.store.store import Store
 from tests.fixtures.older import CLUSTER, NOW, VERSIONS, put_in_place
 from tests.helpers.command import Run

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from imagegen.documents.output_names import MANIFEST
-from imagegen.spec.read import parse_spec
+from imagegen.specification.read import parse_spec
 from imagegen.store.record import MemberAdded, MemberPromoted, MemberRemoved, ObservedStatus
 from imagegen.store.store import Store
 from tests.conftest import ROOT

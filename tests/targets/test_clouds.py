@@ -22,16 +22,16 @@ import pytest
 import yaml
 
 from imagegen.base.problems import ImagegenError, Problem, Severity
-from imagegen.build.build import build_cluster
-from imagegen.build.load import load_spec
-from imagegen.build.options import Options as BuildOptions
-from imagegen.build.packaging import render_plain_files
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.media.encodings import Encoding
 from imagegen.media.iso_reader import read_seed
+from imagegen.output.build import build_cluster
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options as BuildOptions
+from imagegen.output.packaging import render_plain_files
 from imagegen.pki.issue import issue_pki
 from imagegen.targets.config_drive import compose_network_data
 from imagegen.targets.generic import PRESETS

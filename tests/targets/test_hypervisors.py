@@ -28,13 +28,13 @@ import pytest
 import yaml
 
 from imagegen.base.problems import Severity
-from imagegen.build.packaging import render_plain_files
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial, list_mac_addresses
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
+from imagegen.output.packaging import render_plain_files
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki
 from imagegen.targets.target import (

@@ -22,7 +22,7 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli import member
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.media.iso_reader import read_seed
-from imagegen.spec.secrets import Secrets
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import (
     Payload,
     PayloadOptions,

@@ -16,15 +16,6 @@ from typing import Literal
 
 from imagegen.base.problems import ImagegenError, ProblemsError, raise_errors
 from imagegen.base.values import frozen
-from imagegen.build.artifacts import check_output_space
-from imagegen.build.build import BuiltCluster, build_cluster
-from imagegen.build.load import LoadedSpec
-from imagegen.build.manifest import read_manifest
-from imagegen.build.options import Options
-from imagegen.build.packaging import package_members
-from imagegen.build.prepare import prepare_with_store
-from imagegen.build.previous_options import read_previous_member_options
-from imagegen.build.store_guard import check_store_matches
 from imagegen.cluster.identity import RecordedMember
 from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.day2.member.executor import MembershipExecutor
@@ -50,6 +41,15 @@ from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.errors import DeniedError, RefusedError, UnreachableError
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.messages import ListedMember
+from imagegen.output.artifacts import check_output_space
+from imagegen.output.build import BuiltCluster, build_cluster
+from imagegen.output.load import LoadedSpec
+from imagegen.output.manifest import read_manifest
+from imagegen.output.options import Options
+from imagegen.output.packaging import package_members
+from imagegen.output.prepare import prepare_with_store
+from imagegen.output.previous_options import read_previous_member_options
+from imagegen.output.store_guard import check_store_matches
 from imagegen.store.record import ClusterRecord, Event, MemberAdded, MemberPromoted, MemberRemoved
 from imagegen.store.store import Store, StoreContents
 

@@ -13,7 +13,7 @@ from imagegen.etcd.quota import NO_QUOTA, QUOTA, format_quota, read_quota
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.findings.performance import format_size
 from imagegen.live.messages import ListedMember
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 
 
 def find_other_changes(

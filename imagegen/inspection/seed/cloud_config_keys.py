@@ -13,8 +13,8 @@ from typing import Any
 
 from imagegen.inspection.seed.findings import PROBLEM_LIMIT, Findings, Mark
 from imagegen.inspection.seed.limited_yaml import YamlDocument, get_items
-from imagegen.spec.network_config.document_faults import explain_unknown_key
-from imagegen.spec.yaml_nodes import format_path
+from imagegen.specification.network_config.document_faults import explain_unknown_key
+from imagegen.specification.yaml_nodes import format_path
 
 LIST, MAPPING, NUMBER, TEXT, TRUTH = "a list", "a mapping", "a number", "text", "true or false"
 _PYTHON_TYPES = {LIST: list, MAPPING: dict, NUMBER: int, TEXT: str, TRUTH: bool}

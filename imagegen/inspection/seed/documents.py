@@ -17,10 +17,14 @@ from imagegen.inspection.seed.limited_yaml import (
     YamlDocument,
     parse_untrusted_yaml,
 )
-from imagegen.spec.copied_text import find_lookalike, replace_lookalikes
-from imagegen.spec.network_config.document_faults import ALL
-from imagegen.spec.network_config.validate import describes_network, find_faults, rate_faults
-from imagegen.spec.network_renderers import Renderer
+from imagegen.specification.copied_text import find_lookalike, replace_lookalikes
+from imagegen.specification.network_config.document_faults import ALL
+from imagegen.specification.network_config.validate import (
+    describes_network,
+    find_faults,
+    rate_faults,
+)
+from imagegen.specification.network_renderers import Renderer
 
 _DOCUMENT_LIMIT = 4 * 1024 * 1024
 #: Misspelled keys of meta-data, each with the correct one.

@@ -19,7 +19,7 @@ from imagegen.media.iso_reader import read_seed
 from imagegen.media.nocloud import LABELS, NOCLOUD
 from imagegen.media.seed_files import ImageFile, SeedError, SeedVolume
 from imagegen.pki.pem import KEY_ENDING
-from imagegen.spec.model import Spec
+from imagegen.specification.model import Spec
 
 #: Maximum size of an image in bytes. Real seeds have only kilobytes.
 LARGEST_IMAGE = 256 * 1024 * 1024

@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from imagegen.inspection.seed.findings import SeedOutcome
-from imagegen.spec.network_renderers import Renderer
+from imagegen.specification.network_renderers import Renderer
 from tests.documents.renderers import Card, rendered
 from tests.helpers.cloud_init import RELEASES
 from tests.inspection.seed.seeds import (

@@ -1,0 +1,149 @@
+"""Files for a cluster's clients: its CA, client certificates, and settings for the programs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import PurePosixPath
+from typing import Any
+from urllib.parse import urlsplit
+
+from imagegen.base.problems import ImagegenError, Problem, create_note, create_warning
+from imagegen.cluster.cluster import Cluster
+from imagegen.documents.output_names import CLIENT, MONITORING, Software
+from imagegen.documents.templates import Templates
+from imagegen.etcd.versions import EXAMPLE_RELEASE, Version
+from imagegen.output.artifacts import Artifact
+from imagegen.output.options import Options
+from imagegen.pki.model import DEFAULT_CLIENT, Pki
+from imagegen.specification.model import Release, Spec
+
+#: The client in the spec whose certificate each program uses, if the spec has that client.
+CLIENT_NAMES = {Software.KUBEADM: "kube-apiserver", Software.PATRONI: "patroni"}
+PROMETHEUS_CLIENT = "prometheus"
+#: URL of a release that kubeadm accepts.
+EXAMPLE_URL = Release(version=EXAMPLE_RELEASE, sha256={}).url.format(
+    version=EXAMPLE_RELEASE, architecture="amd64"
+)
+#: MinExternalEtcdVersion in kubeadm's constants.go, 1.35 to 1.37. (1.34: 3.5.21, 1.33: 3.5.11.)
+_KUBEADM_MINIMUM = Version(3, 5, 24)
+#: File names of the CA, the certificate and its key (kubeadm's "External etcd topology").
+_FILES = {
+    Software.KUBEADM: ("ca.crt", "apiserver-etcd-client.crt", "apiserver-etcd-client.key"),
+    Software.PATRONI: ("ca.pem", "client.pem", "client-key.pem"),
+}
+
+
+def render_client_files(
+    cluster: Cluster, pki: Pki, templates: Templates, served: tuple[Software, ...] = ()
+) -> Iterator[Artifact]:
+    """Render every file for clients. Each program in ``served`` has its own folder."""
+    texts = {"ca.pem": pki.ca.certificate_pem}
+    settings = {
+        "ETCDCTL_ENDPOINTS": ",".join(cluster.client_urls),
+        "ETCDCTL_CACERT": "ca.pem",
+    }
+    if pki.client:
+        settings |= {"ETCDCTL_CERT": "client.pem", "ETCDCTL_KEY": "client-key.pem"}
+    for name, client in pki.client_credentials.items():
+        texts |= {f"{name}.pem": client.certificate_pem, f"{name}-key.pem": client.key_pem}
+    passwords = {
+        client.name: pki.passwords[client.user]
+        for client in cluster.spec.clients
+        if client.has_password and client.user in pki.passwords
+    }
+    texts |= {f"{name}-password": f"{password}\n" for name, password in passwords.items()}
+    texts["etcdctl.env"] = templates.render("etcdctl.env.j2", cluster=cluster, settings=settings)
+    users = {client.name: client.user for client in cluster.spec.clients}
+    credentials = pki.client_credentials
+    for software in served:
+        owner = CLIENT_NAMES[software]
+        credential = credentials.get(owner) or credentials.get(DEFAULT_CLIENT)
+        if credential is None:
+            raise ImagegenError(
+                f"there is no client certificate for {software}",
+                hint="provide one in pki.imports.client, or add to the spec: "
+                f"clients: [{{name: {owner}}}]",
+            )
+        contents = (pki.ca.certificate_pem, credential.certificate_pem, credential.key_pem)
+        texts |= zip((f"{software}/{name}" for name in _FILES[software]), contents, strict=True)
+        variables = _build_variables(cluster, software)
+        variables |= {"password": passwords.get(owner), "user": users.get(owner)}
+        name = f"{software}.yaml"
+        texts[f"{software}/{name}"] = templates.render(f"{name}.j2", cluster=cluster, **variables)
+    for name, text in texts.items():
+        yield Artifact(path=PurePosixPath(CLIENT, name), data=text.encode())
+
+
+def select_served_software(options: Options, cluster: str) -> tuple[Software, ...]:
+    """Return the programs to write settings for, including those of earlier builds."""
+    folder = options.output / cluster / CLIENT
+    return tuple(
+        software
+        for software in Software
+        if software in options.served or (folder / software).is_dir()
+    )
+
+
+def check_served_software(
+    cluster: Cluster, pki: Pki, served: tuple[Software, ...]
+) -> Iterator[Problem]:
+    """Report programs that reject this etcd version or share the operator's certificate."""
+    if Software.KUBEADM in served:
+        yield from check_kubeadm_minimum(cluster.spec)
+    clients = {f"{CLIENT}/{software}": CLIENT_NAMES[software] for software in served}
+    if cluster.spec.renewal or cluster.spec.backup:
+        clients[MONITORING] = PROMETHEUS_CLIENT
+    for folder, name in clients.items():
+        if name not in pki.clients:
+            yield create_note(
+                folder,
+                "uses the operator's client certificate, so the two cannot be revoked separately",
+                f"add to the spec: clients: [{{name: {name}}}]",
+            )
+
+
+def check_kubeadm_minimum(spec: Spec) -> Iterator[Problem]:
+    """Report an etcd version that kubeadm rejects, or could reject if the spec has no version."""
+    is_in_image = spec.install.mode == "preinstalled" and not spec.etcd.version
+    version = (is_in_image and spec.install.minimum_version) or spec.etcd_version
+    if version >= _KUBEADM_MINIMUM:
+        return
+    if spec.etcd_release and not is_in_image:
+        finding, condition = f"the members run {spec.etcd_release}", ""
+    else:
+        finding = "the spec does not determine the members' version"
+        condition = (
+            "if the members run such a release, set etcd.version to it, for example "
+            f'"{_KUBEADM_MINIMUM}". Otherwise '
+        )
+    yield create_warning(
+        f"{CLIENT}/{Software.KUBEADM}",
+        f"`kubeadm init` of Kubernetes 1.35 and later requires etcd {_KUBEADM_MINIMUM} or later, "
+        f"and {finding}",
+        f"{condition}install a release of the etcd project: run `curl -LO {EXAMPLE_URL}`, then "
+        f"`imagegen pin {EXAMPLE_URL.rpartition('/')[2]}`, and add the printed section to the spec",
+    )
+
+
+def _build_variables(cluster: Cluster, software: Software) -> dict[str, Any]:
+    """Return variables for a program's template.
+
+    kubeadm reads etcd's version over HTTP/1.1, and Patroni uses etcd's gateway over HTTP/1.1.
+    """
+    urls = [url for member in cluster.members if (url := cluster.http_url(member))]
+    if len(urls) < len(cluster.members):
+        raise ImagegenError(
+            f"{software} cannot reach etcd: it needs HTTP, which members serve only to themselves",
+            where="etcd.settings.ETCD_LISTEN_CLIENT_HTTP_URLS",
+            hint="remove this setting, or use an address that other machines can reach",
+        )
+    has_own_port = urls != list(cluster.client_urls)
+    if software is Software.KUBEADM:
+        return {"http_urls": urls if has_own_port else []}
+    if cluster.settings(cluster.members[0]).get("ETCD_ENABLE_GRPC_GATEWAY") == "false":
+        message = f"{software} cannot use etcd: it needs the gRPC gateway, which is disabled"
+        hint = "remove this setting"
+        raise ImagegenError(message, where="etcd.settings.ETCD_ENABLE_GRPC_GATEWAY", hint=hint)
+    # If HTTP has its own port, Patroni must not use the client URLs that etcd announces.
+    hosts = [urlsplit(url).netloc for url in urls]
+    return {"protocol": urlsplit(urls[0]).scheme, "hosts": hosts, "fixed": has_own_port}

@@ -1,0 +1,48 @@
+"""Files for Prometheus and Grafana, if the spec asks the members for metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import PurePosixPath
+from urllib.parse import urlsplit
+
+from imagegen.cluster.cluster import Cluster, format_url_host
+from imagegen.documents.output_names import MONITORING
+from imagegen.documents.templates import Templates
+from imagegen.output.artifacts import Artifact
+from imagegen.output.client_files import PROMETHEUS_CLIENT
+from imagegen.pki.model import DEFAULT_CLIENT, Pki
+
+_TEMPLATES = {
+    "scrape.yaml": "prometheus-scrape.yaml.j2",
+    "alerts.yaml": "prometheus-alerts.yaml.j2",
+    "dashboard.json": "grafana-dashboard.json.j2",
+}
+#: All monitoring files. A build removes them if the spec no longer needs them.
+FILES = frozenset(
+    f"{MONITORING}/{name}" for name in (*_TEMPLATES, "ca.pem", "client.pem", "client-key.pem")
+)
+
+
+def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Iterator[Artifact]:
+    """Render the files; none if the spec has neither renewal nor backups."""
+    if not (cluster.spec.renewal or cluster.spec.backup):
+        return
+    credentials = pki.client_credentials
+    client = credentials.get(PROMETHEUS_CLIENT) or credentials.get(DEFAULT_CLIENT)
+    urls = [urlsplit(cluster.http_url(member) or member.client_url) for member in cluster.members]
+    context = {
+        "cluster": cluster,
+        "scheme": urls[0].scheme,
+        "targets": [
+            (member, url.netloc) for member, url in zip(cluster.members, urls, strict=True)
+        ],
+        "has_client": client is not None,
+        "format_url_host": format_url_host,
+    }
+    texts = {name: templates.render(source, **context) for name, source in _TEMPLATES.items()}
+    texts["ca.pem"] = pki.ca.certificate_pem
+    if client:
+        texts |= {"client.pem": client.certificate_pem, "client-key.pem": client.key_pem}
+    for name, text in texts.items():
+        yield Artifact(path=PurePosixPath(MONITORING, name), data=text.encode())

@@ -1,0 +1,173 @@
+"""Provide a cluster's identity and keys: load them from its store, or create them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+
+from imagegen.base.problems import (
+    ImagegenError,
+    Problem,
+    ResultWithProblems,
+    create_note,
+    raise_errors,
+)
+from imagegen.base.timestamps import format_timestamp
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Cluster
+from imagegen.cluster.identity import SnapshotRestored
+from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
+from imagegen.output.load import LoadedSpec
+from imagegen.output.options import Options
+from imagegen.output.snapshot import check_snapshot_version
+from imagegen.output.store_guard import check_store_may_be_created
+from imagegen.pki.issue import issue_pki
+from imagegen.pki.leaves import plan_client_leaves
+from imagegen.pki.model import Pki
+from imagegen.pki.pem import parse_certificates
+from imagegen.store.identity import build_record, determine_identity
+from imagegen.store.record import ClusterRecord
+from imagegen.store.store import Store, StoreContents
+
+
+@frozen
+class PreparedCluster(ResultWithProblems):
+    """A cluster with its identity and keys. ``directory`` contains its spec."""
+
+    cluster: Cluster
+    pki: Pki
+    directory: Path
+    notes: tuple[str, ...]
+
+
+def prepare(loaded: LoadedSpec, options: Options) -> PreparedCluster:
+    """Load a cluster's identity and keys from its store. Create and save what is missing."""
+    store = Store(options.pki, loaded.spec.cluster)
+    check_store_may_be_created(store, options, loaded.path)
+    with store.lock():
+        stored = store.load()
+        prepared = prepare_with_store(loaded, options, stored)
+        store.save(build_record(prepared.cluster, stored.record if stored else None), prepared.pki)
+    return prepared
+
+
+def prepare_without_signing(
+    loaded: LoadedSpec, options: Options, stored: StoreContents
+) -> PreparedCluster:
+    """Return the cluster with the credentials in its store. Nothing is written."""
+    prepared = prepare_with_store(loaded, options, stored)
+    imported = loaded.imported.members if loaded.imported else {}
+    what = "the store does not have this member's certificates yet"
+    hint = "run imagegen build, which signs and saves them"
+    raise_errors(
+        Problem(where=member.name, what=what, hint=hint)
+        for member in prepared.cluster.members
+        if member.name not in imported
+        and prepared.pki.members[member.name] != stored.pki.members.get(member.name)
+    )
+    if prepared.pki.token_key != stored.pki.token_key:
+        message = "the store does not have the key for etcd's tokens yet"
+        hint = "run `imagegen build SPEC --force`, which creates and saves it"
+        raise ImagegenError(message, where=prepared.cluster.name, hint=hint)
+    return prepared
+
+
+def prepare_with_store(
+    loaded: LoadedSpec, options: Options, stored: StoreContents | None
+) -> PreparedCluster:
+    """Return what :func:`prepare` would create with this store. Nothing is written."""
+    spec = loaded.spec
+    record: ClusterRecord | None = stored.record if stored else None
+    identity = determine_identity(spec, record, now=options.now, new_cluster=options.new_cluster)
+    message, hint = "is not in the cluster yet", "add it: imagegen member add SPEC {}"
+    raise_errors(
+        Problem(where=name, what=message, hint=hint.format(name))
+        for name in sorted(identity.planned & {*options.members})
+    )
+    if start := options.start:
+        check_snapshot_version(start.snapshot.path, spec.etcd_version)
+        restored = SnapshotRestored(
+            at=identity.created,
+            sha256=start.snapshot.sha256,
+            size=start.snapshot.size,
+            bump_revision=start.bump_revision,
+        )
+        identity = replace(identity, restored=restored)
+    cluster = Cluster(spec=spec, identity=identity, backup_secrets=loaded.backup_secrets)
+    issued = issue_pki(
+        cluster,
+        stored=stored.pki if stored else None,
+        imported=loaded.imported,
+        now=options.now,
+        reissue=options.reissue,
+        passphrase=options.passphrase,
+    )
+    return PreparedCluster(
+        cluster=cluster,
+        pki=issued.pki,
+        directory=loaded.path.parent,
+        notes=issued.notes,
+        problems=(
+            *loaded.problems,
+            *(stored.warnings if stored else ()),
+            *issued.warnings,
+            *(_note_valid_certificates(cluster, stored.pki, options.now) if stored else ()),
+            *_list_notes(cluster, record, options),
+        ),
+    )
+
+
+def _note_valid_certificates(cluster: Cluster, pki: Pki, now: datetime) -> Iterator[Problem]:
+    """Return notes on members and clients that left the spec while their certificates are valid."""
+    members = {name: credentials.server for name, credentials in pki.members.items()}
+    current = {member.name for member in cluster.spec.members}
+    clients = {leaf.owner for leaf in plan_client_leaves(cluster)}
+    # In layout shared, the certificate of a removed member may still belong to current ones.
+    present = {credential for name, credential in members.items() if name in current}
+    removed = {
+        **{f"client {n}": item for n, item in pki.client_credentials.items() if n not in clients},
+        **{f"member {n}": item for n, item in members.items() if item not in present},
+    }
+    revoked = pki.revoked
+    for name, credential in removed.items():
+        with suppress(ValueError):  # members do not accept a damaged certificate
+            certificate = parse_certificates(credential.certificate_pem)[0]
+            expiry = certificate.not_valid_after_utc
+            if certificate.serial_number not in revoked and expiry > now:
+                yield create_note(
+                    name,
+                    "is no longer in the spec, but the cluster accepts its certificate until "
+                    f"{expiry:%Y-%m-%d}",
+                    f"revoke it: imagegen certs revoke SPEC --{name}",
+                )
+
+
+def _list_notes(
+    cluster: Cluster, record: ClusterRecord | None, options: Options
+) -> Iterator[Problem]:
+    """Return notes on a deadline that has passed, on planned members and on an old snapshot."""
+    is_checked = not cluster.spec.is_plain  # the first-boot program checks the deadline
+    if is_checked and record and not record.has_run and options.now > cluster.bootstrap_until:
+        yield create_note(
+            cluster.name,
+            f"the bootstrap deadline {format_timestamp(cluster.bootstrap_until)} has passed; "
+            "members with empty disks can only join a running cluster",
+            "if the cluster never ran, set bootstrap_until to a later time. If it is running, "
+            "run `imagegen status SPEC` to record that",
+        )
+    planned = [m.name for m in cluster.spec.members if m.name in cluster.identity.planned]
+    if planned and record:
+        restart = give_advice(Advice.NEW_CLUSTER, () if record.has_run else {Evidence.NEVER_RAN})
+        yield create_note(
+            ", ".join(planned),
+            "not built, because the cluster does not have these members yet",
+            f"add one at a time: imagegen member add SPEC {planned[0]}"
+            + (f"; {restart}" if restart else ""),
+        )
+    if options.start and not options.start.bump_revision:
+        bump = " or add --bump-revision 1000000000" if cluster.spec.etcd_version.minor > 4 else ""
+        message = f"clients that watch keys, such as Kubernetes, miss changes: restart them{bump}"
+        yield create_note(cluster.name, message)

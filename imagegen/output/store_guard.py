@@ -1,0 +1,90 @@
+"""Check that a build uses the store which its existing output was built from.
+
+A cluster runs with the CAs and IDs of one store. A build from another store would overwrite
+the last credentials that the cluster accepts, and render members that it rejects. So a build
+stops if its store does not match the existing output. It creates a store only if it builds the
+whole cluster and nothing was built before.
+
+The evidence is each member's instance-id, which is derived from the store ID. The manifest also
+records that ID (except in 0.1.0), to help users find the store.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from shlex import quote
+from typing import Any
+
+from imagegen.base.problems import ImagegenError
+from imagegen.cluster.identity import is_instance_id_of
+from imagegen.documents.output_names import CLIENT, MANIFEST, MEMBERS
+from imagegen.output.options import Options
+from imagegen.store.store import Store
+
+#: A hint that is safe in every case, because it does not delete anything.
+FIND_STORE_HINT = (
+    "pass the directory that contains its store: --pki DIR, or restore a backup: imagegen store "
+    "restore FILE. For a different cluster with the same name, choose another --output"
+)
+
+
+def check_store_may_be_created(store: Store, options: Options, spec: Path) -> None:
+    """Refuse to create a store if the cluster was probably built from another store."""
+    directory = options.output / store.cluster
+    # Users delete and share the output, so it must not overlap with the store.
+    output, store_path = directory.resolve(), store.path.resolve()
+    if output.is_relative_to(store_path) or store_path.is_relative_to(output):
+        message = f"overlaps with the store {store.path}; the output needs a directory of its own"
+        raise ImagegenError(message, where=str(directory), hint="choose another --output or --pki")
+    # Read the output before the store: a simultaneous build saves them in the opposite order.
+    built = any((directory / name).exists() for name in (MANIFEST, MEMBERS, CLIENT))
+    if not store.is_empty:
+        return
+    if options.existing_store:
+        store.load_existing()
+    if built:
+        message = f"was built from a store that is missing: there is no store in {store.path}"
+        raise ImagegenError(message, where=str(directory), hint=FIND_STORE_HINT)
+    beside_spec = spec.parent / options.pki
+    if not Store(beside_spec, store.cluster).is_empty:
+        message = f"no store found, but there is one beside the spec: {beside_spec / store.cluster}"
+        hint = f"use that store: --pki {quote(str(beside_spec))}"
+        raise ImagegenError(message, where=str(store.path), hint=hint)
+    if options.members:
+        raise ImagegenError(
+            "there is no store yet, and a build of single members cannot create one",
+            where=str(store.path),
+            hint="build the whole cluster once, then use that store for every member. If the "
+            "cluster was built elsewhere, pass the directory that contains its store: --pki DIR",
+        )
+
+
+def check_store_matches(manifest: Mapping[str, Any] | None, store: Store, options: Options) -> None:
+    """Check that the existing output was built from this store, in any of its generations."""
+    directory = options.output / store.cluster
+    instance_ids = _read_instance_ids(manifest, directory)
+    # One match is enough: members may be built at different times, but all from one store.
+    if not instance_ids or any(
+        is_instance_id_of(store_id, store.cluster, name, instance_id)
+        for store_id in store.list_store_ids()
+        for name, instance_id in instance_ids.items()
+    ):
+        return
+    recorded_id = (manifest or {}).get("store_id")
+    source = f"the store with ID {recorded_id}" if recorded_id else "another store"
+    message = f"was built from {source}, not from {store.path}"
+    raise ImagegenError(message, where=str(directory), hint=FIND_STORE_HINT)
+
+
+def _read_instance_ids(manifest: Mapping[str, Any] | None, directory: Path) -> dict[str, str]:
+    """Return the built members' instance-ids, from the manifest or else from their documents."""
+    if manifest is not None:
+        return {entry["name"]: str(entry.get("instance_id")) for entry in manifest["members"]}
+    instance_ids = {}
+    for path in directory.glob(f"{MEMBERS}/*/meta-data"):
+        text = path.read_text(encoding="utf-8", errors="replace")
+        if match := re.search(r"^instance-id: *[\"']?([^\"'\s]+)", text, re.MULTILINE):
+            instance_ids[path.parent.name] = match[1]
+    return instance_ids

@@ -1,0 +1,93 @@
+"""Warn about changes to the Terraform module that make Terraform destroy machines.
+
+imagegen cannot see the operator's configuration or state, only the module in the output directory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from textwrap import indent
+
+from imagegen.base.problems import Problem, create_warning, explain_os_errors
+from imagegen.cluster.cluster import Cluster, Member
+from imagegen.output.artifacts import Artifact
+from imagegen.targets.terraform import ENDING, LIFECYCLE_LINES, MODULE, read_instance_id
+
+
+def check_module_changes(
+    cluster: Cluster, selected: Iterable[Member], artifacts: Iterable[Artifact], directory: Path
+) -> Iterator[Problem]:
+    """Compare the module in ``directory`` with the ``artifacts`` of the ``selected`` members."""
+    module = directory / MODULE
+    names = [member.name for member in cluster.members]
+    before = _read_module(module, names)
+    built = {
+        artifact.path.name.removesuffix(ENDING): artifact.data
+        for artifact in artifacts
+        if artifact.path.parent.as_posix() == MODULE
+    }
+    kept = before.keys() - {member.name for member in selected}
+    where = str(module)
+
+    if changed := [name for name in built if before.get(name, built[name]) != built[name]]:
+        yield _warn_about_changed_documents(where, changed)
+    if replaced := [name for name in changed if _has_new_instance_id(before[name], built[name])]:
+        yield _warn_about_new_instance_ids(where, replaced)
+    missing = [name for name in names if name not in built and name not in kept]
+    if missing and (built or before.keys() & missing):
+        yield _warn_about_missing_members(where, missing)
+    if former := sorted(before.keys() - names):
+        yield _warn_about_former_members(where, former)
+
+
+def _read_module(module: Path, names: Sequence[str]) -> dict[str, bytes]:
+    """Return the files of present and former members by name, without the operator's files."""
+    with explain_os_errors(module):
+        files = {p.name.removesuffix(ENDING): p.read_bytes() for p in module.glob(f"*{ENDING}")}
+    return {name: data for name, data in files.items() if name in names or read_instance_id(data)}
+
+
+def _has_new_instance_id(before: bytes, after: bytes) -> bool:
+    return read_instance_id(before) not in (None, read_instance_id(after))
+
+
+def _warn_about_changed_documents(where: str, names: Sequence[str]) -> Problem:
+    return create_warning(
+        where,
+        f"the module changes for {', '.join(names)}. Most providers replace a machine when its "
+        "user-data changes, and etcd's data on it is lost",
+        "before the next `terraform apply`, make sure that your configuration has these lines. "
+        f"Adding them does not replace a machine.\n{indent(LIFECYCLE_LINES, '  ')}",
+    )
+
+
+def _warn_about_new_instance_ids(where: str, names: Sequence[str]) -> Problem:
+    return create_warning(
+        where,
+        f"new instance_id for {', '.join(names)}. Terraform replaces the machine of each, and "
+        "etcd's data on it is lost",
+        "after `member replace` or --new-cluster, check that `terraform plan` replaces exactly "
+        "these machines; if it keeps one, pass -replace=ADDRESS. If you raised `generation` to "
+        "run first boot again, restore its value and build again before `terraform apply`",
+    )
+
+
+def _warn_about_missing_members(where: str, names: Sequence[str]) -> Problem:
+    return create_warning(
+        where,
+        f"this build leaves the module without {', '.join(names)}. Terraform destroys the "
+        "machine of a member that is not in the module",
+        "before the next `terraform apply`, build all members: repeat your first build with "
+        "--target terraform and --force, and without --member",
+    )
+
+
+def _warn_about_former_members(where: str, names: Sequence[str]) -> Problem:
+    return create_warning(
+        where,
+        f"no longer in the spec: {', '.join(names)}. Terraform destroys the machine of a member "
+        "that is not in the module",
+        "before the next `terraform apply`, check with `imagegen status` that the cluster does not "
+        "list these members",
+    )

@@ -1,0 +1,36 @@
+"""Check the section `backup` together with other settings."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.model import BackupPlan, Install
+
+
+def check_backup(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the members can connect to etcd and to the repository, and get restic."""
+    plan, install = draft.get(BackupPlan, "backup"), draft.get(Install, "install")
+    if plan is None:
+        return
+    if draft.get(str, "distribution") == "ubuntu-22.04":
+        message = "needs Python 3.11 on the members, and ubuntu-22.04 has 3.10"
+        yield SettingProblem(("backup",), message, "use ubuntu-24.04 or newer")
+    if re.search(r"://[^/@]*:[^/@]*@", plan.repository):
+        # This password would be in user-data even if `secrets` is split or external.
+        hint = "remove it here, and set RESTIC_REPOSITORY with the password in `environment_file`"
+        yield SettingProblem(("backup", "repository"), "contains a password", hint)
+    clients = [name for _, name in draft.iterate(str, "clients", int, "name")]
+    if plan.client and plan.client not in clients:
+        hint = f"add it: `clients: [{{name: {plan.client}}}]`"
+        yield SettingProblem(("backup", "client"), f"{plan.client} is not in `clients`", hint)
+    for key in ("ssh_key_file", "ssh_host_key"):
+        if plan.repository.startswith("sftp:") != bool(getattr(plan, key)):
+            message = "is required for" if not getattr(plan, key) else "has no effect without"
+            yield SettingProblem(("backup",), f"{key} {message} an SFTP repository")
+    files = [file.name for file in install.bundled_files] if install else []
+    if files and not any(name.startswith("restic_") for name in files):
+        message = "does not contain restic, which backups need"
+        hint = "add the package restic, unless the image contains it"
+        yield create_warning(("install", "bundle"), message, hint)

@@ -1,0 +1,310 @@
+"""Check etcd's settings against the etcd version of the members."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import PurePosixPath
+
+from imagegen.base.problems import Severity
+from imagegen.etcd.advisories import SAFE_AUTHENTICATION, SAFE_AUTHENTICATION_HINT
+from imagegen.etcd.variable_checks import check_setting, is_loopback, split_urls
+from imagegen.etcd.variable_combinations import check_cipher_suites, check_combination
+from imagegen.etcd.variables import LISTENING, SETTINGS
+from imagegen.etcd.versions import Version, is_corrupting
+from imagegen.specification.distributions import DISTRIBUTIONS, MAY_BE, TOO_OLD, TOO_OLD_FOR_ANY
+from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.model import (
+    BackupPlan,
+    Client,
+    DataDisk,
+    EtcdPlan,
+    Install,
+    PkiPlan,
+    SettingSource,
+)
+from imagegen.specification.yaml_nodes import format_path
+
+#: Device names that exist only after a disk is formatted, partitioned or divided into volumes. A
+#: blank multipath disk also has a name in /dev/mapper.
+_NOT_ON_BLANK_DISK = re.compile(
+    r"/dev/(disk/(by-(label|uuid|partlabel|partuuid)/.*|.*-part\d+)|(?!disk/|mapper/mpath).*/.*"
+    r"|x?[hsv]d[a-z]+\d+|(nvme\d+n|mmcblk)\d+p\d+)"
+)
+#: Directories that are emptied at every reboot.
+_EMPTIED = ("/dev", "/run", "/tmp", "/var/run")  # noqa: S108 - named, and no file is made there
+#: Directories that only root can enter, or a group that does not include user etcd.
+_INACCESSIBLE = ("/root", "/etc/ssl/private")
+
+
+def check_distribution_support(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the distribution can run first boot, and that its etcd package is supported."""
+    distribution = draft.get(str, "distribution") or ""
+    install = draft.get(Install, "install")
+    if distribution in TOO_OLD_FOR_ANY:
+        message = f"{distribution} has a Python older than 3.10, which first boot requires"
+        yield SettingProblem(("distribution",), message, f"use one of: {', '.join(DISTRIBUTIONS)}")
+    elif distribution in TOO_OLD and install and install.mode == "package":
+        yield SettingProblem(
+            ("distribution",),
+            f"{distribution} ships etcd {TOO_OLD[distribution]}, older than 3.4",
+            f"install an upstream release with `install: {{mode: release, ...}}`, or use one of: "
+            f"{', '.join(DISTRIBUTIONS)}",
+        )
+
+
+def check_pinned_etcd(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that etcd-server is pinned to a valid version that does not corrupt data."""
+    for path, package in draft.iterate(str, "install", "packages", int):
+        name, _, pinned = package.partition("=")
+        if name != "etcd-server" or not pinned:
+            continue
+        try:
+            if is_corrupting(Version.parse(pinned)):
+                message = f"etcd {pinned} corrupts data under load"
+                yield SettingProblem(path, message, "use 3.5.3 or newer (etcd-io/etcd#13766)")
+        except ValueError:
+            message = "pins etcd to something that is not a version"
+            yield SettingProblem(path, message, "use a version, such as etcd-server=3.5.16-4")
+
+
+def check_each_setting(draft: Draft) -> Iterator[SettingProblem]:
+    """Check each etcd setting by itself, for the etcd version of the members."""
+    version = _get_etcd_version(draft)
+    # If the version is unknown, report only settings that are wrong in every possible version.
+    versions = [version] if version else MAY_BE
+    plan = draft.get(EtcdPlan, "etcd") or EtcdPlan()
+    settings = [
+        (path, str(path[-1]), value) for path, value in draft.iterate(str, "etcd", "settings", str)
+    ]
+    settings += [
+        (source.path, name, source.value)
+        for name, source in plan.explicit_settings()
+        if source.path[1] != "settings"
+    ]
+    for path, name, value in settings:
+        problems = [check_setting(name, value, version) for version in versions]
+        if all(problems):
+            yield from (SettingProblem(path, *problem) for problem in problems[-1])
+
+
+def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that etcd's authentication is safe in this version, and that backups still work."""
+    if not draft.get(bool, "authentication"):
+        return
+    version, explicit = _get_etcd_version(draft), draft.get(Version, "etcd", "version")
+    # "3.6" is parsed as 3.6.0, and can mean any of its releases.
+    is_vague = explicit and not explicit.patch and explicit.minor >= 5
+    is_known = explicit or draft.get(str, "install", "mode") != "preinstalled"
+    if version and is_known and not (is_vague or SAFE_AUTHENTICATION.includes(version)):
+        yield SettingProblem(
+            ("authentication",),
+            f"etcd {version} has known authentication bypasses",
+            f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older ones: install a release, as "
+            "docs/etcd-versions.md describes",
+        )
+    plan = draft.get(BackupPlan, "backup")
+    clients = [client for _, client in draft.iterate(Client, "clients", int)]
+    if plan and not any(client.name == plan.client and client.is_root for client in clients):
+        name = plan.client or "backup"
+        message = "with `authentication`, backups need a client with the role root"
+        hint = f"set `client: {name}`, and add `{{name: {name}, access: root}}` to `clients`"
+        yield SettingProblem(("backup", "client"), message, hint)
+
+
+def check_privileged_ports(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about ports that etcd cannot use because it does not run as root."""
+    for path in (("client_port",), ("peer_port",), ("metrics", "port")):
+        port = draft.get(int, "etcd", *path)
+        if port and port < 1024:
+            message = f"by default, only root can listen on port {port}; etcd would exit"
+            yield create_warning(("etcd", *path), message, "use port 1024 or higher")
+
+
+def check_listen_urls(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that every member can listen on the given URLs, and that metrics are not exposed."""
+    plan = draft.get(EtcdPlan, "etcd") or EtcdPlan()
+    several = draft.count("members", int) > 1
+    for name, source in plan.explicit_settings():
+        metrics = name == "ETCD_LISTEN_METRICS_URLS"
+        if name not in SETTINGS or SETTINGS[name].kind not in LISTENING:
+            continue
+        if metrics and plan.metrics:
+            message = "etcd.metrics already defines this endpoint"
+            yield SettingProblem(source.path, message, "remove one of them")
+            continue
+        for scheme, host, port in split_urls(source.value):
+            if is_loopback(host) is not False:
+                continue
+            tls = str(scheme == "https").lower()
+            suggestion = f"write `metrics: {{at: member, port: {port}, tls: {tls}}}`"
+            if several and not ip_address(host).is_unspecified:
+                message = f"{host} belongs to one machine, but every member would listen on it"
+                hint = suggestion if metrics else "use 0.0.0.0 or [::]"
+                yield SettingProblem(source.path, message, hint)
+            elif metrics and scheme == "http":
+                message = f"{source.value} exposes metrics without authentication"
+                yield SettingProblem(source.path, message, f"if this is intended, {suggestion}")
+
+
+def check_client_certificates(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that etcd would accept the client certificates."""
+    plan, pki = draft.get(EtcdPlan, "etcd"), draft.get(PkiPlan, "pki")
+    if plan is None or pki is None:
+        return
+    sources, imports = dict(plan.explicit_settings()), pki.imports
+    allowed_hostname = sources.get("ETCD_CLIENT_CERT_ALLOWED_HOSTNAME")
+    if allowed_hostname and not (imports and imports.client):
+        yield SettingProblem(
+            allowed_hostname.path,
+            "imagegen's client certificates do not contain host names, so etcd would reject all "
+            "of them",
+            "identify clients by clients[].common_name and etcd's users, or supply certificates "
+            "in pki.imports",
+        )
+    # Imported keys are checked when their files are read.
+    if imports is None or not (imports.members or imports.shared):
+        variables = {name: source.value for name, source in sources.items()}
+        if problem := check_cipher_suites(variables, pki.algorithm):
+            yield SettingProblem(sources["ETCD_CIPHER_SUITES"].path, *problem)
+
+
+def _get_etcd_version(draft: Draft) -> Version | None:
+    """Return the members' etcd version, or None if the settings that determine it are invalid."""
+    if any(check_distribution_support(draft)):
+        return None
+    if version := draft.get(Version, "etcd", "version"):
+        return version
+    install, settings = draft.get(Install, "install"), (("etcd", "version"), ("distribution",))
+    is_valid = all(path not in draft.places or draft.has_value(*path) for path in settings)
+    if install and is_valid:
+        with suppress(ValueError):  # check_pinned_etcd reports an invalid version
+            return install.etcd_version(draft.get(str, "distribution"))
+    return None
+
+
+def check_conflicting_settings(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about etcd variables that are set to two different values. The last one is used."""
+    plan = draft.get(EtcdPlan, "etcd") or EtcdPlan()
+    values: dict[str, SettingSource] = {}
+    for name, source in plan.explicit_settings():
+        first = values.setdefault(name, source)
+        if first.value != source.value:
+            yield create_warning(
+                source.path,
+                f"is {source.value} and replaces {first.value}, the value of "
+                f"{format_path(first.path)} on line {draft.get_line(first.path)}",
+                "remove one of them",
+            )
+
+
+def check_settings_together(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that etcd's settings do not conflict with each other."""
+    plan = draft.get(EtcdPlan, "etcd") or EtcdPlan()
+    if plan.client_port == plan.peer_port:
+        message = "is the same as etcd.client_port"
+        yield SettingProblem(("etcd", "peer_port"), message, "use two different ports")
+    version, sources = _get_etcd_version(draft), dict(plan.explicit_settings())
+    for names, problem in check_combination(plan.explicit_variables, version) if version else ():
+        path = next((sources[name].path for name in names if name in sources), ("etcd",))
+        yield SettingProblem(path, problem.what, problem.hint, problem.severity)
+
+
+def check_directories(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that user etcd can enter its directories, and that they survive a reboot."""
+    disk = draft.get(str, "data_disk", "mount_point")
+    for path in (
+        ("pki", "directory"),
+        ("etcd", "data_directory"),
+        ("etcd", "wal_directory"),
+        ("data_disk", "mount_point"),
+    ):
+        directory = PurePosixPath(draft.get(str, *path) or "/")
+        ancestors = {str(directory), *map(str, directory.parents)}
+        hint = f"use a directory such as /{'etc' if path[0] == 'pki' else 'var/lib'}/etcd"
+        if disk not in ancestors and (emptied := ancestors.intersection(_EMPTIED)):
+            yield create_warning(path, f"{min(emptied)} is emptied at every reboot", hint)
+        elif inaccessible := ancestors.intersection(_INACCESSIBLE):
+            message = (
+                f"{min(inaccessible)} is not accessible to user etcd, unless your image changes "
+                "that"
+            )
+            yield create_warning(path, message, hint)
+
+
+def check_data_directory_on_disk(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the data directory is on the data disk."""
+    disk = draft.get(DataDisk, "data_disk")
+    directory = draft.get(str, "etcd", "data_directory")
+    if disk and directory and not directory.startswith(f"{disk.mount_point}/"):
+        yield SettingProblem(
+            ("etcd", "data_directory"),
+            f"{directory} is not below {disk.mount_point}, the mount point of the data disk",
+            f"use {disk.mount_point}/data, because the top directory of a disk contains lost+found",
+        )
+
+
+def check_device_name(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the name of the data disk exists before first boot formats the disk.
+
+    This is only a warning, because the operator may have formatted or partitioned the disk.
+    """
+    device = draft.get(str, "data_disk", "device")
+    if device and _NOT_ON_BLANK_DISK.fullmatch(device):
+        yield create_warning(
+            ("data_disk", "device"),
+            f"{device} does not exist on a blank disk: first boot would wait for it and format "
+            "nothing",
+            "use the name of the whole disk, such as /dev/vdb, /dev/disk/by-id/... or "
+            "/dev/disk/by-path/...",
+        )
+
+
+def check_wal_directory(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that etcd can create its WAL directory.
+
+    etcd creates it under a temporary name and then renames it, so it also needs write permission
+    in the parent directory.
+    """
+    plan, disk = draft.get(EtcdPlan, "etcd") or EtcdPlan(), draft.get(DataDisk, "data_disk")
+    if plan.wal_directory is None or not draft.has_value("data_disk"):
+        return
+    wal, data = PurePosixPath(plan.wal_directory), plan.get_data_directory(disk)
+    path, hint = ("etcd", "wal_directory"), f"use {data}/wal"
+    member = PurePosixPath(data, "member")
+    # First boot gives these directories to user etcd. Any directories between them belong to root.
+    etcd_directories = (data, disk.mount_point) if disk else (data,)
+    mounts = [entry for _, entry in draft.iterate(list, "extra_user_data", "mounts", int)]
+    if str(wal) in [point for mount in mounts for point in mount[1:2]]:
+        message = "etcd replaces its WAL directory, which fails if a disk is mounted there"
+        yield SettingProblem(path, message, f"mount it on {data}, or use a `data_disk` for both")
+    elif member in (wal, *wal.parents):
+        yield SettingProblem(path, f"etcd keeps other data in {member}", hint)
+    elif str(wal.parent) not in etcd_directories or str(wal) == data:
+        # In a custom image, user etcd may already own that directory.
+        is_sure = draft.get(str, "install", "mode") != "preinstalled"
+        yield SettingProblem(
+            path,
+            f"etcd creates its WAL directory in {wal.parent}, but user etcd cannot write there",
+            hint,
+            Severity.ERROR if is_sure else Severity.WARNING,
+        )
+
+
+def check_log_outputs(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that etcd can create its log files."""
+    plan, disk = draft.get(EtcdPlan, "etcd") or EtcdPlan(), draft.get(DataDisk, "data_disk")
+    outputs = dict(plan.explicit_settings()).get("ETCD_LOG_OUTPUTS")
+    if outputs is None or not draft.has_value("data_disk"):
+        return
+    data = plan.get_data_directory(disk)
+    for output in outputs.value.split(","):
+        if output.startswith("/") and not output.startswith((f"{data}/", "/dev/")):
+            yield create_warning(
+                outputs.path,
+                f"user etcd may not be able to write to {output}, and etcd would exit",
+                f"use stderr, which goes to the journal, or a file in {data}; otherwise make "
+                f"{output} writable in your image or with extra_user_data",
+            )

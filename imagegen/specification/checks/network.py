@@ -1,0 +1,316 @@
+"""Check the members' networks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ipaddress import ip_network
+
+from imagegen.base.problems import Severity
+from imagegen.specification.distributions import get_cloud_init_version
+from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.model import MemberPlan, NetworkPlan, Nic, Route
+from imagegen.specification.network_renderers import (
+    LEAST_IPV6_MTU,
+    NetworkFeature,
+    Renderer,
+    find_losses,
+)
+from imagegen.specification.nics import (
+    SEVERAL_NETWORKS_HINT,
+    choose_config_version,
+    find_addresses,
+    find_needs,
+    is_network_config_disabled,
+    iterate_values,
+    list_needs,
+    list_nics,
+    list_renderers,
+    matches_any_nic,
+)
+from imagegen.specification.setting_types import Address, Network
+from imagegen.specification.yaml_nodes import Path, format_path
+
+
+def check_nics(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that each additional NIC can be identified, gets an address and reaches its routers."""
+    for path, nic in draft.iterate(Nic, "members", int, "nics", int):
+        if not nic.mac and not nic.interface:
+            message = "requires `mac` or `interface`"
+            yield SettingProblem(path, message, "set the one that identifies the NIC")
+        if not nic.addresses and not nic.dhcp:
+            hint = 'write `addresses: ["10.1.0.11/24"]` or `dhcp: true`'
+            yield SettingProblem(path, "has neither `addresses` nor `dhcp`", hint)
+        for index, interface in enumerate(nic.addresses):
+            yield from _check_host((*path, "addresses", index), interface.ip, interface.network)
+        yield from _check_routers(path, nic)
+
+
+def _check_routers(path: Path, nic: Nic) -> Iterator[SettingProblem]:
+    routers = [((*path, "gateway"), nic.gateway)] if nic.gateway else []
+    routers += [((*path, "routes", n, "via"), route.via) for n, route in enumerate(nic.routes)]
+    networks = [interface.network for interface in nic.addresses]
+    is_alone = any(lan.num_addresses == 1 for lan in networks)
+    for router_path, router in routers if networks and not nic.dhcp else ():
+        lan = next((lan for lan in networks if router in lan), None)
+        if router in [interface.ip for interface in nic.addresses]:
+            message = f"{router} is this NIC's own address"
+            yield SettingProblem(router_path, message, "use the address of the router")
+        elif lan and lan.version == 4:  # IPv6 routers also answer at the first address
+            yield from _check_host(router_path, router, lan)
+        # A link-local address is valid on every link. A NIC that is alone in its network can reach
+        # any gateway.
+        elif not (lan or router.is_link_local or (is_alone and router == nic.gateway)):
+            yield SettingProblem(
+                router_path,
+                f"{router} is outside the NIC's networks: {', '.join(map(str, networks))}",
+                f"use a router in one of them; a gateway elsewhere requires prefix length "
+                f"{router.max_prefixlen}",
+            )
+
+
+def check_routes(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that a route and its router have the same IP version."""
+    shapes = (("network", "routes", int), ("members", int, "nics", int, "routes", int))
+    for path, route in (item for shape in shapes for item in draft.iterate(Route, *shape)):
+        if route.to.version != route.via.version:
+            yield SettingProblem(
+                (*path, "via"),
+                f"an IPv{route.via.version} router cannot be used for an IPv{route.to.version} "
+                "network; netplan would reject the whole configuration",
+                f"use the router's IPv{route.to.version} address",
+            )
+
+
+def _iterate_nics(draft: Draft) -> Iterator[tuple[Path, MemberPlan, Path, Nic]]:
+    """Yield each member with each of its NICs. Skip members with a network_config."""
+    plan = draft.get(NetworkPlan, "network")
+    for path, member in draft.iterate(MemberPlan, "members", int):
+        for index, nic in enumerate(() if member.network_config else list_nics(plan, member)):
+            yield path, member, (*path, "nics", index - 1) if index else ("network",), nic
+
+
+def check_mtu(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the MTU of NICs with IPv6 addresses is large enough."""
+    for _, member, path, nic in _iterate_nics(draft):
+        addresses = [*nic.addresses, *([member.address] if path == ("network",) else [])]
+        has_ipv6 = any(address.version == 6 for address in addresses)
+        if has_ipv6 and nic.mtu and nic.mtu < LEAST_IPV6_MTU:
+            message = f"the kernel removes IPv6 addresses if the MTU is below {LEAST_IPV6_MTU}"
+            yield SettingProblem((*path, "mtu"), message, f"use {LEAST_IPV6_MTU} or more")
+
+
+def check_interface_names(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the interface names of a member are unique."""
+    first_paths: dict[tuple[str | int, str], Path] = {}
+    shapes = (("members", int, "interface"), ("members", int, "nics", int, "interface"))
+    for path, name in (item for shape in shapes for item in draft.iterate(str, *shape)):
+        first = first_paths.setdefault((path[1], name), path)
+        if first != path:
+            message = f"{name} is already the name of {format_path(first[:-1])}"
+            hint = f"give each NIC its own name, or use only `mac`; {SEVERAL_NETWORKS_HINT}"
+            yield SettingProblem(path, message, hint)
+
+
+def check_vlan_names(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about VLANs defined only by a name such as ens3.20, which only ifupdown supports."""
+    plan = draft.get(NetworkPlan, "network")
+    if plan and plan.renderer == Renderer.IFUPDOWN:
+        return
+    for path, member, nic_path, nic in _iterate_nics(draft):
+        parent, _, tag = (nic.interface or "").rpartition(".")
+        if nic.mac or not parent or not tag.isdecimal() or not (plan or member.nics):
+            continue
+        is_first = nic_path == ("network",)
+        yield create_warning(
+            (*(path if is_first else nic_path), "interface"),
+            f"netplan and networkd do not create a VLAN for {nic.interface}: they expect a NIC",
+            f"write `interface: {parent}` and `{'network.' if is_first else ''}vlan: {tag}`; "
+            f"{SEVERAL_NETWORKS_HINT}",
+        )
+
+
+def check_duplicate_routes(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about several routes of a member to the same network, such as two gateways.
+
+    The kernel accepts only one of them if they have the same metric.
+    """
+    routers: dict[tuple[Path, Network, int | None], Address] = {}
+    for member_path, _, path, nic in _iterate_nics(draft):
+        routes = [((*path, "routes", n), route) for n, route in enumerate(nic.routes)]
+        if nic.gateway:
+            everywhere = ip_network("::/0" if nic.gateway.version == 6 else "0.0.0.0/0")
+            routes.insert(0, ((*path, "gateway"), Route(to=everywhere, via=nic.gateway)))
+        for route_path, route in routes:
+            first = routers.setdefault((member_path, route.to, route.metric), route.via)
+            if first is route.via:
+                continue
+            target = f"route to {route.to}"
+            hint = "remove one of them, or give them different metrics"
+            if route.to.prefixlen == 0:
+                target = "default route"
+                hint = "list the networks behind it in this NIC's `routes` instead"
+            message = f"{route.via} is a second {target} besides {first}; either may be used"
+            yield create_warning(route_path, message, hint)
+
+
+def check_members_network(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the members' network is static or uses DHCP, and that its addresses are valid."""
+    plan = draft.get(NetworkPlan, "network")
+    if plan is None:
+        return
+    if plan.dhcp:
+        for key in ("prefix", "gateway"):
+            if getattr(plan, key) is not None:
+                message = "cannot be combined with `dhcp`"
+                yield SettingProblem(("network", key), message, "remove one of them")
+    elif plan.prefix is None:
+        hint = "write `prefix: 24` for static addresses, or `dhcp: true`"
+        yield SettingProblem(("network",), "requires `prefix` or `dhcp`", hint)
+    else:
+        yield from _check_static(draft, plan, plan.prefix)
+
+
+def _check_static(draft: Draft, plan: NetworkPlan, prefix: int) -> Iterator[SettingProblem]:
+    members = []
+    for path, member in draft.iterate(MemberPlan, "members", int):
+        if member.address == plan.gateway:
+            message = f"{member.address} is already the address of the gateway"
+            yield SettingProblem((*path, "address"), message, "give the member its own address")
+        if member.network_config:
+            continue  # the member's network_config may use another network
+        members.append((path, member))
+        if not (member.mac or member.interface or matches_any_nic(plan, member)):
+            yield SettingProblem(
+                path,
+                "requires `mac` or `interface`. Only a single NIC that netplan configures does not",
+                'set `mac` (quoted, "52:54:00:12:34:56") or `interface` to identify the NIC',
+            )
+    if not members:
+        return
+    first = members[0][1].address
+    if prefix > first.max_prefixlen:
+        message = f"{prefix} is too long for {first}"
+        yield SettingProblem(("network", "prefix"), message, f"use at most {first.max_prefixlen}")
+        return
+    # The first member's address determines the members' network.
+    lan = ip_network(f"{first}/{prefix}", strict=False)
+    is_alone = lan.num_addresses == 1  # each member is alone in its network
+    for path, member in members:
+        if member.address in lan:
+            yield from _check_host((*path, "address"), member.address, lan)
+        elif not is_alone or member.address.version != lan.version:
+            message = f"{member.address} is outside the network {lan}"
+            hint = "check network.prefix, network.gateway and the address"
+            yield SettingProblem((*path, "address"), message, hint)
+    if is_alone and plan.gateway is None:
+        message = f"with prefix {prefix}, members can reach each other only through a gateway"
+        yield SettingProblem(("network",), message, "set network.gateway, or check network.prefix")
+    if first != plan.gateway:  # reported above
+        yield from _check_routers(("network",), list_nics(plan, members[0][1])[0])
+
+
+def check_listening_addresses(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the addresses on which a member listens are assigned to its NICs."""
+    if draft.get(str, "etcd", "listen") == "any":
+        return
+    for path, member in draft.iterate(MemberPlan, "members", int):
+        if member.network_config:
+            addresses = find_addresses(member.network_config)
+            severity = Severity.WARNING  # something else may assign the address, such as a VPN
+        else:
+            nics = list_nics(draft.get(NetworkPlan, "network"), member)
+            static = frozenset(interface.ip for nic in nics for interface in nic.addresses)
+            addresses = None if any(nic.dhcp for nic in nics) else static
+            severity = Severity.ERROR
+        if addresses is None:
+            continue
+        for key in ("peer_address", "client_address"):
+            address = getattr(member, key)
+            if address not in (None, member.address, *addresses):
+                yield SettingProblem(
+                    (*path, key),
+                    f"{address} is not assigned to any of this member's NICs",
+                    "add it to the member's `nics` or `network_config`; or, if it is translated "
+                    "by NAT, set `etcd.listen: any`",
+                    severity,
+                )
+
+
+def _check_host(path: Path, address: Address, lan: Network) -> Iterator[SettingProblem]:
+    # IPv6 has no broadcast address. A network of two addresses does not reserve any.
+    ends = {lan.network_address, lan.broadcast_address if lan.version == 4 else None}
+    if lan.num_addresses > 2 and address in ends:
+        message = f"{address} is the first or last address of {lan}, which a host cannot use"
+        yield SettingProblem(path, message, "use an address between them")
+
+
+def check_renderer_losses(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about network settings that cloud-init would drop in the members' image."""
+    plan, distribution = draft.get(NetworkPlan, "network"), draft.get(str, "distribution")
+    if any((*check_nics(draft), *check_members_network(draft))) or not draft.has_value("network"):
+        return
+    # Cloud images have netplan. Assume another program only if the spec names it.
+    renderer = Renderer((plan and plan.renderer) or Renderer.NETPLAN)
+    remedy = "use an image with netplan, and remove `network.renderer`"
+    if renderer is Renderer.NETPLAN:
+        remedy = "use version 2 of network-config"
+    cloud_init = ".".join(map(str, get_cloud_init_version(distribution)))
+    hint = f"cloud-init {cloud_init} silently drops this setting; {remedy}"
+    for path, member in draft.iterate(MemberPlan, "members", int):
+        if member.network_config:
+            setting_path: Path = (*path, "network_config")
+            requested = find_needs(member.network_config)
+            is_version2 = ("version", 2) in iterate_values(member.network_config)
+        else:
+            setting_path = ("network",)
+            requested = needs = list_needs(plan, list_nics(plan, member))
+            if all(nic is None or nic.accept_ra is None for nic in (plan, *member.nics)):
+                requested -= {NetworkFeature.ACCEPT_RA}  # the operator did not ask for it
+            version = choose_config_version(distribution, plan, needs)
+            is_version2 = version == 2 or matches_any_nic(plan, member)
+        config_version = 2 if is_version2 else 1
+        if lost := find_losses(renderer, distribution, config_version, requested):
+            features = " and ".join(sorted(lost))
+            message = f"{features} would be lost if {renderer} configures the network"
+            yield create_warning(setting_path, message, hint)
+
+
+def _find_faults(draft: Draft, member: MemberPlan) -> Iterator[SettingProblem]:
+    """Yield the reasons why cloud-init or netplan would reject a member's network_config."""
+    # Imported only if needed, because the import is slow and few specs have a network_config.
+    from imagegen.specification.network_config.validate import (
+        describes_network,
+        find_faults,
+        rate_faults,
+    )
+
+    if describes_network(member.network_config):
+        images = list_renderers(draft.get(str, "distribution"), draft.get(NetworkPlan, "network"))
+        for fault, severity in rate_faults(find_faults(member.network_config), images):
+            if fault.breaks_device:
+                severity = Severity.ERROR
+            affects_others = fault.renderers and images[0] not in fault.renderers
+            if severity is not Severity.ERROR and affects_others:
+                continue  # not a problem in cloud images, which use another renderer
+            yield SettingProblem(fault.path, fault.what, fault.hint, severity)
+
+
+def check_network_config(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that a network_config is valid and assigns the member's addresses."""
+    for path, member in draft.iterate(MemberPlan, "members", int):
+        if not member.network_config:
+            continue
+        faults = list(_find_faults(draft, member))
+        yield from (f._replace(path=(*path, "network_config", *f.path)) for f in faults)
+        if member.nics:
+            message = "has no effect, because `network_config` replaces it"
+            yield SettingProblem((*path, "nics"), message, "describe all NICs in `network_config`")
+        if is_network_config_disabled(member.network_config):
+            message = f"leaves the network to the image, which must configure {member.address}"
+            yield SettingProblem((*path, "network_config"), message, severity=Severity.NOTE)
+        addresses = find_addresses(member.network_config)
+        is_readable = all(fault.severity is not Severity.ERROR for fault in faults)
+        if is_readable and addresses is not None and member.address not in addresses:
+            message = f"does not assign {member.address}, on which the member must listen"
+            hint = "add this address, with its prefix length"
+            yield SettingProblem((*path, "network_config"), message, hint)

@@ -1,0 +1,67 @@
+"""Check the addresses of members, and of servers for names, packages and time."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from imagegen.etcd.variable_checks import is_loopback
+from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.nics import iterate_values
+
+_MEMBERS = tuple(("members", int, key) for key in ("address", "peer_address", "client_address"))
+#: Settings with an address, a URL or a document with several of them.
+_SERVERS = (
+    ("network", "dns", int),
+    ("ntp", "servers", int),
+    ("install", "apt", "proxy"),
+    ("install", "apt", "mirror"),
+    ("install", "apt", "security_mirror"),
+    ("install", "apt", "sources", int, "uri"),
+    ("install", "release", "proxy"),
+    ("install", "release", "url"),
+    ("backup", "repository"),
+    ("renewal", "url"),
+    ("members", int, "network_config"),
+    ("extra_user_data", "apt"),
+    ("extra_user_data", "ntp"),
+    ("extra_user_data", "resolv_conf"),
+)
+
+
+def check_loopback_addresses(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about loopback addresses, which were probably copied from a workstation.
+
+    This is only a warning, because the image may contain such a server.
+    """
+    shapes = _SERVERS + (_MEMBERS if draft.count("members", int) > 1 else ())
+    hosts = (
+        # Addresses of the machine itself have a prefix length, and those of servers do not.
+        (path, _get_host(str(value)))
+        for shape in shapes
+        for path, setting in draft.iterate(object, *shape)
+        for _, value in iterate_values(setting)
+    )
+    for path, host in filter(lambda item: _is_local(item[1]), hosts):
+        yield create_warning(
+            path,
+            f"{host} is a loopback address: on a member, it is the member itself",
+            "use an address that the members can reach"
+            + ("; to find it, run `resolvectl dns`" if path[0] == "network" else ""),
+        )
+
+
+def _get_host(text: str) -> str:
+    """Return the host of the first URL in a text, or the text if it does not contain a URL."""
+    match = re.search(r"://([^/@\s]*@)?\[?((?<=\[)[^]]+|[^/:\s\"']+)", text)
+    return match[2] if match else text
+
+
+def _is_local(host: str) -> bool:
+    """Return whether a machine reaches itself by this address or name."""
+    name = host.lower().removesuffix(".")
+    return (
+        name in ("0.0.0.0", "::")  # noqa: S104 - compared, not bound
+        or bool(is_loopback(name))
+        or name.endswith((".localhost", ".localdomain", "ip6-localhost", "ip6-loopback"))
+    )

@@ -1,0 +1,82 @@
+"""The valid parts of a spec, for checks that involve several settings.
+
+A :class:`~imagegen.specification.model.Spec` exists only if all of its values are valid. Until
+then, the valid values are collected in a draft. A section is in the draft only if all of it is
+valid, so its fields always have the declared types.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Any, NamedTuple, TypeAlias, TypeVar
+
+import yaml
+
+from imagegen.base.problems import Severity
+from imagegen.specification.yaml_nodes import Path
+
+T = TypeVar("T")
+
+Shape: TypeAlias = str | type[str] | type[int]
+"""Part of a path pattern: a key, ``str`` for any key, or ``int`` for any index."""
+
+
+class SettingProblem(NamedTuple):
+    """A problem with the setting at a path. The reader adds the line and column."""
+
+    path: Path
+    what: str
+    hint: str = ""
+    severity: Severity = Severity.ERROR
+
+
+def create_warning(path: Path, what: str, hint: str = "") -> SettingProblem:
+    """Create a problem that does not make the spec invalid."""
+    return SettingProblem(path, what, hint, Severity.WARNING)
+
+
+class Draft:
+    """The valid values of a spec, by path. A setting that the user left out has its default."""
+
+    def __init__(self) -> None:
+        #: All paths in the file, including those of invalid values.
+        self.places: dict[Path, yaml.Node] = {}
+        #: Values by the first key and the length of their path, so that patterns match quickly.
+        self._values: defaultdict[tuple[Path, int], dict[Path, Any]] = defaultdict(dict)
+
+    def add(self, path: Path, value: object) -> None:
+        """Add a valid value."""
+        self._values[path[:1], len(path)][path] = value
+
+    def get(self, cls: type[T], *path: str | int) -> T | None:
+        """Return the value at ``path``, or None if there is no value of this type."""
+        value = self._values[path[:1], len(path)].get(path)
+        return value if isinstance(value, cls) else None
+
+    def iterate(self, cls: type[T], key: str, *shape: Shape) -> Iterator[tuple[Path, T]]:
+        """Yield the values of a type whose paths match a pattern, in the order of the file.
+
+        For example, ``iterate(str, "members", int, "name")`` yields the names of all members.
+        """
+        for path, value in self._values[(key,), 1 + len(shape)].items():
+            if isinstance(value, cls) and all(map(_matches, path[1:], shape)):
+                yield path, value
+
+    def has_value(self, *path: str | int) -> bool:
+        """Return whether the setting is valid, or was left out of a section of the spec."""
+        return path in self._values[path[:1], len(path)]
+
+    def get_line(self, path: Path) -> int:
+        """Return the line of a path that is in the file."""
+        return int(self.places[path].start_mark.line) + 1
+
+    def count(self, *shape: Shape) -> int:
+        """Count the paths in the file that match a pattern, including those of invalid values."""
+        return sum(
+            len(path) == len(shape) and all(map(_matches, path, shape)) for path in self.places
+        )
+
+
+def _matches(part: str | int, shape: Shape) -> bool:
+    return isinstance(part, shape) if isinstance(shape, type) else part == shape

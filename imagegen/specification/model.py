@@ -1,0 +1,1033 @@
+"""The cluster spec: the YAML file that describes one etcd cluster.
+
+Each class is one section of the file. Each of its fields is one setting, with its type and a
+description for users. :func:`imagegen.specification.read.parse_spec` creates these objects.
+Derived values such as URLs, IDs and certificate names belong to
+:mod:`imagegen.cluster.cluster`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from datetime import datetime
+from typing import Any, NamedTuple
+from urllib.parse import unquote
+
+from imagegen.base.values import frozen, renamed
+from imagegen.etcd.variables import SETTINGS, get_variable_name
+from imagegen.etcd.versions import EXAMPLE_RELEASE, Version, parse_release
+from imagegen.specification import setting_types as kinds
+from imagegen.specification.distributions import (
+    CODENAMES,
+    DISTRIBUTIONS,
+    TOO_OLD,
+    TRACKERS,
+    get_shipped_etcd,
+)
+from imagegen.specification.first_boot import FirstBoot
+from imagegen.specification.network_renderers import Renderer
+from imagegen.specification.openpgp import normalize_public_keys
+from imagegen.specification.schema import (
+    AnyValue,
+    Boolean,
+    Integer,
+    ListOf,
+    MappingOf,
+    OneOf,
+    Section,
+    Text,
+    declare_required,
+    declare_setting,
+)
+from imagegen.specification.secrets import Secrets
+from imagegen.specification.setting_types import Address, Interface, Network
+from imagegen.specification.yaml_nodes import Path
+
+#: The architectures that upstream builds etcd for and supports best, as Debian names them.
+ARCHITECTURES = ("amd64", "arm64")
+
+#: The newest spec format that this version can read.
+FORMAT = 1
+
+#: Maximum number of members. Each member's files list all others, so a build of 1,000 members would
+#: write 400 MB.
+MOST_MEMBERS = 100
+
+#: Keys of cloud-config that hold lists. The operator's entries are appended to imagegen's.
+APPENDED = ("bootcmd", "write_files", "runcmd", "users", "ssh_authorized_keys")
+
+
+@frozen
+class Route:
+    """A static route."""
+
+    to: Network = declare_required(kinds.NETWORK, "Destination network.")
+    via: Address = declare_required(
+        kinds.ADDRESS, "Router. It must be in one of this NIC's networks."
+    )
+    metric: int | None = declare_setting(
+        Integer(0, 2**32 - 1), "Metric. The kernel prefers the route with the lowest metric."
+    )
+
+
+@frozen
+class Nic:
+    """An additional network interface of a member."""
+
+    mac: str | None = declare_setting(kinds.MAC, "MAC address that identifies this NIC.")
+    interface: str | None = declare_setting(
+        kinds.INTERFACE_NAME, "Interface name. With `mac`, the interface is renamed to it."
+    )
+    addresses: tuple[Interface, ...] = declare_setting(
+        ListOf(kinds.INTERFACE), "Static addresses, with prefix length."
+    )
+    dhcp: bool = declare_setting(Boolean(), "Get an address by DHCP.", default=False)
+    gateway: Address | None = declare_setting(kinds.ADDRESS, "Default gateway on this NIC.")
+    routes: tuple[Route, ...] = declare_setting(ListOf(Section(Route)), "Static routes.")
+    mtu: int | None = declare_setting(Integer(576, 65535), "MTU in bytes.")
+    vlan: int | None = declare_setting(
+        Integer(1, 4094), "VLAN ID (802.1Q). This NIC's addresses are on the VLAN."
+    )
+    accept_ra: bool | None = declare_setting(
+        Boolean(),
+        "Accept more addresses and routes from router advertisements although this NIC has a "
+        "static IPv6 address.",
+    )
+
+
+@frozen
+class MemberPlan:
+    """A member of the etcd cluster, and the machine that it runs on."""
+
+    name: str = declare_required(
+        kinds.HOST_LABEL, "Name of the member, and host name of its machine."
+    )
+    address: Address = declare_required(
+        kinds.MEMBER_ADDRESS, "IP address. See also `peer_address` and `client_address`."
+    )
+    peer_address: Address | None = declare_setting(
+        kinds.MEMBER_ADDRESS, "IP address that the other members connect to. Default: `address`."
+    )
+    client_address: Address | None = declare_setting(
+        kinds.MEMBER_ADDRESS, "IP address that clients connect to. Default: `address`."
+    )
+    dns_names: tuple[str, ...] = declare_setting(
+        ListOf(kinds.DNS_NAME), "Additional DNS names in the member's certificates."
+    )
+    extra_addresses: tuple[Address, ...] = declare_setting(
+        ListOf(kinds.ADDRESS), "Additional IP addresses in the member's certificates."
+    )
+    mac: str | None = declare_setting(
+        kinds.MAC, "MAC address that identifies the member's first NIC."
+    )
+    interface: str | None = declare_setting(
+        kinds.INTERFACE_NAME, "Interface name. With `mac`, the interface is renamed to it."
+    )
+    nics: tuple[Nic, ...] = declare_setting(ListOf(Section(Nic)), "Additional NICs.")
+    network_config: Mapping[str, Any] = declare_setting(
+        MappingOf(
+            Text(description="a key of network-config", pattern=r"[a-z][a-z0-9_-]*"), AnyValue()
+        ),
+        "Raw cloud-init network-config for this member. It replaces `network` and `nics`; use it "
+        "for bonds, bridges and anything else they do not support.",
+    )
+    generation: int = declare_setting(
+        Integer(1, 10**6),
+        "Raise this number to run first boot again on this member. No other setting does that.",
+        default=1,
+    )
+
+
+@frozen
+class NetworkPlan:
+    """The network of the members' first NIC. Without this section, cloud-init uses DHCP."""
+
+    dhcp: bool = declare_setting(
+        Boolean(), "Use DHCP. The server must assign each member its `address`.", default=False
+    )
+    prefix: int | None = declare_setting(
+        Integer(1, 128, kinds.parse_netmask), "Prefix length of the members' network."
+    )
+    gateway: Address | None = declare_setting(kinds.ADDRESS, "Default gateway. Optional.")
+    dns: tuple[Address, ...] = declare_setting(ListOf(kinds.ADDRESS), "DNS servers.")
+    search: tuple[str, ...] = declare_setting(ListOf(kinds.DNS_NAME), "DNS search domains.")
+    routes: tuple[Route, ...] = declare_setting(ListOf(Section(Route)), "Static routes.")
+    mtu: int | None = declare_setting(Integer(576, 65535), "MTU in bytes.")
+    vlan: int | None = declare_setting(
+        Integer(1, 4094), "VLAN ID (802.1Q). The members' addresses are on the VLAN."
+    )
+    accept_ra: bool | None = declare_setting(
+        Boolean(),
+        "Accept more addresses and routes from router advertisements although the members have "
+        "static IPv6 addresses.",
+    )
+    renderer: str | None = declare_setting(
+        OneOf(tuple(map(str, Renderer))),
+        "Program that configures the network in the members' image. Set it if that is not netplan, "
+        "which the cloud images of Debian and Ubuntu have. imagegen then warns about settings that "
+        "the program would lose.",
+    )
+    version: int | None = declare_setting(
+        Integer(1, 2),
+        "Version of cloud-init's network-config. Version 2 is for images with netplan. Default: "
+        "the version that loses fewer settings.",
+    )
+
+
+class SettingSource(NamedTuple):
+    """The value of an etcd variable, and the path of the setting that defines it."""
+
+    value: str
+    path: Path
+
+
+#: Settings that are etcd variables with a simpler name.
+_VARIABLE_BY_SETTING: Mapping[str, str] = {
+    "heartbeat_interval_ms": "ETCD_HEARTBEAT_INTERVAL",
+    "election_timeout_ms": "ETCD_ELECTION_TIMEOUT",
+    "quota": "ETCD_QUOTA_BACKEND_BYTES",
+    "metrics_url": "ETCD_LISTEN_METRICS_URLS",
+}
+
+
+@frozen
+class MetricsPlan:
+    """A separate endpoint for Prometheus and health checks."""
+
+    port: int = declare_setting(Integer(1, 65535), "Port of the endpoint.", default=2381)
+    at: str = declare_setting(
+        OneOf(("loopback", "member")),
+        "loopback: only programs on the member itself can connect; member: the endpoint uses the "
+        "member's client address.",
+        default="loopback",
+    )
+    tls: bool | None = declare_setting(
+        Boolean(),
+        "true: HTTPS, and a client certificate is required; false: HTTP without authentication. "
+        "Default: true with `member`, false with `loopback`.",
+    )
+
+
+@renamed(said="explicit_settings", variables="explicit_variables")
+@frozen
+class EtcdPlan:
+    """Settings of etcd. They are the same on all members."""
+
+    version: Version | None = declare_setting(
+        kinds.ETCD_VERSION,
+        "etcd version of the members. Set it only if `distribution` and `install` do not "
+        "determine the version.",
+    )
+    data_directory: str | None = declare_setting(
+        kinds.ABSOLUTE_PATH, "Data directory. Default: /var/lib/etcd, or on the `data_disk`."
+    )
+    wal_directory: str | None = declare_setting(
+        kinds.ABSOLUTE_PATH, "WAL directory, if it is not in the data directory."
+    )
+    client_port: int = declare_setting(Integer(1, 65535), "Port for clients.", default=2379)
+    peer_port: int = declare_setting(Integer(1, 65535), "Port for other members.", default=2380)
+    listen: str = declare_setting(
+        OneOf(("advertised", "any")),
+        "Addresses to listen on. advertised: only those that clients and other members use; any: "
+        "all, including later ones. Use any if the address moves between machines (keepalived) "
+        "or is translated (NAT).",
+        default="advertised",
+    )
+    heartbeat_interval_ms: int | None = declare_setting(
+        kinds.HEARTBEAT, "Heartbeat interval in ms: about the round trip between members."
+    )
+    election_timeout_ms: int | None = declare_setting(
+        kinds.ELECTION, "Election timeout in ms: at least 5 heartbeats and 10 round trips."
+    )
+    quota: int | None = declare_setting(
+        kinds.SIZE, "Maximum size of the database. etcd warns above 8GiB."
+    )
+    auto_compaction: str | None = declare_setting(
+        kinds.RETENTION,
+        "History to keep when etcd compacts its database: a duration such as `8h`, or a number "
+        "such as `1000 revisions`.",
+    )
+    metrics: MetricsPlan | None = declare_setting(
+        Section(MetricsPlan), "A separate port for /metrics and /health."
+    )
+    metrics_url: str | None = declare_setting(
+        kinds.URL, "Metrics endpoint as a URL valid on all members; `metrics` is simpler."
+    )
+    settings: Mapping[str, str] = declare_setting(
+        MappingOf(
+            Text(
+                description="an etcd variable",
+                pattern="ETCD_[A-Z0-9_]+",
+                hint="use only variables that etcd itself reads, such as ETCD_LOG_LEVEL",
+                suggest=lambda flag: name if (name := get_variable_name(flag)) in SETTINGS else "",
+            ),
+            kinds.VerbatimText(
+                description="a value", pattern=kinds.LINE.pattern, hint=kinds.LINE.hint
+            ),
+        ),
+        "Other ETCD_ variables. The members' etcd version must support them.",
+    )
+
+    def get_data_directory(self, disk: DataDisk | None) -> str:
+        """Return the data directory, given the data disk if there is one."""
+        # etcd warns if its data directory contains lost+found, as the top directory of a disk does.
+        default = f"{disk.mount_point}/data" if disk else "/var/lib/etcd"
+        return self.data_directory or default
+
+    def explicit_settings(self) -> Iterator[tuple[str, SettingSource]]:
+        """Yield each etcd variable that the operator sets, twice if it is set in two places."""
+        for key, name in _VARIABLE_BY_SETTING.items():
+            if (value := getattr(self, key)) is not None:
+                yield name, SettingSource(str(value), ("etcd", key))
+        if self.auto_compaction:
+            path = ("etcd", "auto_compaction")
+            retention, _, revisions = self.auto_compaction.partition(" ")
+            mode = "revision" if revisions else "periodic"
+            yield "ETCD_AUTO_COMPACTION_MODE", SettingSource(mode, path)
+            yield "ETCD_AUTO_COMPACTION_RETENTION", SettingSource(retention, path)
+        for name, value in self.settings.items():
+            yield name, SettingSource(value, ("etcd", "settings", name))
+
+    @property
+    def explicit_variables(self) -> dict[str, str]:
+        """Return the etcd variables that the operator sets. In a valid spec, each has one value."""
+        return {name: source.value for name, source in self.explicit_settings()}
+
+
+@frozen
+class AptSource:
+    """An additional APT source. It is trusted only for packages signed with its key."""
+
+    name: str = declare_required(
+        Text(
+            description="a name for an APT source",
+            pattern=r"[a-z0-9][a-z0-9-]{0,63}",
+            hint="such as backports",
+        ),
+        "Name of the source. It is also the name of its files, "
+        "/etc/apt/sources.list.d/NAME.sources and /etc/apt/keyrings/NAME.asc.",
+    )
+    uri: str = declare_required(kinds.URL, "URL of the repository.")
+    suite: str = declare_required(
+        Text(
+            description="a suite",
+            pattern=r"\.?/|(\./)?[A-Za-z0-9][A-Za-z0-9._/-]*",
+            hint="such as trixie",
+        ),
+        "Suite, or a path that ends with a slash.",
+    )
+    components: tuple[str, ...] = declare_setting(
+        ListOf(Text(description="a component", pattern=r"[A-Za-z0-9][A-Za-z0-9._/-]*")),
+        "Components. Leave them out if the suite is a path.",
+    )
+    key: str = declare_required(
+        Text(
+            description="an OpenPGP public key in ASCII armor",
+            parse=normalize_public_keys,
+            hint="paste the output of `gpg --armor --export` below `key: |`",
+        ),
+        "Public key that signs the repository, in ASCII armor.",
+    )
+
+
+@frozen
+class Apt:
+    """APT sources of the members, if they do not use those of the image."""
+
+    mirror: str | None = declare_setting(kinds.URL, "Mirror of the distribution.")
+    security_mirror: str | None = declare_setting(
+        kinds.URL, "Mirror of the distribution's security updates."
+    )
+    proxy: str | None = declare_setting(kinds.URL, "HTTP proxy for APT.")
+    sources: tuple[AptSource, ...] = declare_setting(
+        ListOf(Section(AptSource)), "Additional APT sources."
+    )
+
+
+@frozen
+class Release:
+    """An upstream release that first boot downloads."""
+
+    version: str = declare_required(
+        Text(
+            description="a supported etcd release",
+            pattern=r"3\.[0-9]+\.[0-9]+",
+            parse=lambda text: str(parse_release(text)),
+            hint=f'write all three numbers in quotes, such as "{EXAMPLE_RELEASE}"',
+            suggest=kinds.find_version,
+        ),
+        "Version of the release.",
+    )
+    sha256: Mapping[str, str] = declare_required(
+        MappingOf(OneOf(ARCHITECTURES), kinds.SHA256),
+        "SHA-256 digest of the archive, for each architecture of the members.",
+    )
+    url: str = declare_setting(
+        kinds.URL,
+        "URL of the archive. `{version}` and `{architecture}` are replaced with their values.",
+        default="https://github.com/etcd-io/etcd/releases/download/v{version}/"
+        "etcd-v{version}-linux-{architecture}.tar.gz",
+    )
+    proxy: str | None = declare_setting(kinds.URL, "HTTP proxy for the download.")
+
+    def get_url(self, architecture: str) -> str:
+        """Return the URL of the archive for an architecture."""
+        return self.url.replace("{version}", self.version).replace("{architecture}", architecture)
+
+
+#: File names of upstream's archives and of Debian packages. Both contain the version.
+ARCHIVE_NAME = re.compile(r"etcd-v(3\.[0-9]+\.[0-9]+)-linux-(amd64|arm64)\.tar\.gz")
+PACKAGE_NAME = re.compile(r"([a-z0-9][a-z0-9+.-]+)_([A-Za-z0-9.+~%-]+)_(amd64|arm64|all)\.deb")
+
+
+def _check_bundled_name(text: str) -> str:
+    name = text.rpartition("/")[2]
+    archive = ARCHIVE_NAME.fullmatch(name)
+    if archive:
+        parse_release(archive[1])
+    elif not PACKAGE_NAME.fullmatch(name):
+        raise ValueError("the file name must contain the release or the package name")
+    return text
+
+
+@frozen
+class BundledFile:
+    """A file that is delivered on the seed."""
+
+    file: str = declare_required(
+        Text(
+            description="a release archive or a package",
+            pattern=r"[^\x00-\x1f\x7f]+",
+            parse=_check_bundled_name,
+            hint=f"keep the published file name: etcd-v{EXAMPLE_RELEASE}-linux-amd64.tar.gz or "
+            "NAME_VERSION_ARCHITECTURE.deb",
+        ),
+        "Path of the file, relative to the spec.",
+    )
+    sha256: str = declare_required(kinds.SHA256, "SHA-256 digest of the file.")
+
+    @property
+    def name(self) -> str:
+        """Return the file's name on the seed."""
+        return self.file.rpartition("/")[2]
+
+    @property
+    def release(self) -> str | None:
+        """Return the etcd release in an archive, or None for a package."""
+        match = ARCHIVE_NAME.fullmatch(self.name)
+        return match[1] if match else None
+
+    @property
+    def package(self) -> str | None:
+        """Return a package as ``name=version``, as apt writes it, or None for an archive."""
+        match = PACKAGE_NAME.fullmatch(self.name)
+        # dpkg writes the colon after an epoch as %3a in file names.
+        return f"{match[1]}={unquote(match[2])}" if match else None
+
+    @property
+    def architecture(self) -> str:
+        """Return the architecture that the file is for; ``all`` means any."""
+        match = ARCHIVE_NAME.fullmatch(self.name) or PACKAGE_NAME.fullmatch(self.name)
+        assert match  # tells mypy that the name matches, which the setting's type has checked
+        return match[match.re.groups]
+
+
+@renamed(bundled="bundled_files", held="held_package", pinned_etcd="pinned_etcd_version")
+@frozen
+class Install:
+    """Where the members get etcd from."""
+
+    mode: str = declare_setting(
+        OneOf(("package", "release", "bundle", "preinstalled")),
+        "package: the distribution's packages; release: an upstream archive, downloaded at first "
+        "boot; bundle: an archive or packages on the seed, for members without a network; "
+        "preinstalled: etcd is in the image.",
+        default="package",
+    )
+    release: Release | None = declare_setting(
+        Section(Release), "Release to download in mode release."
+    )
+    bundle: tuple[BundledFile, ...] = declare_setting(
+        ListOf(Section(BundledFile)),
+        "Files to put on the seed in mode bundle: packages, or one archive for each architecture.",
+    )
+    packages: tuple[str, ...] = declare_setting(
+        ListOf(kinds.PACKAGE, at_least=1),
+        "Packages that contain etcd. `name=version` pins a version.",
+        default=("etcd-server", "etcd-client"),
+    )
+    extra_packages: tuple[str, ...] = declare_setting(
+        ListOf(kinds.PACKAGE), "Additional packages to install."
+    )
+    hold: bool = declare_setting(
+        Boolean(),
+        "Put the etcd package on hold, so that unattended upgrades do not restart all members at "
+        "once. Update it with `imagegen upgrade`.",
+        default=True,
+    )
+    seed_label: str | None = declare_setting(
+        kinds.SEED_LABEL,
+        "Volume label of the seeds, if the golden image requires one (`seed_label` in Packer).",
+    )
+    minimum_version: Version | None = declare_setting(
+        kinds.ETCD_VERSION, "Stop first boot if the installed etcd is older than this."
+    )
+    apt: Apt | None = declare_setting(Section(Apt), "APT sources.")
+
+    @property
+    def bundled_files(self) -> tuple[BundledFile, ...]:
+        """Return the files that are delivered on the seed."""
+        return self.bundle if self.mode == "bundle" else ()
+
+    @property
+    def release_version(self) -> str | None:
+        """Return the release that first boot unpacks, or None if it does not unpack one."""
+        if self.mode == "release":
+            return self.release.version if self.release else None
+        return next((file.release for file in self.bundled_files if file.release), None)
+
+    @property
+    def apt_packages(self) -> tuple[str, ...]:
+        """Return the packages that first boot installs from APT sources."""
+        if self.mode not in ("package", "release"):
+            return ()
+        return (*(self.packages if self.mode == "package" else ()), *self.extra_packages)
+
+    @property
+    def pinned_packages(self) -> tuple[str, ...]:
+        """Return the packages that contain etcd; a pinned one is ``name=version``."""
+        if self.mode == "bundle":
+            return tuple(file.package for file in self.bundled_files if file.package)
+        return self.packages if self.mode == "package" else ()
+
+    @property
+    def held_package(self) -> str | None:
+        """Return the package to put on hold, or None."""
+        names = [package.partition("=")[0] for package in self.pinned_packages]
+        if not (self.hold and names):
+            return None
+        return "etcd-server" if "etcd-server" in names else names[0]
+
+    def etcd_version(self, distribution: str | None) -> Version:
+        """Return the etcd version that the members get.
+
+        If the spec does not pin one, it is the version that the distribution ships.
+
+        Raises:
+            ValueError: a package is pinned to something that is not a version.
+        """
+        pinned = self.release_version or self.pinned_etcd_version
+        return Version.parse(pinned) if pinned else get_shipped_etcd(distribution)
+
+    @property
+    def pinned_etcd_version(self) -> str | None:
+        """Return the version that the etcd-server package is pinned to, or None."""
+        pinned = dict(package.split("=", 1) for package in self.pinned_packages if "=" in package)
+        return pinned.get("etcd-server")
+
+
+@frozen
+class DataDisk:
+    """A disk for the data directory only."""
+
+    device: str = declare_required(
+        kinds.DEVICE, "Path of the disk. Use a persistent name: /dev/disk/by-id/..."
+    )
+    label: str = declare_setting(
+        Text(
+            description="a file system label",
+            pattern=r"[A-Za-z0-9._-]{1,16}",
+            hint="use at most 16 letters, digits and ._-",
+        ),
+        "File system label. Set when the disk is first formatted, and used to find the disk at "
+        "every boot.",
+        default="etcd-data",
+    )
+    mount_point: str = declare_setting(kinds.ABSOLUTE_PATH, "Mount point.", default="/var/lib/etcd")
+
+
+#: Names that useradd accepts in Debian 12 and 13, and that sudo reads as names.
+_ACCOUNT = r"(?=.*[a-zA-Z_])[a-zA-Z0-9_.][a-zA-Z0-9_.-]{0,31}"
+
+
+@frozen
+class User:
+    """A login user, in addition to the default user of the image."""
+
+    name: str = declare_required(
+        Text(
+            description="a user name",
+            pattern=_ACCOUNT,
+            hint="use at most 32 letters, digits and ._-, not only digits or dots",
+        ),
+        "Login name.",
+    )
+    ssh_authorized_keys: tuple[str, ...] = declare_setting(
+        ListOf(kinds.SSH_PUBLIC_KEY), "SSH public keys of the user."
+    )
+    groups: tuple[str, ...] = declare_setting(
+        ListOf(Text(description="a group name", pattern=_ACCOUNT)), "Groups."
+    )
+    sudo: bool = declare_setting(Boolean(), "Allow sudo without a password.", default=False)
+    shell: str = declare_setting(kinds.ABSOLUTE_PATH, "Login shell.", default="/bin/bash")
+
+
+@frozen
+class SshPlan:
+    """How commands with `--ssh` log in to the members. ssh's configuration sets the rest."""
+
+    user: str | None = declare_setting(
+        Text(
+            description="a user name",
+            pattern=r"[A-Za-z0-9_.][A-Za-z0-9_.@\\-]*",
+            hint="such as debian",
+        ),
+        "User to log in as: root, or a user with sudo without a password.",
+    )
+    port: int | None = declare_setting(Integer(1, 65535), "Port of the SSH server.")
+    jump_host: str | None = declare_setting(
+        Text(
+            description="a jump host",
+            pattern=r"[A-Za-z0-9_.\[][A-Za-z0-9_.@:,\[\]-]*",
+            hint="such as admin@jump.example.org:2222",
+        ),
+        "Host to connect through, as for `ssh -J`.",
+    )
+
+
+@frozen
+class Ntp:
+    """Time servers, if the members cannot reach those of their image."""
+
+    servers: tuple[str, ...] = declare_setting(ListOf(kinds.HOST), "NTP servers.")
+    pools: tuple[str, ...] = declare_setting(ListOf(kinds.DNS_NAME), "NTP pools.")
+
+
+@frozen
+class HostsEntry:
+    """A line for /etc/hosts. Lines for the members are added automatically."""
+
+    address: Address = declare_required(kinds.ADDRESS, "IP address.")
+    names: tuple[str, ...] = declare_required(ListOf(kinds.DNS_NAME, at_least=1), "Host names.")
+
+
+@frozen
+class ImportedCa:
+    """A certificate authority (CA) that the operator supplies, to sign new certificates."""
+
+    certificate: str = declare_required(
+        kinds.LINE,
+        "PEM file of the CA certificate, relative to the spec. It may include the chain.",
+    )
+    key: str = declare_required(
+        kinds.LINE,
+        "PEM file of the CA's private key. Without the key, supply certificates that the CA has "
+        "signed, and write `ca_certificate` instead of `ca`.",
+    )
+
+
+@frozen
+class ImportedCredential:
+    """An existing certificate and its private key."""
+
+    certificate: str = declare_required(
+        kinds.LINE, "PEM file of the certificate, relative to the spec."
+    )
+    key: str = declare_required(kinds.LINE, "PEM file of the private key.")
+
+
+@frozen
+class ImportedMember:
+    """Existing certificates of one member."""
+
+    server: ImportedCredential = declare_required(
+        Section(ImportedCredential),
+        "Certificate for the client port, and with layout lab or shared for both ports.",
+    )
+    peer: ImportedCredential | None = declare_setting(
+        Section(ImportedCredential), "Certificate for the peer port (layout separate)."
+    )
+
+
+@frozen
+class Import:
+    """Certificates and CAs that the operator supplies. They are checked before use."""
+
+    ca: ImportedCa | None = declare_setting(
+        Section(ImportedCa), "CA that signs server and client certificates."
+    )
+    peer_ca: ImportedCa | None = declare_setting(
+        Section(ImportedCa), "CA that signs peer certificates (layout separate)."
+    )
+    ca_certificate: str | None = declare_setting(
+        kinds.LINE, "PEM file of the CA that signed the existing certificates."
+    )
+    peer_ca_certificate: str | None = declare_setting(
+        kinds.LINE, "PEM file of the CA of existing peer certificates (layout separate)."
+    )
+    members: Mapping[str, ImportedMember] = declare_setting(
+        MappingOf(kinds.HOST_LABEL, Section(ImportedMember)),
+        "Existing certificates, by member name.",
+    )
+    shared: ImportedCredential | None = declare_setting(
+        Section(ImportedCredential), "Certificate of all members (layout shared)."
+    )
+    client: ImportedCredential | None = declare_setting(
+        Section(ImportedCredential), "Existing client certificate for etcdctl."
+    )
+
+
+@frozen
+class FileNames:
+    """File names of certificates and keys on the members."""
+
+    ca: str | None = declare_setting(kinds.FILE_NAME, "CA for servers and clients.")
+    server: str | None = declare_setting(kinds.FILE_NAME, "Server certificate.")
+    server_key: str | None = declare_setting(kinds.FILE_NAME, "Private key of the server.")
+    peer_ca: str | None = declare_setting(kinds.FILE_NAME, "CA for peers.")
+    peer: str | None = declare_setting(kinds.FILE_NAME, "Peer certificate.")
+    peer_key: str | None = declare_setting(kinds.FILE_NAME, "Private key for peers.")
+
+
+@frozen
+class PkiPlan:
+    """Certificates: their CAs, keys, lifetimes and location."""
+
+    layout: str = declare_setting(
+        OneOf(("separate", "lab", "shared")),
+        "separate: server and peer certificates with a CA for each kind; lab: one CA, and one "
+        "certificate for each member; shared: one existing certificate for all members.",
+        default="separate",
+    )
+    allow_shared_key: bool = declare_setting(
+        Boolean(),
+        "Allow layout shared. One stolen key then compromises all members.",
+        default=False,
+    )
+    algorithm: str = declare_setting(
+        OneOf(("ecdsa-p256", "ecdsa-p384", "ed25519", "rsa-2048", "rsa-3072", "rsa-4096")),
+        "Algorithm of the private keys.",
+        default="ecdsa-p256",
+    )
+    ca_days: int = declare_setting(kinds.DAYS, "Lifetime of a new CA, in days.", default=3650)
+    leaf_days: int = declare_setting(
+        kinds.DAYS,
+        "Lifetime of other certificates, in days, limited by that of the CA.",
+        default=1095,
+    )
+    directory: str = declare_setting(
+        kinds.ABSOLUTE_PATH,
+        "Directory of certificates and keys on the members.",
+        default="/etc/etcd",
+    )
+    files: FileNames = declare_setting(
+        Section(FileNames), "File names in this directory.", default=FileNames()
+    )
+    imports: Import | None = declare_setting(Section(Import), "Existing certificates and CAs.")
+
+
+def _check_common_name(text: str) -> str:
+    if len(text.encode()) > 64:
+        raise ValueError("it is longer than 64 bytes in UTF-8")
+    return text
+
+
+@frozen
+class Grant:
+    """A permission for all keys with a prefix."""
+
+    prefix: str = declare_required(
+        Text(description="the beginning of a key", pattern=r"[^\x00-\x1f\x7f]*", hint="use text"),
+        "Beginning of the keys, such as /service/. An empty prefix means all keys.",
+    )
+    access: str = declare_required(
+        OneOf(("read", "write", "readwrite")), "What the client may do with these keys."
+    )
+
+
+#: The etcd permissions that programs need. Patroni logs in with a password.
+ACCESS_PRESETS: Mapping[str, Mapping[str, Any]] = {
+    "kube-apiserver": {"access": "root"},  # compacting the database requires this
+    "patroni": {"password": True, "grants": (Grant(prefix="/service/", access="readwrite"),)},
+}
+
+
+@frozen
+class Client:
+    """A client certificate, and an etcd user if `authentication` is enabled."""
+
+    name: str = declare_required(
+        kinds.CLIENT_NAME,
+        "Name of the client. Its files are client/NAME.pem and client/NAME-key.pem.",
+    )
+    common_name: str | None = declare_setting(
+        Text(
+            description="a common name",
+            pattern=r"[^\x00-\x1f\x7f]{1,64}",
+            parse=_check_common_name,
+            hint="use 1 to 64 characters",
+        ),
+        "Common name in the certificate. etcd uses it as the user name if authentication is "
+        "enabled. Default: `name`.",
+    )
+    days: int | None = declare_setting(kinds.DAYS, "Lifetime.")
+    for_: str | None = declare_setting(
+        OneOf(tuple(ACCESS_PRESETS)),
+        "Grant what this program needs: patroni has a password and may change keys below "
+        "/service/, kube-apiserver has the role root. If `grants` is set, it replaces these "
+        "permissions.",
+    )
+    access: str | None = declare_setting(
+        OneOf(("root",)), "root: the client may read and change everything, including users."
+    )
+    grants: tuple[Grant, ...] = declare_setting(
+        ListOf(Section(Grant)),
+        "Keys that the client may use. Without them, it can only read the members' status.",
+    )
+    password: bool = declare_setting(
+        Boolean(),
+        "Create a password, in client/NAME-password, for programs that use etcd's JSON gateway. "
+        "The certificate then has no common name, because the gateway would reject it.",
+        default=False,
+    )
+
+    @property
+    def user(self) -> str:
+        """Return the name of the client's etcd user."""
+        return self.common_name or self.name
+
+    @property
+    def _preset(self) -> Mapping[str, Any]:
+        return ACCESS_PRESETS[self.for_] if self.for_ else {}
+
+    @property
+    def is_root(self) -> bool:
+        """Return whether the client's user has the role root."""
+        return "root" in (self.access, self._preset.get("access"), self.user)
+
+    @property
+    def all_grants(self) -> tuple[Grant, ...]:
+        """Return the permissions of the client, or those of its preset."""
+        return self.grants or self._preset.get("grants", ())
+
+    @property
+    def has_password(self) -> bool:
+        """Return whether the client's user has a password."""
+        return self.password or "password" in self._preset
+
+
+@frozen
+class Retention:
+    """The backups to keep. For each interval, the newest one is kept."""
+
+    hourly: int = declare_setting(Integer(0, 10**4), "Hourly backups to keep.", default=0)
+    daily: int = declare_setting(Integer(0, 10**4), "Daily backups to keep.", default=0)
+    weekly: int = declare_setting(Integer(0, 10**4), "Weekly backups to keep.", default=0)
+    monthly: int = declare_setting(Integer(0, 10**4), "Monthly backups to keep.", default=0)
+    yearly: int = declare_setting(Integer(0, 10**4), "Yearly backups to keep.", default=0)
+
+
+@frozen
+class BackupPlan:
+    """Backups that the members make with restic."""
+
+    repository: str = declare_required(
+        Text(
+            description="a restic repository",
+            # A relative path would be in a directory that the members delete after each backup.
+            pattern=r"((s3|sftp|rest|gs|azure|swift|b2|rclone):|(local:)?/)"
+            r"[^\s\x00-\x1f\x7f\"'\\]+",
+            parse=kinds.check_url,
+            hint="use an address such as s3:https://s3.example.org/etcd-backups, or a full path",
+        ),
+        "Repository, as restic names it. The first member creates it if it does not exist.",
+    )
+    password_file: str = declare_required(
+        kinds.LINE, "File with the repository's password, relative to the spec."
+    )
+    environment_file: str | None = declare_setting(
+        kinds.LINE,
+        "File with variables for restic, such as AWS_ACCESS_KEY_ID=..., one on each line.",
+    )
+    ssh_key_file: str | None = declare_setting(
+        kinds.LINE, "Private SSH key for a repository that begins with `sftp:`."
+    )
+    ssh_host_key: str | None = declare_setting(
+        Text(
+            description="the public SSH key of a server",
+            pattern=r"[a-z0-9@.-]+ AAAA[A-Za-z0-9+/=]+",
+            hint="use the last two fields of a line from `ssh-keyscan HOST`",
+        ),
+        "Public host key of the SFTP server.",
+    )
+    client: str | None = declare_setting(
+        kinds.CLIENT_NAME,
+        "Name of one of `clients`, whose certificate the backups use. Required if authentication "
+        "is enabled in etcd; the client's user then needs the role root.",
+    )
+    every: str = declare_setting(
+        Text(
+            description="a time between backups",
+            pattern=r"[1-9][0-9]{0,3}[mhd]",
+            hint="use minutes, hours or days, such as 6h",
+        ),
+        "Time between two backups of the cluster.",
+        default="6h",
+    )
+    keep: Retention = declare_setting(
+        Section(Retention), "Backups to keep. Default: all of them.", default=Retention()
+    )
+
+    @property
+    def interval(self) -> int:
+        """Return the time between two backups in seconds."""
+        return int(self.every[:-1]) * {"m": 60, "h": 3600, "d": 86400}[self.every[-1]]
+
+
+@frozen
+class Renewal:
+    """Members that install new certificates by themselves, and report expiry dates."""
+
+    url: str | None = declare_setting(
+        kinds.DIRECTORY_URL,
+        "Address of the directory that `imagegen certs renew SPEC --publish DIR` writes. Without "
+        "it, the members only report when their certificates expire.",
+    )
+
+
+@frozen
+class Spec:
+    """The settings of one etcd cluster."""
+
+    format: int = declare_setting(Integer(1), "Format version of this file.", default=1)
+    cluster: str = declare_required(
+        kinds.HOST_LABEL, "Name of the cluster, and of its directories."
+    )
+    token: str | None = declare_setting(
+        Text(
+            description="a token",
+            pattern=r"[!-~]{1,128}",
+            hint="use 1 to 128 printable characters without spaces",
+        ),
+        "Initial cluster token. It must be unique for each cluster. Default: a random token, "
+        "created at the first build.",
+    )
+    members: tuple[MemberPlan, ...] = declare_required(
+        ListOf(
+            Section(MemberPlan),
+            at_least=1,
+            at_most=MOST_MEMBERS,
+            hint="etcd recommends at most 7 members; write a spec for each cluster",
+        ),
+        f"Members of the cluster, at most {MOST_MEMBERS}; etcd recommends at most 7. Each needs a "
+        "`name` and an `address`.",
+    )
+    distribution: str | None = declare_setting(
+        OneOf((*DISTRIBUTIONS, *TOO_OLD), CODENAMES),
+        "Distribution of the members. It determines which etcd settings are available. Default: "
+        "unknown; imagegen assumes the oldest supported one.",
+    )
+    network: NetworkPlan | None = declare_setting(
+        Section(NetworkPlan), "Network of the members' first NIC."
+    )
+    etcd: EtcdPlan = declare_setting(Section(EtcdPlan), "Settings of etcd.", default=EtcdPlan())
+    bootstrap_until: datetime | None = declare_setting(
+        kinds.INSTANT,
+        "Bootstrap deadline. After it, a member with an empty data directory can only join a "
+        "running cluster. Default: 30 days after the first build.",
+    )
+    install: Install = declare_setting(
+        Section(Install), "Where the members get etcd from.", default=Install()
+    )
+    data_disk: DataDisk | None = declare_setting(
+        Section(DataDisk), "A separate disk for the data directory."
+    )
+    targets: tuple[str, ...] = declare_setting(
+        ListOf(
+            Text(
+                description="a target",
+                pattern=r"[^\s,;]+",
+                hint="use a name that `imagegen targets` lists",
+            )
+        ),
+        "Platforms that the members run on, by their names in `imagegen targets`. The option "
+        "`--target` overrides this. Default: a seed ISO, which works with any hypervisor.",
+    )
+    first_boot: str = declare_setting(
+        OneOf(tuple(map(str, FirstBoot))),
+        "guarded: a program of imagegen installs and starts etcd, and checks each step; plain: "
+        "user-data has only ordinary cloud-config, which you can read from top to bottom.",
+        default=str(FirstBoot.GUARDED),
+    )
+    after_boot: str = declare_setting(
+        OneOf(("keep", "scrub")),
+        "scrub: once the member is healthy, delete cloud-init's copies of its keys, and lock "
+        "cloud-init so that it ignores later seeds; keep: do neither.",
+        default="keep",
+    )
+    secrets: str | None = declare_setting(
+        OneOf(tuple(map(str, Secrets))),
+        "How members get their private keys. embed: in user-data; split: on a separate small "
+        "disk; external: you copy them. Default: depends on the target.",
+    )
+    extra_user_data: Mapping[str, Any] = declare_setting(
+        MappingOf(Text(description="a cloud-config key", pattern=r"[a-z][a-z0-9_-]*"), AnyValue()),
+        "Your own cloud-config, such as packages, users, write_files and runcmd. It is appended "
+        "to imagegen's.",
+    )
+    ssh_authorized_keys: tuple[str, ...] = declare_setting(
+        ListOf(kinds.SSH_PUBLIC_KEY), "SSH public keys for the image's default user."
+    )
+    users: tuple[User, ...] = declare_setting(ListOf(Section(User)), "More users.")
+    ssh: SshPlan = declare_setting(
+        Section(SshPlan), "How commands with `--ssh` log in to the members.", default=SshPlan()
+    )
+    ntp: Ntp | None = declare_setting(Section(Ntp), "Time servers.")
+    hosts: tuple[HostsEntry, ...] = declare_setting(
+        ListOf(Section(HostsEntry)), "Additional lines for /etc/hosts."
+    )
+    pki: PkiPlan = declare_setting(Section(PkiPlan), "Certificates.", default=PkiPlan())
+    clients: tuple[Client, ...] = declare_setting(
+        ListOf(Section(Client)), "Client certificates, such as one for kube-apiserver."
+    )
+    authentication: bool = declare_setting(
+        Boolean(),
+        "Use etcd's authentication: each of `clients` is a user with its own permissions. "
+        "`imagegen auth apply` enables it on the running cluster.",
+        default=False,
+    )
+    backup: BackupPlan | None = declare_setting(
+        Section(BackupPlan), "Backups by the members, with restic."
+    )
+    renewal: Renewal | None = declare_setting(
+        Section(Renewal),
+        "Members fetch renewed certificates, and report expiry dates to Prometheus.",
+    )
+
+    @property
+    def is_plain(self) -> bool:
+        """Tell whether members boot without the first-boot program."""
+        return self.first_boot == FirstBoot.PLAIN
+
+    @property
+    def etcd_version(self) -> Version:
+        """Return the etcd version for checking settings: the oldest supported one if unknown."""
+        return self.etcd.version or self.install.etcd_version(self.distribution)
+
+    @property
+    def etcd_release(self) -> Version | None:
+        """Return the members' exact etcd version, or None if the spec does not determine it."""
+        if self.etcd.version and not self.install.release_version:
+            # "3.6" is parsed as 3.6.0, so patch level 0 may mean that none is given.
+            return self.etcd.version if self.etcd.version.patch else None
+        pinned = self.install.release_version or self.install.pinned_etcd_version
+        return self.etcd_version if pinned or self.distribution in DISTRIBUTIONS else None
+
+    @property
+    def package_tracker(self) -> str | None:
+        """Return where the distribution lists its fixes to etcd, or None for a release."""
+        if self.install.release_version:
+            return None
+        family = (self.distribution or "").partition("-")[0]
+        return TRACKERS.get(family, "the distribution's security tracker")

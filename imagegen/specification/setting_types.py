@@ -1,0 +1,340 @@
+"""Types of settings for addresses, names, paths, times, sizes and digests."""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode
+from dataclasses import replace
+from ipaddress import (
+    IPv4Address,
+    IPv4Interface,
+    IPv4Network,
+    IPv6Address,
+    IPv6Interface,
+    IPv6Network,
+    ip_address,
+    ip_interface,
+    ip_network,
+)
+from typing import TypeAlias
+from unicodedata import normalize
+from urllib.parse import urlsplit
+
+import yaml
+
+from imagegen.base.timestamps import parse_timestamp
+from imagegen.etcd.versions import parse_release
+from imagegen.specification.network_renderers import explain_interface_name
+from imagegen.specification.schema import Integer, ParsedSetting, SettingError, Text
+from imagegen.specification.yaml_nodes import BOOLEAN, INTEGER, format_node, get_unambiguous_text
+
+Address: TypeAlias = IPv4Address | IPv6Address
+Interface: TypeAlias = IPv4Interface | IPv6Interface
+Network: TypeAlias = IPv4Network | IPv6Network
+
+
+class VerbatimText(Text):
+    """Text for another program. It may look like a number or a boolean."""
+
+    def read(self, node: yaml.Node, *_context: object) -> str:
+        """Return the text as typed. For a list, suggest the comma-separated form."""
+        if isinstance(node, yaml.SequenceNode):
+            items = ",".join(map(format_node, node.value))
+            raise SettingError(f"expected {self.description}, got a list", f"write {items}")
+        return super().read(node)
+
+    def get_text(self, node: yaml.ScalarNode) -> str | None:
+        """Return the text as typed, or None for a number that YAML versions read differently."""
+        # Do not convert numbers such as 010, 0x10 and 1_000: the other program decides what they
+        # mean.
+        typed = node.tag == BOOLEAN or (node.tag == INTEGER and ":" not in node.value)
+        return str(node.value) if typed else get_unambiguous_text(node)
+
+
+LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
+
+
+def _reject_zone_index(text: str) -> str:
+    if "%" in text:
+        raise ValueError("a zone index is not valid on other machines")
+    return text
+
+
+def parse_address(text: str) -> Address:
+    """Return an IP address that can belong to a single machine, or raise ValueError."""
+    address = ip_address(_reject_zone_index(text))
+    if address.is_multicast or address.is_unspecified or text == "255.255.255.255":
+        raise ValueError("it does not belong to a single machine")
+    if address.version == 6 and address.ipv4_mapped:
+        raise ValueError(f"it is an IPv4 address; write {address.ipv4_mapped}")
+    return address
+
+
+def parse_member_address(text: str) -> Address:
+    """Return an address at which other machines can reach a member, or raise ValueError."""
+    address = parse_address(text)
+    if address.version == 6 and address.is_link_local:
+        raise ValueError("other machines cannot use a link-local address without a zone index")
+    return address
+
+
+def parse_mac(text: str) -> str:
+    """Return a unicast MAC address in lower case, as cloud-init compares it."""
+    mac = text.lower()
+    if int(mac[:2], 16) & 1:
+        raise ValueError("it is a multicast address")
+    if mac == "00:00:00:00:00:00":
+        raise ValueError("it is that of the loopback interface")
+    return mac
+
+
+def parse_size(text: str) -> int:
+    """Return a size in bytes, from a number and an optional unit: B, KiB, MiB or GiB."""
+    digits = text.rstrip(" BKMGi")
+    unit = text[len(digits) :].strip()
+    if len(digits) > 15:
+        raise ValueError("it is too large")
+    if not unit and 0 < int(digits) < 128:
+        raise ValueError("it is less than 128 bytes")
+    return int(digits) * int(1024 ** ("B", "KiB", "MiB", "GiB").index(unit or "B"))
+
+
+def _find_address(text: str) -> str:
+    """Return the only address in a text, such as a URL or an interface's address."""
+    pattern = r"[0-9]+(?:\.[0-9]+){3}|[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*"
+    addresses = re.findall(pattern, text)
+    return addresses[0] if len(addresses) == 1 else ""
+
+
+def _get_unit(unit: re.Match[str]) -> str:
+    """Return the binary unit for a decimal unit, such as MiB for MB; GiB if there is none."""
+    return f"{unit[1].upper() or 'G'}iB"
+
+
+def parse_netmask(netmask: str) -> str:
+    """Return the prefix length of a netmask, or an empty string if it is not valid."""
+    try:
+        return str(ip_network(f"0.0.0.0/{netmask}").prefixlen)
+    except ValueError:
+        return ""
+
+
+def find_version(text: str) -> str:
+    """Return the version in a text such as ``v3.6.14`` or ``3.5.16+ds-1``."""
+    match = re.search(r"3\.[0-9]+(\.[0-9]+)?", text)
+    return match[0] if match else ""
+
+
+def check_url(url: str) -> str:
+    """Return a URL if its host and port are valid, or raise ValueError."""
+    try:
+        urlsplit(url).port  # noqa: B018 - raises ValueError
+    except ValueError:
+        raise ValueError("its host or port is not valid") from None
+    return url
+
+
+def _parse_interface(text: str) -> Interface:
+    """Return an address with its prefix length if it can be assigned to a NIC."""
+    interface = ip_interface(_reject_zone_index(text))
+    parse_address(str(interface.ip))
+    if interface.network.prefixlen == 0:
+        raise ValueError("a network with prefix length 0 would contain every address")
+    return interface
+
+
+def _check_interface_name(text: str) -> str:
+    if reason := explain_interface_name(text):
+        raise ValueError(f"it {reason}")
+    return text
+
+
+def _check_host(text: str) -> str:
+    if ":" in text or re.fullmatch(r"[0-9.]+", text):
+        ip_address(text)
+    return text
+
+
+def _suggest_label(text: str) -> str:
+    """Return a similar host name, without accents and domain."""
+    plain = re.sub("[\u0300-\u036f]", "", normalize("NFKD", text)).lower()
+    return re.sub("[^a-z0-9]+", "-", plain.partition(".")[0]).strip("-")
+
+
+def _normalize_path(text: str) -> str:
+    if {".", ".."} & set(text.split("/")):
+        raise ValueError("'.' and '..' are not allowed")
+    return text.removesuffix("/")
+
+
+def _check_ssh_key(line: str) -> str:
+    """Return a line of authorized_keys, or raise ValueError if sshd could not read its key.
+
+    A key consists of fields, each preceded by its length. The first one is the key type.
+    """
+    unquoted = re.sub(r'"([^"\\]|\\.)*"', "", line)
+    kind, text = re.findall(r"([a-z0-9@.-]+)[ \t]+(AAAA[A-Za-z0-9+/=]*)", unquoted)[0]
+    try:
+        data = b64decode(text)
+    except ValueError:
+        data = b"?"
+    fields = []
+    while data:
+        end = 4 + int.from_bytes(data[:4], "big")
+        if end > len(data):
+            raise ValueError("the end of the key is missing")
+        fields.append(data[4:end])
+        data = data[end:]
+    if fields[0] != kind.encode():
+        raise ValueError(f"the key is not of type {kind}")
+    return line
+
+
+DAYS = Integer(1, 36_500, unit="days")
+HEARTBEAT = Integer(1, 10_000, unit="milliseconds")
+ELECTION = Integer(5, 50_000, unit="milliseconds")
+HOST_LABEL = Text(
+    description="a host name",
+    pattern=LABEL,
+    hint="use lower-case letters, digits and '-': at most 63 characters, without '-' at either "
+    "end (RFC 1123)",
+    suggest=_suggest_label,
+)
+CLIENT_NAME = Text(
+    description="a client name",
+    pattern=rf"(?=.{{1,63}}$){LABEL}(\.{LABEL})*",
+    hint="use at most 63 lower-case letters, digits, '-' and '.', such as kube-apiserver",
+)
+DNS_NAME = Text(
+    description="a DNS name",
+    pattern=rf"(?=.{{1,253}}$)(\*\.)?{LABEL}(\.{LABEL})*",
+    hint="use lower-case letters, digits and '-' in labels joined by '.' (RFC 1123)",
+    suggest=lambda text: text.lower().strip("."),
+)
+ADDRESS = ParsedSetting(
+    description="an IP address",
+    parse=parse_address,
+    hint="use an address such as 10.240.0.11",
+    suggest=_find_address,
+)
+HOST = Text(
+    description="a host",
+    pattern=r"[A-Za-z0-9.:-]+",
+    parse=_check_host,
+    hint="use an IP address, or a name such as ntp.example.org",
+    suggest=lambda text: next(iter(re.findall(r"[\w-]+(?:\.[\w-]+)+", text, re.ASCII)), ""),
+)
+MEMBER_ADDRESS = ParsedSetting(
+    description="a reachable IP address",
+    parse=parse_member_address,
+    hint="use an IP address such as 10.240.0.11; names belong in dns_names",
+    suggest=_find_address,
+)
+INTERFACE = ParsedSetting(
+    description="an address with its prefix length",
+    pattern=r"[^/]+/[0-9]+",
+    parse=_parse_interface,
+    hint="use an address such as 10.240.0.11/24",
+)
+NETWORK = ParsedSetting(
+    description="a network",
+    parse=lambda text: ip_network(_reject_zone_index(text)),
+    hint="use a network such as 10.0.0.0/8, with host bits set to zero",
+)
+MAC = Text(
+    description="a MAC address",
+    pattern=r"([0-9a-fA-F]{2}:){5}[0-9a-fA-F]{2}",
+    parse=parse_mac,
+    hint='write six pairs of hexadecimal digits in quotes, such as "52:54:00:12:34:56"',
+    suggest=lambda text: ":".join(re.findall("[0-9a-f]{2}", re.sub("[^0-9a-f]", "", text.lower()))),
+)
+SEED_LABEL = Text(
+    description="a volume label",
+    pattern="[a-z][a-z0-9-]{0,10}",
+    hint="use up to 11 lower-case letters, digits and '-', so that FAT volumes can have the label "
+    "too",
+)
+INTERFACE_NAME = Text(
+    description="an interface name",
+    pattern=r"[a-zA-Z0-9_.-]+",
+    parse=_check_interface_name,
+    hint="use a name such as ens3",
+)
+ABSOLUTE_PATH = Text(
+    description="an absolute path",
+    pattern=r"(/[A-Za-z0-9._@:+-]+)+/?",
+    parse=_normalize_path,
+    hint="use letters, digits and ._@:+- between slashes, such as /var/lib/etcd",
+)
+DEVICE = replace(
+    ABSOLUTE_PATH,
+    hint="use a path such as /dev/disk/by-id/virtio-etcd-data",
+    suggest=lambda text: f"/dev/{text}" if text.isalnum() else "",
+)
+FILE_NAME = Text(
+    description="a file name",
+    pattern=r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}",
+    hint="use only letters, digits and ._-, such as kubernetes.pem",
+)
+INSTANT = ParsedSetting(
+    description="a time",
+    parse=parse_timestamp,
+    hint='write it in quotes and in RFC 3339 format, such as "2026-12-01T00:00:00Z"',
+)
+URL = Text(
+    description="a URL",
+    pattern=r"https?://[^\s/?#\"']+(/[^\s\"']*)?",
+    parse=check_url,
+    hint="use a URL such as http://mirror.example.org/debian",
+)
+DIRECTORY_URL = replace(
+    URL,
+    description="the URL of a directory",
+    pattern=r"(https?://[^\s/?#\"'@]+|file://(?=/))(/[^\s?#\"']*)?",
+    hint="use a URL such as https://www.example.org/etcd, or file:///mnt/share for a directory",
+)
+SIZE = ParsedSetting(
+    description="a size",
+    pattern=r"[0-9]+ ?(B|KiB|MiB|GiB)?",
+    parse=parse_size,
+    hint="use a size such as 8GiB, or a number of bytes",
+    suggest=lambda text: re.sub(r" ?([KMG]?)i?B?$", _get_unit, text.strip(), count=1, flags=re.I),
+)
+RETENTION = Text(
+    description="a duration or a number of revisions",
+    pattern=r"([0-9]+(h|m|s))+|[0-9]+ revisions?",
+    hint="use a duration such as 8h, or a number such as 1000 revisions",
+)
+LINE = Text(
+    description="a line of text",
+    pattern=r"[^\x00-\x1f\x7f]+",
+    hint="remove line breaks and other control characters",
+)
+SHA256 = Text(
+    description="a SHA-256",
+    pattern=r"[0-9a-fA-F]{64}",
+    parse=str.lower,
+    hint="use 64 hexadecimal digits, as printed by `imagegen pin FILE`",
+)
+ETCD_VERSION = ParsedSetting(
+    description="a supported etcd version",
+    pattern=r"3\.[0-9]+(\.[0-9]+)?",
+    parse=parse_release,
+    hint='write it in quotes, such as "3.5" or "3.5.16"',
+    suggest=find_version,
+)
+PACKAGE = Text(
+    description="a package",
+    pattern=r"[a-z0-9][a-z0-9+.-]+(=[A-Za-z0-9.+:~-]+)?",
+    hint="use a name, or name=version",
+)
+#: Options before the key, such as restrict or from="10.0.0.0/8".
+_OPTION = r'[A-Za-z0-9-]+(="([^"\\\x00-\x1f\x7f-\x9f]|\\.)*")?'
+SSH_PUBLIC_KEY = Text(
+    description="an SSH public key",
+    pattern=rf"({_OPTION}(,{_OPTION})* )?"
+    r"[a-z0-9@.-]+[ \t]+AAAA[A-Za-z0-9+/=]*([ \t][^\x00-\x08\x0a-\x1f\x7f-\x9f]*)?",
+    parse=_check_ssh_key,
+    hint="use one line of an authorized_keys file, not the path of the file; to convert a key of "
+    "PuTTY: ssh-keygen -i -f FILE",
+)

@@ -1,0 +1,137 @@
+"""Create the commented spec that ``imagegen init`` writes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from ipaddress import ip_network
+
+import yaml
+
+from imagegen.base.problems import ImagegenError
+from imagegen.base.yaml import format_yaml_scalar, load_untrusted_mapping
+from imagegen.specification.model import MOST_MEMBERS
+from imagegen.specification.read import parse_spec
+from imagegen.specification.setting_types import Address, Network, parse_address
+
+
+def build_starter_spec(
+    *,
+    cluster: str,
+    members: int,
+    first_address: str,
+    prefix: int | None = None,
+    gateway: str | None = None,
+    macs: Sequence[str] = (),
+    distribution: str = "debian-13",
+    install: str = "",
+    data_disk: str = "",
+    clients: Sequence[str] = (),
+    ssh_keys: Sequence[str] = (),
+) -> str:
+    """Return a spec whose members have consecutive addresses, ready to edit.
+
+    ``install`` is that section of the spec, as `imagegen pin` prints it. ``clients`` are names of
+    programs that get their own certificates.
+    """
+    addresses, lan, router = _plan_network(members, first_address, prefix, gateway)
+    if macs and len(macs) != members:
+        message = f"--mac: {len(macs)} addresses for {members} members"
+        raise ImagegenError(message, hint="give one for each member, in order")
+    blocks = [
+        f"  - name: {_quote(f'{cluster}-{index}')}\n    address: {_quote(str(address))}\n"
+        + (f"    mac: {format_yaml_scalar(macs[index - 1])}\n" if macs else "")
+        for index, address in enumerate(addresses, start=1)
+    ]
+    disk = [f"device: {_quote(data_disk)}"] if data_disk else []
+    sections = (
+        install,
+        _format_section("data_disk", disk),
+        _format_section("clients", [f"- name: {client}" for client in clients]),
+        _format_section("ssh_authorized_keys", [f"- {_quote(key)}" for key in ssh_keys]) or _NO_KEY,
+    )
+    text = _TEXT.format(
+        cluster=_quote(cluster),
+        members="".join(blocks),
+        prefix=lan.prefixlen,
+        gateway=_quote(str(router)),
+        distribution=_quote(distribution),
+        mac_comment="" if macs else _MAC_COMMENT,
+        sections="".join(f"\n{section.strip()}\n" for section in sections if section),
+    )
+    parse_spec(text, source="imagegen init")  # reports all other invalid options, such as --cluster
+    return text
+
+
+def _plan_network(
+    members: int, first_address: str, prefix: int | None, gateway: str | None
+) -> tuple[list[Address], Network, Address]:
+    """Return the members' addresses, their network and its gateway."""
+    if not 1 <= members <= MOST_MEMBERS:
+        message = f"--members: {members} is not between 1 and {MOST_MEMBERS}"
+        raise ImagegenError(message, hint="use 3 or 5")
+    try:
+        first = parse_address(first_address)
+        last = first + members - 1
+    except ValueError:
+        raise ImagegenError(
+            f"--first-address: {first_address!r} and the {members - 1} after it are not all valid "
+            "addresses",
+            hint="use an address such as 10.240.0.11",
+        ) from None
+    try:
+        lan = ip_network(f"{first}/{prefix or (64 if first.version == 6 else 24)}", strict=False)
+        explicit_gateway = parse_address(gateway) if gateway else None
+    except ValueError as error:
+        raise ImagegenError(f"--prefix, --gateway: {error}") from None
+    used = range(int(first), int(last) + 1)
+    if last not in lan or last == lan.broadcast_address:
+        hint = "use a larger network (--prefix), or another --first-address or --gateway"
+        # The network also contains the gateway, and its first and last address are reserved.
+        if lan.num_addresses >= members + 3:
+            hint = f"use an address from {lan[2]} to {lan[-1 - members]}"
+        message = f"--first-address: {members} members from {first} on do not fit in {lan}"
+        raise ImagegenError(message, hint=hint)
+    router = explicit_gateway or lan[1]
+    if int(router) in used:
+        hint = f"use a first address from {router + 1} on, or another gateway"
+        raise ImagegenError(f"--gateway: {router} is also the address of a member", hint=hint)
+    return [first + index for index in range(members)], lan, router
+
+
+def _format_section(name: str, lines: Sequence[str]) -> str:
+    """Return a section of the spec, or an empty string without ``lines``."""
+    return "\n".join((f"{name}:", *(f"  {line}" for line in lines))) if lines else ""
+
+
+def _quote(text: str) -> str:
+    """Return text as people write it, with quotes only if YAML needs them."""
+    with suppress(yaml.YAMLError, ValueError):
+        if load_untrusted_mapping(f"key: {text}") == {"key": text}:
+            return text
+    return format_yaml_scalar(text)
+
+
+_TEXT = """\
+# An etcd cluster for imagegen. All settings: docs/spec.md, or `imagegen schema`.
+cluster: {cluster}
+
+# Each member needs a fixed address.{mac_comment}
+members:
+{members}
+network:
+  prefix: {prefix}
+  gateway: {gateway}
+  dns:
+    - {gateway}  # or another DNS server, to find the package mirror
+
+# The operating system of the VMs. Members install its etcd package, unless `install` is set.
+distribution: {distribution}
+{sections}"""
+_MAC_COMMENT = """ If a VM has several network interfaces, add the MAC
+# address of the one to use: `mac: "52:54:00:12:34:56"` (on the VM: ip -brief link)."""
+_NO_KEY = """
+# SSH keys of the image's default user, who can become root. Later maintenance needs one.
+# ssh_authorized_keys:
+#   - ssh-ed25519 AAAA... you@example.org
+"""

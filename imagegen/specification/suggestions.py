@@ -1,0 +1,107 @@
+"""Suggest corrections for unknown settings and invalid YAML."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping
+
+from imagegen.specification.yaml_nodes import Path, format_path
+
+#: Names that other tools use for a setting, and imagegen's name for it.
+_OTHER_NAMES: Mapping[str, str] = {
+    **dict.fromkeys(("ca", "ca_cert", "ca_file", "ca_key"), "imports"),
+    "cert": "certificate",
+    "cluster_name": "cluster",
+    "days": "leaf_days",
+    "disk": "data_disk",
+    "dns_servers": "dns",
+    "hostname": "name",
+    "ip": "address",
+    "ip_address": "address",
+    "name": "cluster",
+    "nameservers": "dns",
+    "netmask": "prefix",
+    "etcd_version": "etcd",
+    "nodes": "members",
+    "path": "device",
+    "private_key": "key",
+    "quota_backend_bytes": "quota",
+    "servers": "members",
+    "ssh_keys": "ssh_authorized_keys",
+}
+
+_ADD_COLON = "write a colon and a space after"
+_TABS = "indent with spaces, not with tabs"
+_STAR = "quote text that begins with * or &"
+#: How error messages of libyaml begin, and the usual solution.
+_YAML_HINTS = {
+    "mapping values are not allowed": f"{_ADD_COLON} the name above; quote text that contains ': '",
+    "found a tab": _TABS,
+    "found character": "quote text that begins with %, @ or `",
+    "could not find expected ':'": f"{_ADD_COLON} the name",
+    "found undefined alias": _STAR,
+    "did not find expected alphabetic": _STAR,
+    "found unexpected end of stream": "add the missing closing quote",
+    "did not find expected ',' or": "add the missing bracket or comma",
+    "did not find expected": "compare the indentation with the lines above",
+    "but found another document": "remove the line ---, because a spec is a single document",
+}
+
+
+def explain_yaml_error(problem: str, character: str) -> str:
+    """Return the usual solution for a libyaml error that occurred at this character."""
+    if character == "\t":
+        return _TABS
+    hints = (hint for beginning, hint in _YAML_HINTS.items() if problem.startswith(beginning))
+    return next(hints, "compare the file with the output of `imagegen init`")
+
+
+def find_nearest(word: str, words: Iterable[str]) -> str:
+    """Return the known word that is most similar, or an empty string."""
+    from difflib import get_close_matches  # a slow import that is rarely needed
+    from unicodedata import normalize
+
+    # Input methods for Chinese and Japanese write full-width letters, which NFKC replaces.
+    return next(iter(get_close_matches(normalize("NFKC", word), list(words), n=1)), "")
+
+
+def suggest_colon(text: str, names: Collection[str]) -> tuple[str, str]:
+    """Return the setting that a text begins with if its colon or the space is missing, and a hint.
+
+    In all other cases, both texts are empty.
+    """
+    head = re.split("[: ]", text, maxsplit=1)[0]
+    return (head, f"{_ADD_COLON} {head}") if head != text and head in names else ("", "")
+
+
+def suggest_setting(
+    path: Path, names: Collection[str], all_paths: Iterable[Path]
+) -> tuple[str, str]:
+    """Return the setting that was probably meant at ``path``, or an empty string, and a hint.
+
+    ``names`` are the settings in this section, ``all_paths`` those in the whole spec.
+    """
+    name = str(path[-1])
+    if name.startswith("ETCD_"):
+        return "", "move it to etcd.settings"
+    if (suggestion := suggest_colon(name, names))[0]:
+        return suggestion
+    if (other_name := _OTHER_NAMES.get(name, "")) in names:
+        if other_name == "imports":
+            example = "imports: {ca: {certificate: ca.pem, key: ca-key.pem}}"
+            return other_name, f"write {example}, with the paths of your files"
+        return other_name, f"use {other_name} instead"
+    parents = [full[:-1] for full in all_paths if full[-1] == name and len(full) > 1]
+    section = tuple(part for part in path[:-1] if isinstance(part, str))
+    nested = [
+        parent for parent in parents if parent != section and parent[: len(section)] == section
+    ]
+    # An exact match further down is a better guess than a similar name in the same section.
+    if not nested and (similar := find_nearest(name, names)):
+        return similar, f"did you mean {similar}?"
+    parents = nested or parents
+    nearest = [parent for parent in parents if len(parent) == min(map(len, parents))]
+    hint = f"move it to {' or '.join(map(format_path, nearest))}"
+    if not parents:
+        hint = f"use one of: {', '.join(names)}"
+    return "", hint if len(path) > 1 else f"{hint}; for cloud-config, use extra_user_data"

@@ -1,0 +1,33 @@
+"""imagegen.output.manifest: only a damaged manifest is to be deleted."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from imagegen.base.problems import ImagegenError
+from imagegen.output.manifest import HINT, read_manifest
+
+
+def make_symlink_loop(path: Path) -> None:
+    path.symlink_to(path)
+
+
+@pytest.mark.parametrize(
+    ("make", "hint"),
+    [
+        (Path.mkdir, ""),
+        (make_symlink_loop, ""),
+        (lambda path: path.write_text("{,}"), HINT),
+        (lambda path: path.write_bytes(b"\xff}"), HINT),
+        (lambda path: path.write_text("{}"), HINT),
+    ],
+    ids=["directory", "symlink loop", "JSON", "text", "shape"],
+)
+def test_the_hint_to_delete_a_manifest(make, hint, tmp_path):
+    """A manifest that cannot be read may still be valid."""
+    make(tmp_path / "manifest.json")
+    with pytest.raises(ImagegenError) as caught:
+        read_manifest(tmp_path)
+    assert caught.value.problems[0].hint == hint

@@ -1,0 +1,232 @@
+"""Terraform replaces a machine only if its member needs a new one, and builds warn otherwise.
+
+``terraform_data`` stands for a provider's machine: a change of its ``triggers_replace`` replaces
+it, as a change of ``user_data`` replaces a server.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from imagegen.base.problems import Problem
+from imagegen.day2.member.change import remove_member, replace_member
+from imagegen.output.build import build_cluster
+from imagegen.output.load import load_spec
+from imagegen.output.options import Options
+from tests.conftest import EXAMPLES
+from tests.fixtures import older
+from tests.helpers.command import Run, edit
+from tests.helpers.terraform import Terraform
+from tests.live.simulated import Simulated, caller_for
+
+NAMES = ("demo-1", "demo-2", "demo-3")
+#: A configuration without a lifecycle, as the hint of earlier versions described it.
+UNPROTECTED = """\
+module "etcd" { source = "./out/demo/terraform" }
+resource "terraform_data" "machine" {
+  for_each         = module.etcd
+  triggers_replace = each.value.user_data
+}
+"""
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    """Return a copy of the example, after its first build."""
+    for name in ("cluster.yaml", "main.tf"):
+        shutil.copy(EXAMPLES / "terraform" / name, tmp_path)
+    assert "warning" not in build(tmp_path).err
+    return tmp_path
+
+
+@pytest.fixture(params=["terraform"])
+def terraform(request: pytest.FixtureRequest, tmp_path: Path) -> Terraform:
+    return Terraform(tmp_path, request.param)
+
+
+def build(folder: Path, *options: str) -> Run:
+    run = Run("build", "cluster.yaml", "--force", *options, cwd=folder)
+    assert run.status == 0, run.err
+    return run
+
+
+def change_setting(folder: Path) -> None:
+    edit(folder / "cluster.yaml", "\nmembers:", "\netcd: {quota: 4GiB}\nmembers:")
+
+
+def renew(folder: Path) -> None:
+    run = Run("certs", "renew", "cluster.yaml", cwd=folder)
+    assert run.status == 0, run.err
+
+
+def simulate_cluster(folder: Path) -> tuple[Simulated, Options]:
+    options = Options(now=datetime.now(UTC), output=folder / "out", pki=folder / "pki")
+    built = build_cluster(load_spec(folder / "cluster.yaml", now=options.now), options)
+    return Simulated(built.cluster, version="3.5.33"), options
+
+
+def replace_lost_member(folder: Path, name: str, *, lose_output: bool = False) -> list[Problem]:
+    """Run `member replace` on a simulated cluster, and return the warnings of its build."""
+    cluster, options = simulate_cluster(folder)
+    cluster.stop(name)
+    cluster.pass_time(30)
+    if lose_output:
+        shutil.rmtree(options.output)
+    loaded = load_spec(folder / "cluster.yaml", now=options.now)
+    built = replace_member(loaded, options, name, who=caller_for(cluster)).built
+    assert built
+    return list(built.warnings)
+
+
+def apply_to_machines(terraform: Terraform, *options: str) -> dict[str, str]:
+    """Apply the configuration, and return the action for each member whose machine changes."""
+    return {
+        match[1]: action
+        for address, action in terraform.apply(*options).items()
+        if (match := re.fullmatch(r'terraform_data\.machine\["(.+)"\]', address))
+    }
+
+
+def add_printed_lines(path: Path, output: str) -> None:
+    """Add the lines that a build printed to the configuration, as their comments describe."""
+    lines = re.search(r'(?s)(resource "terraform_data".*?\}).*?(lifecycle \{.*?\})', output)
+    assert lines, output
+    lifecycle = lines[2].replace("[user_data]", "[triggers_replace]")
+    edit(path, "user_data\n}\n", f"user_data\n{lifecycle}\n}}\n{lines[1]}\n")
+
+
+# --- what Terraform does ------------------------------------------------------------
+
+
+def test_the_example_replaces_only_the_replaced_member(folder, terraform):
+    assert apply_to_machines(terraform) == dict.fromkeys(NAMES, "create")
+    for change in (renew, change_setting):
+        change(folder)
+        assert "changed: terraform/demo-1.tf.json" in build(folder).out
+        assert terraform.apply() == {}
+    replace_lost_member(folder, "demo-2")
+    assert apply_to_machines(terraform) == {"demo-2": "replace"}
+    # ignore_changes must not give the new machine the user-data of the old one.
+    user_data = terraform.read_instances("machine")["demo-2"]["triggers_replace"]["value"]
+    assert user_data == (folder / "out/demo/members/demo-2/user-data").read_text()
+    build(folder)
+    assert terraform.apply() == {}
+
+
+def test_without_the_lines_a_renewal_replaces_all_machines(folder, terraform):
+    """This shows that the other tests can fail."""
+    (folder / "main.tf").write_text(UNPROTECTED)
+    terraform.apply()
+    renew(folder)
+    build(folder)
+    assert apply_to_machines(terraform) == dict.fromkeys(NAMES, "replace")
+
+
+@pytest.mark.parametrize("stream", ["out", "err"], ids=["next steps", "warning"])
+def test_the_printed_lines_protect_existing_machines(stream, folder, terraform):
+    """The lines are added when the module has already changed."""
+    (folder / "main.tf").write_text(UNPROTECTED)
+    terraform.apply()
+    renew(folder)
+    add_printed_lines(folder / "main.tf", getattr(build(folder), stream))
+    assert apply_to_machines(terraform) == {}
+    replace_lost_member(folder, "demo-3")
+    assert apply_to_machines(terraform) == {"demo-3": "replace"}
+
+
+def test_lines_that_are_added_after_a_replacement_need_the_option_replace(folder, terraform):
+    """The state does not have the old instance_id, so Terraform cannot detect the change."""
+    (folder / "main.tf").write_text(UNPROTECTED)
+    terraform.apply()
+    documents, instance_id = replace_lost_member(folder, "demo-3")
+    add_printed_lines(folder / "main.tf", documents.hint)
+    assert apply_to_machines(terraform) == {}
+    assert "-replace=ADDRESS" in instance_id.hint
+    option = '-replace=terraform_data.machine["demo-3"]'
+    assert apply_to_machines(terraform, option) == {"demo-3": "replace"}
+
+
+@pytest.mark.parametrize("version", older.VERSIONS)
+def test_a_build_by_a_newer_version_changes_no_machine(version, terraform, tmp_path):
+    previous = older.put_in_place(version, "lab", tmp_path)
+    value = {
+        "instance_id": previous.manifest["members"][0]["instance_id"],
+        "user_data": re.sub(
+            r"([$%])\{", r"\1\1{", previous.kept_output["members/a/user-data"].decode()
+        ),
+    }
+    module = previous.output / "terraform"
+    module.mkdir()
+    output = {"a": {"sensitive": True, "value": value}}
+    (module / "a.tf.json").write_text(json.dumps({"output": output}))
+    shutil.copy(EXAMPLES / "terraform/main.tf", tmp_path)
+    edit(tmp_path / "main.tf", "out/demo", f"out/{older.CLUSTER}")
+    assert apply_to_machines(terraform) == {"a": "create"}
+    run = build(tmp_path, "--target", "terraform", "--now", older.NOW)
+    assert "the module changes for a" in run.err
+    assert terraform.apply() == {}
+
+
+# --- what a build prints ------------------------------------------------------------
+
+
+@pytest.mark.parametrize("options", [(), ("--quiet",), ("--dry-run",)], ids=str)
+def test_a_changed_module_is_reported_with_the_lines(options, folder):
+    change_setting(folder)
+    err = build(folder, *options).err
+    assert "warning: out/demo/terraform: the module changes for demo-1, demo-2, demo-3" in err
+    assert "ignore_changes" in err
+    assert "replace_triggered_by" in err
+    assert "new instance_id" not in err
+
+
+def test_an_unchanged_module_is_not_reported(folder):
+    (folder / "out/demo/terraform/own.tf.json").write_text('{"locals": {}}')
+    assert "warning" not in build(folder).err
+    assert "warning" not in build(folder, "--member", "demo-1").err
+
+
+def test_a_damaged_file_counts_as_changed(folder):
+    (folder / "out/demo/terraform/demo-2.tf.json").write_text("")
+    err = build(folder).err
+    assert "the module changes for demo-2. " in err
+    assert "new instance_id" not in err
+
+
+def test_a_raised_generation_is_reported_and_can_be_restored(folder, terraform):
+    """Other targets keep the machine and its data in this case."""
+    terraform.apply()
+    edit(folder / "cluster.yaml", "name: demo-2,", "name: demo-2, generation: 2,")
+    assert "new instance_id for demo-2. " in build(folder).err
+    edit(folder / "cluster.yaml", " generation: 2,", "")
+    build(folder)
+    assert terraform.apply() == {}
+
+
+def test_a_member_that_is_built_for_another_target_is_reported(folder):
+    err = build(folder, "--member", "demo-1", "--target", "nocloud-iso").err
+    assert not (folder / "out/demo/terraform/demo-1.tf.json").exists()
+    assert "leaves the module without demo-1. " in err
+
+
+def test_a_replacement_without_the_earlier_output_is_reported(folder):
+    """In a fresh checkout, `member replace` writes a module with only one member."""
+    [warning] = replace_lost_member(folder, "demo-2", lose_output=True)
+    assert "without demo-1, demo-3. " in warning.what
+    assert "warning" not in build(folder, "--target", "terraform").err
+    assert len(list(folder.glob("out/demo/terraform/*"))) == len(NAMES)
+
+
+def test_a_removed_member_is_reported(folder):
+    cluster, options = simulate_cluster(folder)
+    loaded = load_spec(folder / "cluster.yaml", now=options.now)
+    remove_member(loaded, options, "demo-3", who=caller_for(cluster))
+    edit(folder / "cluster.yaml", "  - {name: demo-3, address: 10.240.0.13}\n", "")
+    assert "no longer in the spec: demo-3. " in build(folder).err
+    assert not (folder / "out/demo/terraform/demo-3.tf.json").exists()
