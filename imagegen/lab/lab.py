@@ -43,7 +43,14 @@ from imagegen.lab.machine import (
     list_seed_options,
 )
 from imagegen.lab.namespaces import KEEPER, open_namespaces
-from imagegen.lab.network import BRIDGE, FORWARDER, LabNetwork, choose_lab_address, list_ip_commands
+from imagegen.lab.network import (
+    BRIDGE,
+    FORWARDER,
+    LabNetwork,
+    choose_lab_address,
+    list_ip_commands,
+    require_tun_device,
+)
 from imagegen.lab.programs import require_programs
 from imagegen.output.build import BuiltCluster, build_cluster
 from imagegen.output.load import LoadedSpec
@@ -58,7 +65,7 @@ LAB_FILE = "lab.json"
 #: Port of the web server that serves the seeds.
 _PORT = 8080
 #: Programs that every lab needs, besides QEMU.
-PROGRAMS = ("ip", "qemu-img", "setpriv")
+PROGRAMS = ("ip", "nsenter", "qemu-img", "setpriv", "unshare")
 
 
 @frozen
@@ -174,7 +181,7 @@ def check_lab_requirements(spec: Spec, lab_options: LabOptions, directory: Path)
             "a lab is already running here", where=str(directory), hint="imagegen lab down"
         )
     check_plain_support(spec, "imagegen lab")
-    outbound = ("pasta", "nft") if lab_options.has_outbound_access else ()
+    outbound = ("pasta", "nft", "sysctl") if lab_options.has_outbound_access else ()
     dhcp = ("dnsmasq",) if any(_uses_dhcp(spec, member) for member in spec.members) else ()
     if spec.data_disk and (device := suggest_virtio_device(spec.data_disk)):
         raise ImagegenError(
@@ -185,6 +192,7 @@ def check_lab_requirements(spec: Spec, lab_options: LabOptions, directory: Path)
     require_programs(
         (*PROGRAMS, virtualization.KINDS[lab_options.architecture].qemu, *outbound, *dhcp)
     )
+    require_tun_device()
 
 
 @contextmanager

@@ -7,6 +7,7 @@ mirrors.
 
 from __future__ import annotations
 
+import errno
 import os
 import sys
 from collections.abc import Iterable, Iterator, Mapping
@@ -15,6 +16,7 @@ from ipaddress import ip_interface, ip_network
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from imagegen.base.problems import ImagegenError
 from imagegen.cluster.cluster import Cluster
 from imagegen.lab.programs import run_program
 from imagegen.specification.model import Apt, Install, Nic, Spec
@@ -22,6 +24,8 @@ from imagegen.specification.nics import list_nics
 from imagegen.specification.setting_types import Address, Interface
 
 BRIDGE = "lan"
+#: Creates the interfaces of the machines, and the one for outbound access.
+TUN_DEVICE = Path("/dev/net/tun")
 #: Prefix length of networks with DHCP, for which the spec has none.
 DHCP_PREFIX = 24
 #: Interface for outbound access.
@@ -115,6 +119,19 @@ class LabNetwork:
             self.enter_command("nft", "--file", "-"),
             text=_RULES.format(names=_NAME_SERVER, out=OUT, ports=ports),
         )
+
+
+def require_tun_device() -> None:
+    """Check that this user can create the network interfaces of a lab."""
+    try:
+        TUN_DEVICE.open("r+b", buffering=0).close()
+    except OSError as error:
+        fix = f"chmod 0666 {TUN_DEVICE}" if error.errno == errno.EACCES else "modprobe tun"
+        raise ImagegenError(
+            f"cannot create the lab's network interfaces: {error.strerror}",
+            where=str(TUN_DEVICE),
+            hint=f"run as root: {fix}; start a container with --device {TUN_DEVICE}",
+        ) from error
 
 
 def _list_ports(install: Install) -> Iterator[int]:

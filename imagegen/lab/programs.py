@@ -18,6 +18,7 @@ PACKAGES: Mapping[str, str] = {
     "ip": "iproute2",
     "mmdebstrap": "mmdebstrap",
     "nft": "nftables",
+    "nsenter": "util-linux",
     "pasta": "passt",
     "qemu-img": "qemu-utils",
     "qemu-system-aarch64": "qemu-system-arm",
@@ -26,7 +27,9 @@ PACKAGES: Mapping[str, str] = {
     "setpriv": "util-linux",
     "sfdisk": "fdisk",
     "ssh": "openssh-client",
+    "sysctl": "procps",
     "tune2fs": "e2fsprogs",
+    "unshare": "util-linux",
 }
 
 

@@ -5,6 +5,7 @@ Instead of Linux they run a boot sector that prints a message like those of firs
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import platform
@@ -18,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from socket import AF_UNIX, socket
 from threading import Timer
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -33,6 +34,7 @@ from imagegen.specification.read import parse_spec
 from tests.conftest import require_program
 from tests.first_boot.lab import eventually
 from tests.helpers.command import Run
+from tests.lab.requirements import require_lab_network
 
 SPEC = """\
 cluster: small
@@ -73,13 +75,14 @@ def has_kvm() -> bool:
 def here(tmp_path: Path, has_kvm: bool, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """Create a directory with a spec. Remove its lab after the test."""
     monkeypatch.setattr(virtualization, "check_kvm", lambda: has_kvm)
-    for program in ("qemu-system-x86_64", "qemu-img", "ip", "setpriv"):
-        require_program(program)
+    require_program("qemu-img")
+    require_lab_network()
     (tmp_path / "cluster.yaml").write_text(SPEC)
     yield tmp_path
     remove_lab(tmp_path / "lab")
 
 
+@pytest.mark.programs
 def test_the_life_of_a_lab(here):
     (here / "disk").write_bytes(create_disk("\nimagegen: a: healthy: so it says\n"))
     up = Run("lab", "up", "cluster.yaml", "--image", "disk", "--offline", cwd=here)
@@ -127,6 +130,7 @@ def test_the_life_of_a_lab(here):
     assert {path.name for path in here.iterdir()} == {"cluster.yaml", "disk", "pki", "programs"}
 
 
+@pytest.mark.programs
 def test_seeds_are_served_at_the_url_in_smbios(here):
     require_program("dnsmasq")
     (here / "cluster.yaml").write_text(SPEC.partition("network:")[0])
@@ -150,9 +154,9 @@ def test_seeds_are_served_at_the_url_in_smbios(here):
     assert any("keys.iso" in word for word in machine["qemu"])
 
 
-def test_labs_reject_network_configs_with_dhcp_for_ipv6(tmp_path):
-    for program in ("qemu-system-x86_64", "qemu-img", "ip", "setpriv"):
-        require_program(program)
+def test_labs_reject_network_configs_with_dhcp_for_ipv6(tmp_path, monkeypatch):
+    for name in ("require_programs", "require_tun_device"):
+        monkeypatch.setattr(f"imagegen.lab.lab.{name}", Mock())
     member = (
         "  - {name: a, address: '2001:db8::11', network_config: {version: 2, ethernets: {a: %s}}}"
     )
@@ -166,6 +170,7 @@ def test_labs_reject_network_configs_with_dhcp_for_ipv6(tmp_path):
             check_lab_requirements(parse_spec(text, source="x")[0], options, tmp_path)
 
 
+@pytest.mark.programs
 def test_the_data_disk_is_the_second_virtio_disk(here):
     """Its name is /dev/vdb. A lab does not start if the spec requires an impossible name."""
     (here / "disk").write_bytes(create_disk("\nimagegen: a: healthy\n"))
@@ -212,6 +217,7 @@ def test_incomplete_images_of_killed_processes_are_removed(tmp_path, monkeypatch
     assert list((tmp_path / "imagegen").iterdir()) == [image]
 
 
+@pytest.mark.programs
 def test_a_missing_image(here):
     run = Run("lab", "up", "cluster.yaml", "--image", "debian-7", "--offline", cwd=here)
     assert run.status == 1
@@ -230,6 +236,25 @@ def test_missing_programs_are_reported_first(tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == ["cluster.yaml"]
 
 
+@pytest.mark.parametrize(
+    ("number", "hint"), [(errno.EACCES, "chmod 0666 /dev/net/tun"), (errno.ENOENT, "modprobe tun")]
+)
+def test_an_unusable_tun_device_is_reported_first(number, hint, tmp_path, monkeypatch):
+    """Name the device and the fix, before an image is created."""
+    device = MagicMock(**{"__str__.return_value": "/dev/net/tun"})
+    device.open.side_effect = OSError(number, os.strerror(number))
+    monkeypatch.setattr("imagegen.lab.network.TUN_DEVICE", device)
+    monkeypatch.setattr("imagegen.lab.lab.require_programs", Mock())
+    (tmp_path / "cluster.yaml").write_text(SPEC)
+    run = Run("lab", "up", "cluster.yaml", "--image", "missing", cwd=tmp_path)
+    assert run.status == 1
+    assert run.err.startswith("error: /dev/net/tun: ")
+    assert os.strerror(number) in run.err
+    assert hint in run.err
+    assert [path.name for path in tmp_path.iterdir()] == ["cluster.yaml"]
+
+
+@pytest.mark.programs
 def test_a_killed_command_leaves_no_processes(here):
     (here / "disk").write_bytes(create_disk("\nno message of first boot\n"))
     command = (sys.executable, "-m", "imagegen", "lab", "up", "cluster.yaml", "--image", "disk")
@@ -244,13 +269,11 @@ def test_a_killed_command_leaves_no_processes(here):
     eventually(lambda: not any(map(Path.exists, processes)), seconds=10)
 
 
-def test_other_directories_are_not_removed(here):
-    (here / "lab").mkdir()
-    (here / "lab" / "thesis.tex").write_text("all of it")
-    assert Run("lab", "down", cwd=here).status == 1
-    assert (here / "lab" / "thesis.tex").exists()
-    (here / "lab" / "thesis.tex").unlink()
-    (here / "lab").rmdir()
+def test_other_directories_are_not_removed(tmp_path):
+    (tmp_path / "lab").mkdir()
+    (tmp_path / "lab" / "thesis.tex").write_text("all of it")
+    assert Run("lab", "down", cwd=tmp_path).status == 1
+    assert (tmp_path / "lab" / "thesis.tex").exists()
 
 
 def test_drill_reports():

@@ -19,6 +19,7 @@ from imagegen.lab.network import _GATEWAY, BRIDGE, FORWARDER, LabNetwork, list_i
 from imagegen.lab.programs import run_program
 from imagegen.specification.model import Apt, Install
 from tests.conftest import ROOT, make_cluster, require_program
+from tests.lab.requirements import require_lab_network
 from tests.specification.specs import STATIC
 
 #: A server outside of the lab, and the router in the lab.
@@ -28,9 +29,11 @@ PAGE = 10_000
 _RATE_LIMIT = ("rate", "500kbit", "burst", "1600", "latency", "1s")
 
 
+@pytest.mark.programs
 def test_outbound_access(tmp_path):
     """Simulate this machine and its network in a namespace, so that no real server is contacted."""
-    for program in ("ip", "nft", "nsenter", "pasta", "tc", "unshare"):
+    require_lab_network()
+    for program in ("mount", "nft", "pasta", "sysctl", "tc"):
         require_program(program)
     result = subprocess.run(
         ("unshare", "--user", "--map-root-user", "--net", "--mount", "--pid", "--fork",
