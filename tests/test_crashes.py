@@ -399,7 +399,7 @@ from tests.test_crashes import CHANGED, SPEC, Workspace, assert_tidy, assert_who
 from tests.conftest import NOW
 
 def mount(options):
-    subprocess.run(["mount", "-t", "tmpfs", "-o", options, "none", directory], check=True)
+    subprocess.run(["mount", "-n", "-t", "tmpfs", "-o", options, "none", directory], check=True)
 
 directory = Path(sys.argv[1])
 errors = set()
@@ -420,7 +420,7 @@ while True:
         break
     finally:
         assert check_path(directory / "out", now=NOW) == []
-        subprocess.run(["umount", directory], check=True)
+        subprocess.run(["umount", "-n", directory], check=True)
     size = size * 5 // 4
 assert len(errors) == 2 and all("No space left on device" in what for what in errors), errors
 
@@ -464,16 +464,18 @@ def test_a_full_or_read_only_file_system_loses_nothing(tmp_path: Path) -> None:
 def mount_image(image: Path, folder: Path) -> Iterator[Path]:
     """Mount the file system of an image, and unmount it at the end."""
     folder.mkdir(exist_ok=True)
-    subprocess.run(["mount", "-o", "loop", image, folder], check=True)
+    subprocess.run(["mount", "-n", "-o", "loop", image, folder], check=True)
     try:
         yield folder
     finally:
-        subprocess.run(["umount", folder], check=True)
+        subprocess.run(["umount", "-n", folder], check=True)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root: mounting a small file system")
 def test_power_failure_after_a_build_keeps_the_store(tmp_path: Path) -> None:
     """Check that a new build restores the output, which was not synced to disk."""
+    require_program("mount")
+    require_namespace("--mount")  # root in a container may not be allowed to mount
     disk, after = tmp_path / "disk", tmp_path / "after"
     with disk.open("wb") as file:
         file.truncate(64 << 20)

@@ -33,7 +33,7 @@ class Server(Machine):
     """A machine with sshd, and the configuration of a client."""
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(folder, ("etc", "run", "var/lib"))
+        super().__init__(folder, ("etc", "run", "var/lib", "var/log"))
         self.ip(f"address add {ADDRESS}/32 dev lo")
         for name in COPIED:
             source = Path("/etc", name)

@@ -22,10 +22,29 @@ REFUSED = 1
 LOOK = f"import runpy; print(runpy.run_path({str(FIRSTBOOT)!r})['find_twin_at']('10.9.0.1'))"
 
 
-def ip(*arguments: str) -> str:
-    return subprocess.run(
-        ["ip", *arguments], check=True, capture_output=True, text=True, timeout=60
-    ).stdout
+class Namespace:
+    """A network namespace without a name. It ends with the test, even if the test is killed."""
+
+    def __init__(self) -> None:
+        unshare = ("setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--mount")
+        # /sys lists the interfaces of the namespace in which it was mounted.
+        script = "mount --no-mtab -t sysfs sysfs /sys; echo on; exec sleep infinity"
+        self.keeper = subprocess.Popen([*unshare, "sh", "-ec", script], stdout=subprocess.PIPE)
+        assert self.keeper.stdout
+        with self.keeper.stdout as output:
+            # Before this line, the process may still be in the host's namespaces.
+            assert output.readline() == b"on\n"
+
+    def inside(self, *command: str) -> list[str]:
+        """Return the command line that runs a command in the namespace."""
+        return ["nsenter", f"--target={self.keeper.pid}", "--net", "--mount", *command]
+
+    def ip(self, *arguments: str) -> str:
+        return subprocess.check_output(self.inside("ip", *arguments), text=True, timeout=60)
+
+    def close(self) -> None:
+        self.keeper.kill()
+        self.keeper.wait()
 
 
 class Wire(Lab):
@@ -37,44 +56,43 @@ class Wire(Lab):
         self.twin = replace(first, folder=first.folder.with_name("twin"))
         shutil.copytree(first.folder, self.twin.folder)
         self.twin.configure()
-        self.switch = f"imagegen-{os.getpid()}-switch"
-        ip("netns", "add", self.switch)
-        ip("-n", self.switch, "link", "add", "lan", "up", "type", "bridge")
+        self.switch = Namespace()
+        self.switch.ip("link", "add", "lan", "up", "type", "bridge")
+        self._spaces = {member.folder: Namespace() for member in (*self.members, self.twin)}
         for member in (*self.members, self.twin):
-            ip("netns", "add", self.space(member))
-            ip("-n", self.space(member), "link", "set", "lo", "up")
+            self.space(member).ip("link", "set", "lo", "up")
             self.plug_in(member, "eth0", member.address)
 
     def _member(self, number: int, address: str) -> Member:
         return super()._member(number, f"10.9.0.{number}")
 
-    def space(self, member: Member) -> str:
-        return f"imagegen-{os.getpid()}-{member.folder.name}"
+    def space(self, member: Member) -> Namespace:
+        return self._spaces[member.folder]
 
     def plug_in(self, member: Member, card: str, address: str) -> None:
         """Add a network interface to a machine."""
         space, port = self.space(member), f"{member.folder.name[-6:]}-{card}"
-        peer = ("type", "veth", "peer", "name", port, "netns", self.switch)
-        ip("-n", space, "link", "add", card, *peer)
-        ip("-n", self.switch, "link", "set", port, "master", "lan", "up")
-        ip("-n", space, "address", "add", f"{address}/24", "dev", card)
-        ip("-n", space, "link", "set", card, "up")
+        peer = ("type", "veth", "peer", "name", port, "netns", str(self.switch.keeper.pid))
+        space.ip("link", "add", card, *peer)
+        self.switch.ip("link", "set", port, "master", "lan", "up")
+        space.ip("address", "add", f"{address}/24", "dev", card)
+        space.ip("link", "set", card, "up")
 
     def pull_out(self, member: Member) -> None:
-        ip("-n", self.switch, "link", "set", f"{member.folder.name[-6:]}-eth0", "down")
+        self.switch.ip("link", "set", f"{member.folder.name[-6:]}-eth0", "down")
 
     def card(self, member: Member) -> str:
         """Return the MAC address of the first interface."""
-        return ip("-n", self.space(member), "-br", "link", "show", "eth0").split()[2]
+        return self.space(member).ip("-br", "link", "show", "eth0").split()[2]
 
     def spawn(self, command: list[str], member: Member, **env: str) -> subprocess.Popen[bytes]:
-        return super().spawn(["ip", "netns", "exec", self.space(member), *command], member, **env)
+        return super().spawn(self.space(member).inside(*command), member, **env)
 
     def look(self, *members: Member) -> list[str]:
         """Search for twins on several machines at the same time, and return the results."""
         looks = [
             subprocess.Popen(
-                ["ip", "netns", "exec", self.space(member), PYTHON, "-c", LOOK],
+                self.space(member).inside(PYTHON, "-c", LOOK),
                 stdout=subprocess.PIPE,
                 text=True,
             )
@@ -84,14 +102,15 @@ class Wire(Lab):
 
     def close(self) -> None:
         super().close()
-        for space in (*map(self.space, (*self.members, self.twin)), self.switch):
-            subprocess.run(["ip", "netns", "delete", space], check=False, capture_output=True)
+        for space in (*self._spaces.values(), self.switch):
+            space.close()
 
 
 @pytest.fixture
 def wire(tmp_path: Path) -> Iterator[Wire]:
-    require_program("ip")
-    require_namespace("--net")
+    for program in ("ip", "mount", "nsenter", "setpriv"):
+        require_program(program)
+    require_namespace("--net", "--mount")
     wire = Wire(tmp_path)
     yield wire
     wire.close()
@@ -109,7 +128,7 @@ def test_each_finds_the_other(wire: Wire) -> None:
 def test_twins_with_one_mac_address(wire: Wire) -> None:
     """Find the twin by its own searches, because a switch does not deliver its answers."""
     first, twin = wire.members[0], wire.twin
-    ip("-n", wire.space(twin), "link", "set", "eth0", "address", wire.card(first))
+    wire.space(twin).ip("link", "set", "eth0", "address", wire.card(first))
     assert wire.look(first, twin) == [f"10.9.0.1 (MAC address {wire.card(first)})"] * 2
 
 
@@ -147,7 +166,6 @@ def test_a_copy_of_a_members_disk(wire: Wire) -> None:
     assert twin.state == "healthy"
 
 
-@pytest.mark.programs
 def test_a_member_asks_again_after_waiting_for_its_twin(wire: Wire) -> None:
     """Ask the other members again after waiting, because the twin may have become the member."""
     first, second = wire.members
