@@ -26,6 +26,8 @@ NOW = datetime(2026, 12, 1, 12, 0, tzinfo=UTC)
 
 #: Fixtures that start members with real etcd.
 MEMBER_FIXTURES = {"lab", "site", "small_site", "any_site", "ran"}
+#: Files with fixtures that skip their tests without root.
+ROOT_ONLY_FILES = {ROOT / "tests/first_boot/test_log_directory.py"}
 
 # Use the same examples in every run, so that a test does not fail by chance after an unrelated
 # change. For random examples, use `make fuzz` or `pytest --hypothesis-profile=default`.
@@ -45,21 +47,28 @@ def require_program(name: str) -> str:
     return path
 
 
-def require_namespace(kind: str) -> None:
-    """Skip the test if this namespace (``--net``, ``--mount``) cannot be created."""
+def require_namespace(*options: str) -> None:
+    """Skip the test if ``unshare`` cannot create these namespaces, such as ``--net``."""
     done = subprocess.run(
-        (require_program("unshare"), kind, "true"), capture_output=True, text=True, check=False
+        (require_program("unshare"), *options, "true"), capture_output=True, text=True, check=False
     )
     if done.returncode:
         pytest.skip(done.stderr.strip())
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that start members with real etcd: they wait for elections and time-outs."""
+    """Move tests to `make test-programs` if they need root, or wait for real etcd's elections."""
     for item in items:
-        fixtures = set(getattr(item, "fixturenames", ()))
-        if fixtures & MEMBER_FIXTURES and not item.get_closest_marker("etcd"):
+        if item.get_closest_marker("etcd") or item.get_closest_marker("crashes"):
+            continue
+        if MEMBER_FIXTURES & set(getattr(item, "fixturenames", ())) or _needs_root(item):
             item.add_marker("programs")
+
+
+def _needs_root(item: pytest.Item) -> bool:
+    """Return whether a test is skipped for other users: its ``skipif`` names root as the reason."""
+    reasons = (mark.kwargs.get("reason", "") for mark in item.iter_markers("skipif"))
+    return item.path in ROOT_ONLY_FILES or any("root" in reason for reason in reasons)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -109,6 +109,7 @@ def test_installed_wheel_works(wheel_of_the_sdist, tmp_path):
     assert (tmp_path / "out/small/members/small-1/seed.iso").is_file()
 
 
+@pytest.mark.programs
 def test_offline_install(tmp_path):
     """Install from the wheels that `make airgap` collects, without a package index."""
     make = ("make", "--silent", "airgap", f"AIRGAP={tmp_path / 'wheels'}")

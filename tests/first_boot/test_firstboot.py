@@ -161,6 +161,7 @@ def test_etcd_is_held_until_a_version_is_pinned(
     alone: Member, packages: list[str], brought: str
 ) -> None:
     """Run the real apt-get and dpkg-query with a held package and a newer version of it."""
+    apt_get, dpkg_query = require_program("apt-get"), require_program("dpkg-query")
     place = alone.folder / "apt"
 
     def entry(name: str, version: str) -> str:
@@ -179,12 +180,12 @@ def test_etcd_is_held_until_a_version_is_pinned(
     )
     for folder in ("var/lib/apt/lists/partial", "var/cache/apt/archives/partial"):
         (place / folder).mkdir(parents=True)
-    alone.stand_in("dpkg-query", f'exec /usr/bin/dpkg-query --admindir={place}/dpkg "$@"')
+    alone.stand_in("dpkg-query", f'exec {dpkg_query} --admindir={place}/dpkg "$@"')
     alone.stand_in(
         "apt-get",
         f"""export APT_CONFIG={place}/apt.conf
             case "$*" in *update) ;; *) set -- --simulate "$@" ;; esac
-            /usr/bin/apt-get "$@" >{place}/said 2>&1; status=$?
+            {apt_get} "$@" >{place}/said 2>&1; status=$?
             /bin/cat {place}/said; exit $status""",
     )
     alone.configure(install={"mode": "package", "packages": packages, "minimum_version": None})
@@ -706,7 +707,8 @@ def test_data_without_a_signature(alone: Member, disk: Path) -> None:
         assert "without a signature" in alone.result["reason"]
         assert disk.read_bytes() == content
     _, _, erase = alone.result["hint"].partition(": ")
-    subprocess.run(erase, shell=True, check=True, timeout=60)
+    alone.bring("mkfs.ext4")
+    subprocess.run(erase, shell=True, env={"PATH": alone.path}, check=True, timeout=60)
     run_until(alone, "data_disk")
     assert "systemctl start var-lib-etcd.mount" in alone.calls
 
