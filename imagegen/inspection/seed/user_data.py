@@ -26,6 +26,7 @@ from imagegen.inspection.seed.limited_yaml import (
 )
 from imagegen.inspection.seed.merging import MERGE_KEYS, merge_config_parts
 from imagegen.inspection.seed.mime_parts import UserDataPart, detect_content_type, split_parts
+from imagegen.inspection.seed.replaced_keys import find_replaced_keys
 from imagegen.inspection.seed.report import UserDataSummary, WrittenFile
 from imagegen.inspection.seed.write_files import PRIVATE_KEY, inspect_write_files
 from imagegen.media.encodings import DECODED_LIMIT, GZIP
@@ -239,13 +240,8 @@ class UserDataReader:
                 "the merge rules have no dict(): cloud-init ignores all of it",
                 "add dict(), as in list(append)+dict()+str()",
             )
-        for key in self.config.keys() & config.keys():
-            if merged[key] == config[key] != self.config[key]:
-                findings.add_warning(
-                    "replaces the value of this key in an earlier part",
-                    "use one part, or set a Merge-Type in this one",
-                    document.find_mark(key),
-                )
+        for key, what, hint in find_replaced_keys(self.config, config, merged):
+            findings.add_warning(what, hint, document.find_mark(key))
         if self.config:
             files = self._list_written_files(YamlDocument(merged), Findings(""))
         self.config, self.files = merged, files
