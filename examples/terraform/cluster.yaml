@@ -2,8 +2,8 @@
 cluster: demo
 distribution: debian-13
 members:
-  - {name: demo-1, address: 10.240.0.11}
-  - {name: demo-2, address: 10.240.0.12}
-  - {name: demo-3, address: 10.240.0.13}
+  - {name: demo-1, address: 192.0.2.11}
+  - {name: demo-2, address: 192.0.2.12}
+  - {name: demo-3, address: 192.0.2.13}
 # Name the target in the spec: `build --force` removes the files of all other targets.
 targets: [terraform]

@@ -33,7 +33,7 @@ from imagegen.output.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.pinned_files import read_bundle
 from imagegen.output.prepare import PreparedCluster
 from imagegen.output.previous_options import record_options
-from imagegen.output.terraform_module import check_module_changes
+from imagegen.output.terraform_module import check_module
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki
 from imagegen.specification.model import Spec
@@ -114,9 +114,7 @@ def package_members(
         label = guest.get_bundle_label([file.sha256 for file in cluster.spec.install.bundled_files])
         image = build_image(bundle, when=cluster.identity.created, label=label)
         bundle_iso = create_artifact(BUNDLE_DISC, image)
-    module_warnings = check_module_changes(
-        cluster, selected, artifacts, options.output / cluster.name
-    )
+    module_warnings = check_module(cluster, selected, artifacts, options.output / cluster.name)
     return PackagedMembers(
         artifacts=artifacts,
         entries=entries,

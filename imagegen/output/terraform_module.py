@@ -5,28 +5,38 @@ imagegen cannot see the operator's configuration or state, only the module in th
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from textwrap import indent
 
 from imagegen.base.problems import Problem, create_warning, explain_os_errors
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.output.artifacts import Artifact
-from imagegen.targets.terraform import ENDING, LIFECYCLE_LINES, MODULE, read_instance_id
+from imagegen.output.terraform_providers import check_network, check_sizes
+from imagegen.targets.terraform import ENDING, LIFECYCLE_LINES, MODULE, read_field
 
 
-def check_module_changes(
+def check_module(
     cluster: Cluster, selected: Iterable[Member], artifacts: Iterable[Artifact], directory: Path
 ) -> Iterator[Problem]:
-    """Compare the module in ``directory`` with the ``artifacts`` of the ``selected`` members."""
-    module = directory / MODULE
-    names = [member.name for member in cluster.members]
-    before = _read_module(module, names)
+    """Check the module in the ``artifacts`` of the ``selected`` members, before it is written."""
     built = {
         artifact.path.name.removesuffix(ENDING): artifact.data
         for artifact in artifacts
         if artifact.path.parent.as_posix() == MODULE
     }
+    if built:
+        yield from check_sizes(built)
+        yield from check_network(cluster.spec)
+    yield from _check_changes(cluster, selected, built, directory / MODULE)
+
+
+def _check_changes(
+    cluster: Cluster, selected: Iterable[Member], built: Mapping[str, bytes], module: Path
+) -> Iterator[Problem]:
+    """Compare the files that were ``built`` with those in the folder ``module``."""
+    names = [member.name for member in cluster.members]
+    before = _read_module(module, names)
     kept = before.keys() - {member.name for member in selected}
     where = str(module)
 
@@ -45,11 +55,15 @@ def _read_module(module: Path, names: Sequence[str]) -> dict[str, bytes]:
     """Return the files of present and former members by name, without the operator's files."""
     with explain_os_errors(module):
         files = {p.name.removesuffix(ENDING): p.read_bytes() for p in module.glob(f"*{ENDING}")}
-    return {name: data for name, data in files.items() if name in names or read_instance_id(data)}
+    return {name: data for name, data in files.items() if name in names or _read_instance_id(data)}
+
+
+def _read_instance_id(data: bytes) -> str | None:
+    return read_field(data, "instance_id")
 
 
 def _has_new_instance_id(before: bytes, after: bytes) -> bool:
-    return read_instance_id(before) not in (None, read_instance_id(after))
+    return _read_instance_id(before) not in (None, _read_instance_id(after))
 
 
 def _warn_about_changed_documents(where: str, names: Sequence[str]) -> Problem:

@@ -20,7 +20,7 @@ Providers replace a machine when its user-data changes, and user-data changes wi
 setting and version of imagegen. A module cannot set the lifecycle of its caller's resources, so the
 operator has to add :data:`LIFECYCLE_LINES`.
 
-``tests/targets/providers.tf`` uses the module with five providers.
+``examples/terraform/providers`` uses the module with five providers.
 """
 
 from __future__ import annotations
@@ -28,8 +28,10 @@ from __future__ import annotations
 import json
 import re
 from textwrap import indent
+from typing import Any
 
 from imagegen.base.yaml import load_trusted_yaml
+from imagegen.cluster.hardware import list_mac_addresses
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import KEYS_DISC
 from imagegen.media.encodings import Encoding, encode_document
@@ -56,19 +58,25 @@ lifecycle {
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
     """Return the module's file for this member."""
-    name = documents.member.name
+    member, name = documents.member, documents.member.name
     network = documents.network_config
     encoded = encode_document(documents.user_data.encode(), Encoding.GZIP_BASE64)
+    macs = list_mac_addresses(documents.cluster, member)
     texts = {
         "name": name,
-        "instance_id": documents.member.instance_id,
+        "instance_id": member.instance_id,
+        "address": str(member.plan.address),
+        "peer_address": str(member.peer_address),
+        "client_address": str(member.client_address),
+        "mac": macs[0],
         "user_data": documents.user_data,
         "user_data_base64": encoded.decode(),
         "meta_data": documents.meta_data,
         # A document that contains only a comment has no settings.
         "network_config": network if load_trusted_yaml(network) else None,
     }
-    value = {key: text and escape_template(text) for key, text in texts.items()}
+    value: dict[str, Any] = {key: text and escape_template(text) for key, text in texts.items()}
+    value["macs"] = macs
     split = documents.secrets == Secrets.SPLIT
     value["keys_iso"] = f"${{path.module}}/../{documents.folder}/{KEYS_DISC}" if split else None
     description = f"Documents that {name} boots with."
@@ -78,11 +86,11 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     return Payload(files={f"{MODULE}/{name}{ENDING}": data.encode()})
 
 
-def read_instance_id(data: bytes) -> str | None:
-    """Return the instance-id in a member's file of the module, or None if the file is damaged."""
+def read_field(data: bytes, field: str) -> str | None:
+    """Return a field in a member's file of the module, or None if the data is not such a file."""
     try:
         [output] = json.loads(data)["output"].values()
-        return str(output["value"]["instance_id"])
+        return str(output["value"][field])
     except (AttributeError, KeyError, TypeError, ValueError):
         return None
 
@@ -92,26 +100,28 @@ def escape_template(text: str) -> str:
     return re.sub(r"([$%])(?=\{)", r"\1\1", text)
 
 
+_INSTRUCTIONS = f"""\
+add module "etcd" {{ source = "OUT/CLUSTER/terraform" }}, and create the machines with
+     for_each = module.etcd. Pass each.value.FIELD to the provider:
+       user_data_base64: as user_data_base64 of aws_instance, and as user_data of hcloud_server
+         and openstack_compute_instance_v2
+       user_data, meta_data, network_config: to libvirt_cloudinit_disk, or each as source_raw.data
+         of a proxmox_virtual_environment_file (bpg)
+       address, mac: to the machine's NIC
+     Add these lines. Without them, Terraform replaces all machines after a later build, and
+     etcd's data is lost:
+{indent(LIFECYCLE_LINES, " " * 7)}
+     Protect the state, which can contain these fields in plain text"""
+
 TARGETS = (
     Target(
         name="terraform",
         output="terraform/, a module with an output for each member",
         encoding="plain, and gzip+base64",
         readers=Exposure.GUEST,
-        instructions='add module "etcd" { source = "OUT/CLUSTER/terraform" }, and create the'
-        " machines with for_each = module.etcd. Set these arguments to each.value.FIELD: user_data,"
-        " meta_data and network_config of libvirt_cloudinit_disk, whose path is then the"
-        " create.content.url of a libvirt_volume to attach; user_data_base64 of aws_instance"
-        " (up to 16 KiB decoded; target ec2 supports more); user_data of"
-        " openstack_compute_instance_v2 and hcloud_server; source_raw.data of"
-        " proxmox_virtual_environment_file (bpg), for user, meta and network data. The state"
-        " contains these values in plain text. Clouds assign their own instance-id; libvirt and bpg"
-        " use the one in meta_data. Add these lines:\n"
-        f"{indent(LIFECYCLE_LINES, ' ' * 7)}\n"
-        "     Without them, a later build makes Terraform replace all machines, and etcd's data is"
-        " lost",
+        instructions=_INSTRUCTIONS,
         source="https://developer.hashicorp.com/terraform/language/syntax/json",
-        unverified="tested with Terraform 1.15, but without a provider. OpenTofu was not tested",
+        unverified="tested with Terraform and OpenTofu, but not on a provider's real platform",
         package=package,
     ),
 )

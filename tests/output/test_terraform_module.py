@@ -19,10 +19,11 @@ from imagegen.day2.member.change import remove_member, replace_member
 from imagegen.output.build import build_cluster
 from imagegen.output.load import load_spec
 from imagegen.output.options import Options
-from tests.conftest import EXAMPLES
+from imagegen.targets.terraform import LIFECYCLE_LINES
+from tests.conftest import EXAMPLES, ROOT
 from tests.fixtures import older
 from tests.helpers.command import Run, edit
-from tests.helpers.terraform import Terraform
+from tests.helpers.terraform import Terraform, read_user_data
 from tests.live.simulated import Simulated, caller_for
 
 NAMES = ("demo-1", "demo-2", "demo-3")
@@ -45,7 +46,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-@pytest.fixture(params=["terraform"])
+@pytest.fixture(params=["terraform", pytest.param("tofu", marks=pytest.mark.programs)])
 def terraform(request: pytest.FixtureRequest, tmp_path: Path) -> Terraform:
     return Terraform(tmp_path, request.param)
 
@@ -113,7 +114,7 @@ def test_the_example_replaces_only_the_replaced_member(folder, terraform):
     replace_lost_member(folder, "demo-2")
     assert apply_to_machines(terraform) == {"demo-2": "replace"}
     # ignore_changes must not give the new machine the user-data of the old one.
-    user_data = terraform.read_instances("machine")["demo-2"]["triggers_replace"]["value"]
+    user_data = read_user_data(folder, "demo-2")
     assert user_data == (folder / "out/demo/members/demo-2/user-data").read_text()
     build(folder)
     assert terraform.apply() == {}
@@ -173,6 +174,17 @@ def test_a_build_by_a_newer_version_changes_no_machine(version, terraform, tmp_p
     assert terraform.apply() == {}
 
 
+@pytest.mark.parametrize("secrets", ["split", "external", "embed"])
+def test_only_embedded_keys_are_in_the_state(secrets, folder, terraform):
+    build(folder, "--secrets", secrets, "--allow-secrets-over-network")
+    terraform.apply()
+    state = (folder / "terraform.tfstate").read_text()
+    keys = [path for path in folder.glob("pki/demo/**/*-key.pem") if not path.is_symlink()]
+    exposed = {path.parent.name for path in keys if path.read_text().splitlines()[2] in state}
+    assert keys
+    assert exposed == (set(NAMES) if secrets == "embed" else set())
+
+
 # --- what a build prints ------------------------------------------------------------
 
 
@@ -184,6 +196,10 @@ def test_a_changed_module_is_reported_with_the_lines(options, folder):
     assert "ignore_changes" in err
     assert "replace_triggered_by" in err
     assert "new instance_id" not in err
+
+
+def test_the_page_shows_the_same_lines():
+    assert f"```hcl\n{LIFECYCLE_LINES}\n```" in (ROOT / "docs/terraform.md").read_text()
 
 
 def test_an_unchanged_module_is_not_reported(folder):
@@ -227,6 +243,6 @@ def test_a_removed_member_is_reported(folder):
     cluster, options = simulate_cluster(folder)
     loaded = load_spec(folder / "cluster.yaml", now=options.now)
     remove_member(loaded, options, "demo-3", who=caller_for(cluster))
-    edit(folder / "cluster.yaml", "  - {name: demo-3, address: 10.240.0.13}\n", "")
+    edit(folder / "cluster.yaml", "  - {name: demo-3, address: 192.0.2.13}\n", "")
     assert "no longer in the spec: demo-3. " in build(folder).err
     assert not (folder / "out/demo/terraform/demo-3.tf.json").exists()

@@ -1,0 +1,21 @@
+# Hetzner Cloud, with the provider hetznercloud/hcloud.
+# Use this in place of terraform_data.machine in ../main.tf, and declare the variables.
+
+resource "hcloud_server" "machine" {
+  for_each    = module.etcd
+  name        = each.value.name
+  image       = var.image
+  server_type = "cx23"
+  user_data   = each.value.user_data_base64 # cloud-init decodes it on this platform
+
+  network {
+    subnet_id = var.network
+    ip        = each.value.address
+    alias_ips = []
+  }
+
+  lifecycle {
+    ignore_changes       = [user_data, image]
+    replace_triggered_by = [terraform_data.instance_id[each.key].id]
+  }
+}

@@ -1,0 +1,20 @@
+# OpenStack, with the provider terraform-provider-openstack/openstack.
+# Use this in place of terraform_data.machine in ../main.tf, and declare the variables.
+
+resource "openstack_compute_instance_v2" "machine" {
+  for_each  = module.etcd
+  name      = each.value.name
+  image_id  = var.image
+  flavor_id = var.flavor
+  user_data = each.value.user_data_base64 # the provider does not encode it again
+
+  network {
+    uuid        = var.network
+    fixed_ip_v4 = each.value.address
+  }
+
+  lifecycle {
+    ignore_changes       = [user_data, image_id]
+    replace_triggered_by = [terraform_data.instance_id[each.key].id]
+  }
+}

@@ -1,0 +1,134 @@
+"""A build says what the platforms of Terraform's providers cannot accept from the module."""
+
+from __future__ import annotations
+
+import base64
+import json
+import random
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.conftest import EXAMPLES
+from tests.helpers.command import Run, spec_of
+from tests.helpers.terraform import PROGRAMS, Terraform
+
+RENEWAL = "renewal: {url: 'https://www.example.org/etcd'}\n"
+BACKUP = "backup: {repository: 's3:https://s3.example.org/etcd', password_file: password}\n"
+AWS, HETZNER, OPENSTACK = "aws_instance", "hcloud_server", "openstack_compute_instance_v2"
+
+
+def build(folder: Path, spec: str, *options: str) -> Run:
+    (folder / "password").write_text("a password for the repository\n")
+    (folder / "c.yaml").write_text(spec)
+    run = Run("build", "c.yaml", "--target", "terraform", *options, cwd=folder)
+    assert run.status == 0, run.err
+    return run
+
+
+def add_file(content: str) -> str:
+    return f"extra_user_data: {{write_files: [{{path: /etc/large, content: '{content}'}}]}}\n"
+
+
+def make_noise(size: int) -> str:
+    """Return a text that has about this size when it is compressed."""
+    return base64.b64encode(random.Random(1).randbytes(size)).decode()
+
+
+def list_excesses(run: Run) -> dict[str, tuple[str, str, int]]:
+    """Return the severity, the field and its size for each resource that a build names."""
+    pattern = r"(?m)^(\w+): target terraform: (\w+) is too large for (\w+): \S+ has ([\d,]+) bytes"
+    return {
+        resource: (severity, field, int(size.replace(",", "")))
+        for severity, field, resource, size in re.findall(pattern, run.err)
+    }
+
+
+def evaluate(folder: Path, cluster: str, program: str = "terraform") -> dict[str, dict[str, Any]]:
+    """Return the fields of each member, as Terraform evaluates them."""
+    (folder / "main.tf").write_text(
+        f'module "etcd" {{ source = "./out/{cluster}/terraform" }}\n'
+        'output "members" {\n  value = module.etcd\n  sensitive = true\n}\n'
+    )
+    terraform = Terraform(folder, program)
+    terraform.apply()
+    members: dict[str, dict[str, Any]] = json.loads(terraform.run("output", "-json", "members"))
+    return members
+
+
+# --- sizes --------------------------------------------------------------------------
+
+
+def test_the_shortest_spec_fits_every_provider(tmp_path):
+    run = build(tmp_path, spec_of("c"))
+    assert "target terraform" not in run.err
+    assert re.search(rf"user_data_base64: .*{AWS}.*{HETZNER}\s+and {OPENSTACK}", run.out)
+
+
+@pytest.mark.parametrize("section", [RENEWAL, BACKUP], ids=["renewal", "backup"])
+def test_programs_on_the_members_exceed_limits(section, tmp_path):
+    excesses = list_excesses(build(tmp_path, spec_of("c") + section))
+    members = evaluate(tmp_path, "c").values()
+    compressed = max(len(base64.b64decode(member["user_data_base64"])) for member in members)
+    assert excesses[AWS] == ("warning", "user_data_base64", compressed)
+    assert max(len(member["user_data_base64"]) for member in members) <= 32_768
+    assert excesses.get(HETZNER, ("note",))[0] == "note"
+
+
+def test_only_the_plain_field_is_too_large(tmp_path):
+    """The size is that of the evaluated text, in bytes."""
+    run = build(tmp_path, spec_of("c") + add_file("é${a}" * 5000))
+    plain = max((m["user_data"].encode() for m in evaluate(tmp_path, "c").values()), key=len)
+    excesses = list_excesses(run)
+    assert excesses[HETZNER] == ("note", "user_data", len(plain))
+    assert excesses[OPENSTACK] == ("note", "user_data", len(base64.b64encode(plain)))
+    assert "hint: use user_data_base64 with this provider" in run.err
+
+
+@pytest.mark.parametrize(
+    ("size", "resources"), [(15_000, {AWS, HETZNER}), (40_000, {AWS, HETZNER, OPENSTACK})]
+)
+def test_the_compressed_field_is_too_large(size, resources, tmp_path):
+    spec = spec_of("c") + add_file(make_noise(size))
+    run = build(tmp_path, spec, "--quiet")
+    assert list_excesses(run).keys() == resources
+    assert "adding --target hetzner to the build lists" in run.err
+    again = Run("build", "c.yaml", "--target", "terraform", "--target", "hetzner", cwd=tmp_path)
+    assert "/etc/large" in again.err
+
+
+# --- the network --------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_the_module_has_the_macs_that_network_config_matches(program, tmp_path):
+    """One member has a bond of two NICs in its own network_config."""
+    build(tmp_path, (EXAMPLES / "networks.yaml").read_text())
+    members = evaluate(tmp_path, "rented", program)
+    assert members["rented-2"]["address"] == "198.51.100.78"
+    assert members["rented-2"]["mac"] == "52:54:00:51:00:78"
+    assert members["rented-3"]["macs"] == ["52:54:00:51:00:13", "52:54:00:51:01:13"]
+    for member in members.values():
+        assert member["mac"] == member["macs"][0]
+        assert all(mac in member["network_config"] for mac in member["macs"])
+
+
+def test_separate_addresses_without_a_mac(tmp_path):
+    member = "{name: a, address: '2001:db8::a', peer_address: '2001:db8:1::a'}"
+    build(tmp_path, f"cluster: c\nmembers: [{member}]\n")
+    fields = evaluate(tmp_path, "c")["a"]
+    assert fields["address"] == fields["client_address"] == "2001:db8::a"
+    assert fields["peer_address"] == "2001:db8:1::a"
+    assert (fields["mac"], fields["macs"]) == (None, [None])
+
+
+@pytest.mark.parametrize("example", ["icc-etcd", "networks", "three-members-ipv6"])
+def test_the_same_settings_are_reported_as_for_a_cloud(example, tmp_path):
+    run = build(tmp_path, (EXAMPLES / f"{example}.yaml").read_text(), "--target", "hetzner")
+    pattern = (
+        r"target (\w+): .*does not deliver network-config, so these settings have no effect: (.+)"
+    )
+    settings = dict(re.findall(pattern, run.err))
+    assert settings["terraform"] == settings["hetzner"]
