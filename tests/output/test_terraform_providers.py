@@ -79,7 +79,7 @@ def test_programs_on_the_members_exceed_limits(section, tmp_path):
 
 def test_only_the_plain_field_is_too_large(tmp_path):
     """The size is that of the evaluated text, in bytes."""
-    run = build(tmp_path, spec_of("c") + add_file("é${a}" * 5000))
+    run = build(tmp_path, spec_of("c") + add_file("é" * 15_000 + "${a}"))
     plain = max((m["user_data"].encode() for m in evaluate(tmp_path, "c").values()), key=len)
     excesses = list_excesses(run)
     assert excesses[HETZNER] == ("note", "user_data", len(plain))

@@ -16,7 +16,7 @@ _CONSEQUENCES = {
     "packages": "the packages for etcd are not installed",
     "runcmd": "the commands that start first boot do not run, and etcd does not start",
     "ssh_authorized_keys": "the spec's SSH keys cannot log in",
-    "users": "the users for the member are not created",
+    "users": "the member's users are not created",
     "write_files": "etcd's settings and certificates are not written, and etcd does not start",
 }
 _OTHER_CONSEQUENCE = "the member does not get the spec's value"
