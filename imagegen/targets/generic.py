@@ -40,6 +40,7 @@ from imagegen.targets.target import (
 Files: TypeAlias = Callable[[NodeDocuments, bytes], Mapping[str, bytes]] | None
 #: Added to the instructions for clouds, to which keys.iso cannot be attached directly.
 NO_DISK = "; if you cannot attach keys.iso as a disk, build with --secrets external"
+_SIMULATED = "booted with a simulated metadata service; not tested on this platform"
 
 
 def package(
@@ -139,8 +140,10 @@ PRESETS = (
         instructions="hcloud server create --name NAME"
         " --user-data-from-file members/NAME/hetzner/user-data.gz.b64" + NO_DISK,
         source="https://docs.hetzner.cloud/reference/cloud#servers-create-a-server",
+        unverified=_SIMULATED,
         data_disk_device="/dev/disk/by-id/scsi-0HC_Volume_ID",
         data_disk_names=("sd",),
+        has_vendor_data=True,
     ),
     _create_preset(
         "digitalocean",
@@ -151,6 +154,7 @@ PRESETS = (
         source="https://docs.digitalocean.com/reference/api/digitalocean/#operation/droplets_create",
         data_disk_device="/dev/disk/by-id/scsi-0DO_Volume_NAME",
         data_disk_names=("sd",),
+        has_vendor_data=True,
     ),
     _create_preset(
         "oci",
@@ -212,6 +216,7 @@ PRESETS = (
         source="https://documentation.ubuntu.com/multipass/latest/reference/command-line-interface/launch/",
         unverified="Multipass parses user-data and writes it again with additions; not tested on"
         " this platform",
+        has_vendor_data=True,
     ),
 )
 
@@ -226,6 +231,7 @@ TARGETS = (
         source="https://docs.cloud-init.io/en/latest/explanation/format.html",
         package=package_generic,
         unverified="who can read user-data on the platform",
+        has_vendor_data=True,
     ),
     *PRESETS,
 )

@@ -119,6 +119,7 @@ TARGETS = (
         " (the server's UUID is its instance-id)",
         source="https://docs.openstack.org/nova/latest/user/metadata.html",
         package=package,
+        has_vendor_data=True,
         unverified="the script's options were checked with the OpenStack client, but not used on an"
         " OpenStack cloud; whether Cinder can create a volume from an ISO image",
     ),

@@ -30,6 +30,8 @@ from imagegen.specification.suggestions import find_nearest
 SIZE_WARNING_MARGIN = 0.10
 #: The algorithm with the smallest certificates that all clients support.
 SMALLEST_ALGORITHM = "ecdsa-p256"
+#: Where cloud-init saves the cloud-config in a platform's vendor-data.
+VENDOR_CONFIG = "/var/lib/cloud/instance/vendor-cloud-config.txt"
 #: The kernel's names of disks, by the beginning of their paths.
 _DISK_NAMES = {
     **{f"/dev/{name}": name for name in ("nvme", "sd", "vd", "xvd")},
@@ -145,6 +147,8 @@ class Target:
     #: Beginnings of the kernel's names for data disks on this platform, for example sd. Other names
     #: in the spec are reported as errors.
     data_disk_names: tuple[str, ...] = ()
+    #: Whether the platform can give cloud-init its own configuration, as vendor-data.
+    has_vendor_data: bool = False
 
     @property
     def secrets(self) -> Secrets:
@@ -273,6 +277,23 @@ def check_capabilities(spec: Spec, payloads: Mapping[Target, Payload]) -> Iterat
         yield from _check_data_disk(spec.data_disk, payloads)
     for target, payload in payloads.items():
         yield from _check_network(spec, target, payload.network)
+    yield from _check_vendor_data(payloads)
+
+
+def _check_vendor_data(targets: Iterable[Target]) -> Iterator[Problem]:
+    """Report that a platform's own commands do not run.
+
+    cloud-init merges vendor-data into user-data by the rules in vendor-data, whatever ``merge_how``
+    user-data has (cloudinit/util.py, ``mergemanydict``). By default, user-data's list wins.
+    """
+    if names := [target.name for target in targets if target.has_vendor_data]:
+        yield create_note(
+            f"target {', '.join(names)}",
+            "bootcmd, runcmd and write_files in the platform's vendor-data have no effect, because "
+            "cloud-init replaces them with the lists in user-data",
+            f"read {VENDOR_CONFIG} on any machine of the platform, and repeat the entries that you "
+            "need in extra_user_data",
+        )
 
 
 def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Problem]:

@@ -18,7 +18,7 @@ from unittest.mock import Mock
 import pytest
 import yaml
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, select_warnings
 from imagegen.cli import member
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.media.iso_reader import read_seed
@@ -240,7 +240,7 @@ def test_network_settings_that_are_not_delivered(name):
     payload = target.package(node, PayloadOptions())
     is_delivered = any(b"10.20.1.53" in decode_all(data) for data in payload.files.values())
     problems = check_capabilities(node.cluster.spec, {target: payload})
-    texts = [problem.what for problem in problems if problem.where != "data_disk.device"]
+    texts = [p.what for p in select_warnings(problems) if p.where != "data_disk.device"]
     assert ["network.dns, " in text for text in texts] == ([] if is_delivered else [True])
 
 
