@@ -51,7 +51,18 @@ replace() { # FILE VOLUME
   upload "$1" "$2" raw
 }
 
-virsh --quiet pool-info "$pool" >/dev/null
+uri=$(virsh --quiet uri)
+if ! virsh --quiet pool-info "$pool" >/dev/null; then
+  if [[ $uri == *session* ]]; then
+    echo "$uri is your user's own daemon. For the host's pools and networks, join group libvirt" \
+      "and run: export LIBVIRT_DEFAULT_URI=qemu:///system" >&2
+  else
+    echo "Set POOL to a pool from virsh pool-list, or create one:" \
+      "virsh pool-define-as $pool dir --target /var/lib/libvirt/images/$pool &&" \
+      "virsh pool-build $pool && virsh pool-start $pool && virsh pool-autostart $pool" >&2
+  fi
+  exit 1
+fi
 if ! has "$root"; then
   : "${IMAGE:?set it to a cloud image in qcow2 format}"
   if [ "$(head -c 3 -- "$IMAGE" | tr -d '\0')" != QFI ]; then
