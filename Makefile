@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 
 .PHONY: help venv demo test test-programs test-oldest test-newest test-crashes test-etcd \
   test-etcd-full fuzz fuzz-short bench boot-test docs lab-up lab-test boot-test-full packer-test \
-  lint audit airgap dist pins clean
+  boot-platform boot-platforms lint audit airgap dist pins clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
@@ -107,6 +107,15 @@ boot-test: venv  ## boot three Debian 13 machines, and run two drills, which cha
 packer-test: venv  ## build a golden image with Packer, and boot three members from it; needs root
 	$(BOOT) golden
 
+PLATFORMS = $(BIN)/python -m tests.machines.platforms --release $(or $(RELEASE),trixie) \
+  --report out/boot/$@.json
+
+boot-platforms: venv  ## boot each kind of target, or TARGETS="ec2 gce"; installs Debian packages; needs root
+	$(PLATFORMS) $(TARGETS)
+
+boot-platform: venv  ## the same for one target, which changes daily
+	$(PLATFORMS) --today
+
 # Each part takes less than half an hour on two cores without KVM. Parts that install etcd releases
 # require the programs of .ci/tools on PATH.
 PARTS := $(foreach part,drills losses scenarios disks payloads install faults upgrade life plain golden,boot-$(part)-trixie boot-$(part)-bookworm)
@@ -173,7 +182,8 @@ lint: venv  ## check format, style and types
 	$(BIN)/mypy
 	MYPYPATH=cloud_init_templates $(BIN)/mypy cloud_init_templates/*.py
 	if command -v shellcheck >/dev/null; then shellcheck .ci/run .ci/tools \
-	  examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/machines/*.sh; fi
+	  examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/machines/*.sh \
+	  tests/machines/platforms/*.sh; fi
 
 # pip-audit has its own environment, because imagegen does not depend on it.
 audit: venv  ## check the dependencies for known vulnerabilities; needs access to PyPI

@@ -1,4 +1,4 @@
-# Three members on one host with libvirt; see README.md in this directory.
+# Three members on one host with libvirt; see docs/platforms.md.
 cluster: lab
 distribution: debian-13
 members:

@@ -9,6 +9,7 @@
     site         an image, a LAN and a folder for builds
     drill        incidents in a running cluster, and their visible effects
     scenario     clusters with other seeds, disks and networks
+    platforms    boots from the files of each kind of target
     report       the results of a run
 
 Needs root and a Debian host; works without KVM. `python -m tests.machines --help`.

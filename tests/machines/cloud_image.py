@@ -83,9 +83,25 @@ def build_cloud_image(release: Release, mirror: DebianMirror, cache: Path) -> Im
 
 def add_packages(image: Image, packages: Sequence[str]) -> Image:
     """Return a cached copy of a cloud image, with more packages from its package source."""
+    return _change_copy(image, "+".join(packages), _format_installation(image, packages))
+
+
+def make_quick(image: Image) -> Image:
+    """Return a cached copy of a cloud image whose members become healthy sooner.
+
+    etcd is installed but disabled. Services that only delay a short test do not start.
+    """
+    script = f"""{_format_installation(image, INSTALLABLE)}
+        systemctl disable etcd.service
+        systemctl mask apparmor.service e2scrub_reap.service unattended-upgrades.service
+    """
+    return _change_copy(image, "quick", script)
+
+
+def _format_installation(image: Image, packages: Sequence[str]) -> str:
     source = f"deb [trusted=yes] file:/mnt/{image.release.codename} ./"
     options = "-o Dir::Etc::SourceList=/run/local.list -o Dir::Etc::SourceParts=/run/none"
-    script = f"""
+    return f"""
         echo '{source}' >/run/local.list
         mkdir /run/lists /run/none
         apt="apt-get {options} -o Dir::State::Lists=/run/lists -o APT::Sandbox::User=root"
@@ -93,13 +109,15 @@ def add_packages(image: Image, packages: Sequence[str]) -> Image:
         DEBIAN_FRONTEND=noninteractive $apt install --yes {shlex.join(packages)}
     """
 
+
+def _change_copy(image: Image, change: str, script: str) -> Image:
     def create(folder: Path) -> None:
         copy = replace(image, path=folder)
         shutil.copytree(image.packages, copy.packages)
         run("cp", "--sparse=always", str(image.disk), str(copy.disk), timeout=600)
         run_on_disk(copy, script)
 
-    name = f"{'+'.join(packages)}-{image.release.name}"
+    name = f"{change}-{image.release.name}"
     return replace(image, path=get_cached(image.path.parent, name, (image.path, script), create))
 
 

@@ -57,6 +57,7 @@ def install_packages(packages: Sequence[str] = PACKAGES) -> None:
     listing = subprocess.run([*query, *packages], capture_output=True, text=True).stdout
     missing = [name for name in packages if f"{name} installed" not in listing.splitlines()]
     if missing:
+        print(f"installing Debian packages on this machine: {' '.join(missing)}", flush=True)
         run("apt-get", "update", timeout=300)
         run("apt-get", "install", "--yes", "--no-install-recommends", *missing, timeout=900)
 

@@ -1,0 +1,94 @@
+"""Boot members from the files of targets, and report the results."""
+
+import argparse
+import datetime
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from imagegen.lab.debian_image import find_mirror
+
+from ..__main__ import attempt, select_scheduled
+from ..architecture import AMD64
+from ..cloud_image import build_cloud_image, make_quick
+from ..host import PACKAGES, install_packages
+from ..image import RELEASES, Image, get_cache_directory
+from ..machine import GuestCrashedError
+from ..network import Network
+from ..report import Report
+from ..site import Site
+from . import clouds, hypervisors, libvirt
+
+TARGETS: Mapping[str, Callable[[Site], str]] = {
+    "config-drive": hypervisors.boot_config_drive,
+    "ec2": clouds.boot_ec2,
+    "gce": clouds.boot_gce,
+    "hetzner": clouds.boot_hetzner,
+    "libvirt": libvirt.follow_page,
+    "openstack": clouds.boot_openstack,
+    "proxmox": hypervisors.boot_proxmox,
+    "qemu": hypervisors.boot_qemu,
+    "vsphere": hypervisors.boot_vsphere,
+}
+#: These targets get the unchanged image, so that their members install etcd at first boot.
+INSTALLING = ("hetzner", "libvirt")
+
+
+def main() -> int:
+    """Boot the selected targets; the exit status is 0 if all of them pass."""
+    arguments = parse_arguments()
+    # After SIGTERM, machines, network and folders are removed as after ^C.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    install_packages((*PACKAGES, *AMD64.host_packages, "openssh-client"))
+    release = RELEASES[arguments.release]
+    image = build_cloud_image(release, find_mirror(), get_cache_directory())
+    report = Report(release=release.name, order=0)
+    begun = time.monotonic()
+    for target in arguments.targets:
+        boot(target, image if target in INSTALLING else make_quick(image), report)
+    report.seconds = round(time.monotonic() - begun, 1)
+    print(report.as_table())
+    if arguments.report:
+        arguments.report.parent.mkdir(parents=True, exist_ok=True)
+        arguments.report.write_text(report.as_json())
+    return 0 if all(trial.passed for trial in report.trials) else 1
+
+
+def parse_arguments() -> argparse.Namespace:
+    """Parse the arguments; by default all targets are booted."""
+    parser = argparse.ArgumentParser(prog="python -m tests.machines.platforms", description=__doc__)
+    parser.add_argument("targets", nargs="*", metavar="TARGET", help=", ".join(TARGETS))
+    parser.add_argument("--release", choices=sorted(RELEASES), default="trixie")
+    parser.add_argument("--today", action="store_true", help="boot one, which the day decides")
+    parser.add_argument("--report", type=Path, help="JSON file for the results")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.targets) - set(TARGETS):
+        parser.error(f"cannot boot {', '.join(sorted(unknown))}")
+    arguments.targets = arguments.targets or list(TARGETS)
+    if arguments.today:
+        today = datetime.datetime.now(datetime.UTC).date().toordinal()
+        arguments.targets = select_scheduled(arguments.targets, 1, today)
+    return arguments
+
+
+def boot(target: str, image: Image, report: Report) -> None:
+    """Boot one target on a new LAN, and add the result to the report."""
+    print(f"{target}: booting {image.release.name}", flush=True)
+    with tempfile.TemporaryDirectory(prefix="imagegen-boot-") as folder:
+        work = Path(folder)
+        with (
+            Network(work) as network,
+            clouds.MetadataServer(network, image.packages, work) as source,
+            suppress(GuestCrashedError),  # the report has it
+        ):
+            site = Site(image, network, source, work)
+            attempt(target, partial(TARGETS[target], site), report, site)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

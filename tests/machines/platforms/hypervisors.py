@@ -1,0 +1,120 @@
+"""Boot one member as hypervisors do, with a static address and without DHCP."""
+
+import shutil
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+
+from ..host import run
+from ..machine import AGENT_OPTIONS, MEMORY, Machine
+from ..network import Network
+from ..site import Site, example
+from .lifecycle import boot_twice, build_for
+
+#: The files on Proxmox VE's ISO, by the names that `qm --cicustom` has for their snippets.
+_SNIPPETS = {"user": "user-data", "meta": "meta-data", "network": "network-config"}
+
+
+def boot_config_drive(site: Site) -> str:
+    """Start from the config drive, which has the keys, and reboot without it."""
+    with build_for(site, "config-drive", example(1)) as cluster:
+        (member,) = cluster.members
+        member.machine.seed = (
+            cluster.output / "members" / member.name / "config-drive/config-drive.iso"
+        )
+        member.machine.bus = "ide"
+        return boot_twice(cluster, "ConfigDrive", keeps_data_source=False)
+
+
+def boot_proxmox(site: Site) -> str:
+    """Start from an ISO of the snippets on a SCSI drive, and reboot without it."""
+    with build_for(site, "proxmox", example(1)) as cluster:
+        (member,) = cluster.members
+        snippets = cluster.output / "members" / member.name / "proxmox"
+        member.machine.seed = _create_proxmox_iso(snippets, site.work / "cloudinit.iso")
+        member.machine.bus = "scsi"
+        return boot_twice(cluster, "NoCloud", keeps_data_source=False)
+
+
+def _create_proxmox_iso(snippets: Path, iso: Path) -> Path:
+    """Create the ISO with the files and the options of Proxmox VE (QemuServer/Cloudinit.pm)."""
+    folder = iso.with_suffix("")
+    folder.mkdir()
+    (folder / "vendor-data").touch()
+    for kind, name in _SNIPPETS.items():
+        (snippet,) = snippets.glob(f"*.{kind}.yaml")
+        shutil.copy(snippet, folder / name)
+    run(
+        "genisoimage",
+        "-quiet",
+        "-iso-level",
+        "3",
+        "-R",
+        "-V",
+        "cidata",
+        "-o",
+        str(iso),
+        str(folder),
+    )
+    return iso
+
+
+def boot_vsphere(site: Site) -> str:
+    """Start from guestinfo values, which the image's vmware-rpctool reads from QEMU."""
+    with build_for(site, "vsphere", example(1)) as cluster:
+        (member,) = cluster.members
+        folder = cluster.output / "members" / member.name / "vsphere"
+        values = {
+            "metadata": f"file={folder}/metadata",
+            "metadata.encoding": "string=base64",
+            "userdata": f"file={folder}/userdata",
+            "userdata.encoding": "string=gzip+base64",
+        }
+        # systemd-detect-virt believes the firmware only if the CPU does not name a hypervisor.
+        options = ["-cpu", f"{site.image.release.architecture.cpu},hypervisor=off"]
+        options += ["-smbios", "type=1,manufacturer=VMware,, Inc.,product=VMware Virtual Platform"]
+        for key, value in values.items():
+            options += ["-fw_cfg", f"name=opt/guestinfo.{key},{value}"]
+        member.machine.options = options
+        return boot_twice(cluster, "VMware", keeps_data_source=True)
+
+
+def boot_qemu(site: Site) -> str:
+    """Start with run.sh, and again after keys.iso was deleted."""
+    cluster = build_for(site, "qemu", example(1), "--secrets", "split")
+    (member,) = cluster.members
+    folder = cluster.output / "members" / member.name
+    machine = ScriptedMachine(member.machine, site.network, folder / "qemu/run.sh")
+    cluster.members = [replace(member, machine=machine)]
+    with cluster:
+        return boot_twice(
+            cluster,
+            "NoCloud",
+            keeps_data_source=True,
+            remove_keys=lambda _: (folder / "keys.iso").unlink(),
+        )
+
+
+class ScriptedMachine(Machine):
+    """A machine whose disks and devices come from the script of target qemu."""
+
+    def __init__(self, template: Machine, network: Network, script: Path) -> None:
+        super().__init__(template.folder / template.name, template.image, network, mac=template.mac)
+        self._network, self._script = network, script
+
+    def _start(self, at: datetime | None) -> None:
+        assert at is None, "the script cannot set the clock"
+        (port,) = self._cards
+        settings = (
+            *(f"IMAGE={self.image.disk}", "DISKS=disks", "DISK_SIZE=8G"),
+            f"NET_0=tap,ifname={port},script=no,downscript=no",
+            *(f"MEMORY={MEMORY}", "CPUS=1", f"ACCEL={self.image.release.architecture.accelerator}"),
+        )
+        console = self.folder / "console.log"
+        console.unlink(missing_ok=True)
+        self._network.spawn(
+            *("env", f"--chdir={self.folder}", *settings, str(self._script)),
+            *("-qmp", "unix:monitor.sock,server=on,wait=off", *AGENT_OPTIONS),
+            log=console,
+        )
+        self.wait(lambda: self.process, "starts", 60)

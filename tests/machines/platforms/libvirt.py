@@ -1,0 +1,168 @@
+"""Follow the section on libvirt in docs/platforms.md, as an ordinary user of a new host.
+
+All commands come from the page. The cloud image of this suite replaces the download.
+"""
+
+import json
+import re
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.conftest import ROOT
+from tests.docs.pages import list_shell_lines
+
+from ..cluster import FIRST_BOOT, LATER_BOOT
+from ..drill import require
+from ..host import BootError, install_packages, run, wait_for
+from ..image import Image
+from ..machine import MEMORY
+from ..network import end
+from ..site import Site
+
+_USER = "imagegen-operator"
+_URI = "qemu:///system"
+
+
+@dataclass(frozen=True)
+class Walkthrough:
+    """The steps of the page."""
+
+    packages: Sequence[str]
+    preparation: Sequence[str]
+    """The commands before the user logs in again, except for the one that installs packages."""
+    image_name: str
+    network: str
+    commands: Sequence[str]
+
+
+def read_walkthrough(distribution: str) -> Walkthrough:
+    """Return the steps of the page, for members with this distribution.
+
+    The page is for Debian 13. With another release, one member saves time and shows the same.
+    """
+    page = (ROOT / "docs/platforms.md").read_text(encoding="utf-8")
+    section = page.partition("\n## libvirt\n")[2].partition("\n## ")[0]
+    if distribution not in section:
+        section = section.replace("debian-13", distribution).replace("--members 3", "--members 1")
+    before, _, after = section.partition("\nDownload `")
+    install, *preparation = list_shell_lines(before)
+    (network,) = re.findall(r"```xml\n(.*?)```", after, re.DOTALL)
+    return Walkthrough(
+        packages=install.removeprefix("sudo apt install ").split(),
+        preparation=preparation,
+        image_name=after.partition("`")[0],
+        network=network,
+        commands=list(list_shell_lines(after)),
+    )
+
+
+@dataclass(frozen=True)
+class Host:
+    """The namespaces in which libvirt runs."""
+
+    process: int
+    work: Path
+
+    def log_in(self, *commands: str, timeout: float = 300) -> str:
+        """Run commands in one new shell of the user, until one fails, and return their output."""
+        path = f"{self.work}/bin:{self.work}/venv/bin:/usr/bin:/bin"
+        settings = (f"HOME={self.work}/home", f"USER={_USER}", f"PATH={path}", "LANG=C.UTF-8")
+        return run(
+            *("nsenter", f"--target={self.process}", "--mount", "--net", "--pid"),
+            *("setpriv", f"--reuid={_USER}", f"--regid={_USER}", "--init-groups"),
+            *("env", "--ignore-environment", f"--chdir={self.work}/home", *settings),
+            *(f"MEMORY={MEMORY}", "CPUS=1", "bash", "-ec", "\n".join(commands)),
+            timeout=timeout,
+        )
+
+    def virsh(self, *arguments: str) -> str:
+        """Run virsh as the user."""
+        return self.log_in(shlex.join(("virsh", "--quiet", "--connect", _URI, *arguments)))
+
+    def etcdctl(self, *arguments: str) -> str:
+        """Run etcdctl with the client files of the build."""
+        command = shlex.join(("etcdctl", "--command-timeout=60s", *arguments))
+        return self.log_in("cd out/lab/client", "set -a", ". ./etcdctl.env", command)
+
+
+def follow_page(site: Site) -> str:
+    """Form the page's cluster and write, then stop and start all machines and read again."""
+    steps = read_walkthrough(site.image.release.distribution)
+    install_packages((*steps.packages, "procps", "sudo"))
+    _prepare_home(site.work, site.image, steps)
+    with _open_host(site.work, site.image) as host:
+        host.log_in(*steps.preparation)
+        host.log_in("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519")
+        host.log_in("set -v", *steps.commands, timeout=FIRST_BOOT)
+        manifest = json.loads((site.work / "home/out/lab/manifest.json").read_text())
+        names = [member["name"] for member in manifest["members"]]
+        volumes = host.virsh("vol-list", "default")
+        require(".iso" not in volumes, f"the pool still has private keys:\n{volumes}")
+        host.etcdctl("put", "/proof", "before the reboot")
+        _restart(host, names)
+        host.log_in("imagegen status cluster.yaml --wait 15m", timeout=LATER_BOOT)
+        value = host.etcdctl("get", "/proof", "--print-value-only").strip()
+        require(value == "before the reboot", f"after the reboot, the value is {value!r}")
+    return (
+        f"{len(names)} healthy after the page's {len(steps.commands)} commands; "
+        "the write is there after a reboot without the seeds"
+    )
+
+
+def _prepare_home(work: Path, image: Image, steps: Walkthrough) -> None:
+    """Install imagegen where the user can run it, and provide the files that the page names."""
+    work.chmod(0o755)
+    (work / "home/.ssh").mkdir(parents=True)
+    (work / "home/network.xml").write_text(steps.network)
+    download = work / "home" / steps.image_name
+    run("qemu-img", "convert", "-O", "qcow2", str(image.disk), str(download), timeout=600)
+    # Other users may not have access to the interpreter of this suite.
+    run("/usr/bin/python3", "-m", "venv", "--without-pip", str(work / "venv"))
+    pip = (sys.executable, "-m", "pip", "--python", str(work / "venv/bin/python"))
+    run(*pip, "install", "--quiet", "--no-compile", str(ROOT), timeout=900)
+    (work / "bin").mkdir()
+    if image.release.architecture.accelerator != "kvm":
+        # The default CPU has an instruction that QEMU does not emulate correctly.
+        wrapper = work / "bin/virt-install"
+        wrapper.write_text('#!/bin/sh\nexec /usr/bin/virt-install --cpu Westmere,-cx16 "$@"\n')
+        wrapper.chmod(0o755)
+
+
+@contextmanager
+def _open_host(work: Path, image: Image) -> Iterator[Host]:
+    """Start libvirt in new namespaces. All machines end with this context."""
+    command = (
+        *("setpriv", "--pdeathsig", "KILL", "unshare", "--mount", "--net", "--pid", "--fork"),
+        *("--mount-proc", "--kill-child"),
+        *("env", f"ACCELERATOR={image.release.architecture.accelerator}"),
+        *("sh", str(Path(__file__).with_name("libvirt_host.sh"))),
+        *(str(work), _USER, str(image.packages)),
+    )
+    log = work / "host.log"
+    with log.open("wb") as output:
+        unshare = subprocess.Popen(command, stdout=output, stderr=output, process_group=0)
+
+    def alive() -> None:
+        if unshare.poll() is not None:
+            raise BootError(f"the host for libvirt has ended:\n{log.read_text()}")
+
+    try:
+        socket = work / "host/run/libvirt/libvirt-sock"
+        wait_for(socket.exists, what="libvirtd starts", timeout=120, alive=alive)
+        yield Host(int(run("pgrep", "--parent", str(unshare.pid))), work)
+    finally:
+        end(unshare)
+
+
+def _restart(host: Host, names: Sequence[str]) -> None:
+    """Shut down all machines, and start them from their saved definitions."""
+    for name in names:
+        host.virsh("shutdown", name)
+    wait_for(lambda: not host.virsh("list", "--name").strip(), what="shutdown", timeout=600)
+    for name in names:
+        host.virsh("start", name)

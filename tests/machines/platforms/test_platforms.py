@@ -1,0 +1,27 @@
+"""Test the parts of the platform boots that do not need a machine."""
+
+from imagegen.targets.target import list_targets
+from tests.conftest import ROOT
+
+from .__main__ import TARGETS
+from .libvirt import read_walkthrough
+
+
+def test_only_targets_that_boot_are_called_booted() -> None:
+    """Compare the manual's table with this suite. The other suites boot the NoCloud targets."""
+    page = (ROOT / "docs/platforms.md").read_text()
+    rows = {
+        name: page.partition(f"\n| `{name}` |")[2].partition("\n")[0] for name in list_targets()
+    }
+    booted = {name for name, row in rows.items() if "| booted" in row}
+    assert "nocloud-iso" in booted
+    assert booted <= {*TARGETS, "nocloud-dir", "nocloud-iso"}
+
+
+def test_the_libvirt_page_needs_no_checkout() -> None:
+    steps = read_walkthrough("debian-13")
+    assert steps.commands[0].startswith("imagegen init ")
+    assert not [command for command in steps.commands if "examples/" in command]
+    assert "libvirt-daemon-system" in steps.packages
+    assert f"IMAGE=$PWD/{steps.image_name} " in "\n".join(steps.commands)
+    assert steps.network == (ROOT / "examples/libvirt/network.xml").read_text()
