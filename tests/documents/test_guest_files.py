@@ -183,7 +183,6 @@ def test_cloud_init_never_makes_a_key_readable(version, tmp_path):
     root.run_commands(config["bootcmd"])
     for file in keys:
         file["path"] = str(root.locate(file["path"]))
-        file["owner"] = "-1:-1"  # unchanged, because only root can give a file away
     assert run_in(version, _WRITTEN, yaml.safe_dump(keys).encode()) == ["0o600"] * len(keys)
     for file in keys:
         assert Path(file["path"]).read_text() == file["content"]

@@ -50,6 +50,14 @@ def merged(raw, folder=None):
 """
 
 
+# These functions need root. The first one adds its directory to the /etc/sudoers of this machine,
+# also if it is a temporary directory.
+_WITHOUT_PRIVILEGES = """
+from cloudinit.distros import Distro
+Distro.ensure_sudo_dir = lambda self, path: util.ensure_dir(path)
+util.chownbyid = lambda *arguments: None
+"""
+
 # Importing cloud-init takes longer than most requests, so each request runs in a fork.
 _SERVER = """
 import base64, io, json, os, signal, traceback
@@ -78,7 +86,7 @@ for line in sys.stdin:
 def _start_server(program: str) -> subprocess.Popen[str]:
     """Start a process that runs code with the modules of one cloud-init, until its input ends."""
     return subprocess.Popen(
-        [program, "-c", _MERGED + _SERVER],
+        [program, "-c", _MERGED + _WITHOUT_PRIVILEGES + _SERVER],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True,
     )  # fmt: skip
 
