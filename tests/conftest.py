@@ -35,8 +35,10 @@ settings.load_profile("ci")
 
 
 def pytest_configure() -> None:
-    """Keep the tests from reaching other machines."""
+    """Keep the tests from reaching other machines, and let all users find the same programs."""
     install_network_guard()
+    # Programs such as cloud-init run blkid by name, but these directories are only on root's PATH.
+    os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 
 
 def require_program(name: str) -> str:
