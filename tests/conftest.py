@@ -26,6 +26,8 @@ NOW = datetime(2026, 12, 1, 12, 0, tzinfo=UTC)
 
 #: Fixtures that start members with real etcd.
 MEMBER_FIXTURES = {"lab", "site", "small_site", "any_site", "ran"}
+#: Fixtures of tests that start QEMU. Its default network is a multicast group, which needs a route.
+QEMU_FIXTURES = {"work"}
 #: Files with fixtures that skip their tests without root.
 ROOT_ONLY_FILES = {ROOT / "tests/first_boot/test_log_directory.py"}
 
@@ -59,11 +61,12 @@ def require_namespace(*options: str) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Move tests to `make test-programs` if they need root, or wait for real etcd's elections."""
+    """Move tests to `make test-programs` if they need root, or start QEMU or real etcd."""
     for item in items:
         if item.get_closest_marker("etcd") or item.get_closest_marker("crashes"):
             continue
-        if MEMBER_FIXTURES & set(getattr(item, "fixturenames", ())) or _needs_root(item):
+        fixtures = set(getattr(item, "fixturenames", ()))
+        if fixtures & (MEMBER_FIXTURES | QEMU_FIXTURES) or _needs_root(item):
             item.add_marker("programs")
 
 
