@@ -180,7 +180,6 @@ lint: venv  ## check format, style and types
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
-	MYPYPATH=cloud_init_templates $(BIN)/mypy cloud_init_templates/*.py
 	if command -v shellcheck >/dev/null; then shellcheck .ci/run .ci/tools \
 	  examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/machines/*.sh \
 	  tests/machines/platforms/*.sh; fi

@@ -15,8 +15,8 @@ from tests.conftest import ROOT
 
 #: The stages, in the order in which data goes through them.
 STAGES = (
-    "_version", "base", "etcd", "media", "specification", "cluster", "pki", "store", "documents",
-    "targets", "output", "inspection", "live", "day2", "lab", "cli", "__main__",
+    "_version", "base", "on_member", "etcd", "media", "specification", "cluster", "pki", "store",
+    "documents", "targets", "output", "inspection", "live", "day2", "lab", "cli", "__main__",
 )  # fmt: skip
 PUBLIC_API = "imagegen"
 CONTRIBUTING = (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8")

@@ -16,8 +16,11 @@ from packaging.requirements import Requirement
 
 from imagegen._version import __version__
 from imagegen.base.commit import COMMIT_FILE
+from imagegen.documents import guest
+from imagegen.documents.program import join_program
 from imagegen.documents.templates import NAMES
 from tests.conftest import EXAMPLES, ROOT
+from tests.documents.rendered import files_in
 
 #: The commit of the sdist, as git would print it.
 COMMIT = "0123456789ab"
@@ -106,6 +109,10 @@ def test_installed_wheel_works(wheel_of_the_sdist, tmp_path):
     spec, before = EXAMPLES / "smallest.yaml", list_files(home)
     run("-m", "imagegen", "build", spec, cwd=tmp_path, path=home)
     assert list_files(home) == before
+    assert (home / "imagegen/on_member/shortened.json").is_file()
+    user_data = (tmp_path / "out/small/members/small-1/user-data").read_text()
+    program = join_program("firstboot", frozenset({"packages"}))
+    assert files_in(user_data)[guest.PROGRAM]["content"] == program
     assert (tmp_path / "out/small/members/small-1/seed.iso").is_file()
 
 

@@ -12,7 +12,7 @@ from typing import Any
 from imagegen.base.files import PRIVATE, create_file, make_private_directory
 from imagegen.base.problems import ImagegenError
 
-#: The directory of the templates and programs that seeds are rendered from.
+#: The directory of the templates that seeds are rendered from.
 TEMPLATES = "cloud_init_templates"
 
 

@@ -31,7 +31,7 @@ def apply(
     To see first what has changed since the last build, run `imagegen diff`. For certificates,
     CAs and etcd releases, use `imagegen certs` and `imagegen upgrade`.
     """
-    from imagegen.day2.apply import apply_settings
+    from imagegen.day2.apply import apply_settings, record_apply
 
     check_ssh_options(ssh, yes, as_json)
     if restart and not ssh:
@@ -46,15 +46,11 @@ def apply(
         print(f"wrote {delivery.directory / name / SCRIPT}")
     if ssh:
         from imagegen.cli.rollout import open_rollout, print_rebuild
-        from imagegen.store.member_programs import record_applied_programs
-        from imagegen.store.store import Store
 
         arguments = ("restart",) if restart else ()
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(delivery.directory, delivery.members, *arguments)
-        store = Store(options.pki, loaded.spec.cluster)
-        with store.lock():
-            record_applied_programs(store, delivery.members, at=options.now)
+        record_apply(loaded, options, delivery.members)
         print_rebuild(spec, options)
         return
     print(f"""

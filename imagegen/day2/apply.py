@@ -15,11 +15,13 @@ from pathlib import Path
 
 from imagegen.base.problems import ResultWithProblems
 from imagegen.base.values import frozen
-from imagegen.day2 import delivery
+from imagegen.day2 import scripts
+from imagegen.day2.member_update import MemberUpdate
 from imagegen.day2.revoke import CRL_SETTINGS
-from imagegen.documents.guest_files import compose_etcd_settings
-from imagegen.documents.member_timers import prepare_member_timers
+from imagegen.documents.contents import Sources, compose_etcd_settings
+from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import APPLY
+from imagegen.documents.template_faults import check_templates, find_template_faults
 from imagegen.documents.templates import Templates
 from imagegen.etcd.variable_combinations import find_renamed_variables
 from imagegen.etcd.variables import SETTINGS
@@ -53,7 +55,7 @@ def apply_settings(
         cluster = prepared.cluster
         build_directory = options.output / cluster.name
         templates = Templates(options.templates)
-        deliveries = []
+        updates = []
         differences: list[changes.Change] = []
         for member in cluster.members:
             if options.members and member.name not in options.members:
@@ -61,26 +63,35 @@ def apply_settings(
             settings = compose_etcd_settings(cluster, member, prepared.pki)
             built_settings = changes.read_built_settings(build_directory, member.name)
             differences += changes.compare_settings(member.name, built_settings, settings)
-            deliveries.append(
-                delivery.Delivery(
+            updates.append(
+                MemberUpdate(
                     purpose="etcd settings",
-                    member=member,
+                    sources=Sources(
+                        cluster=cluster, member=member, pki=prepared.pki, templates=templates
+                    ),
+                    kinds=(FileKind.TOKEN_KEY,),
                     settings=_select_settings(settings, built_settings),
                     known_settings=(*settings, *changes.IDENTITY),
-                    timers=prepare_member_timers(cluster, member, prepared.pki, templates),
-                    token_key=prepared.pki.token_key if cluster.spec.authentication else None,
+                    has_timers=True,
                 )
             )
         target = directory or build_directory / APPLY
-        delivery.write_deliveries(cluster, deliveries, target, templates)
-        names = tuple(item.member.name for item in deliveries)
-        if record:
-            record_applied_programs(store, names, at=options.now)
+        scripts.write_scripts(updates, target)
+    names = tuple(update.sources.member.name for update in updates)
+    if record:
+        record_apply(loaded, options, names)
+    problems = (*check_templates(templates), *changes.find_unchangeable_settings(differences))
     return SettingsDelivery(
-        directory=target,
-        members=names,
-        problems=(*prepared.problems, *changes.find_unchangeable_settings(differences)),
+        directory=target, members=names, problems=(*prepared.problems, *problems)
     )
+
+
+def record_apply(loaded: LoadedSpec, options: Options, names: Iterable[str]) -> None:
+    """Record that these members have corrected programs, unless the user's own have faults."""
+    if not any(find_template_faults(Templates(options.templates))):
+        store = Store(options.pki, loaded.spec.cluster)
+        with store.lock():
+            record_applied_programs(store, names, at=options.now)
 
 
 def _select_settings(settings: Mapping[str, str], built: Iterable[str]) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """List and restore the backups that the members make, with the restic on this machine.
 
-The members' program `backup.py` writes them, and their tags.
+`imagegen.on_member.backup` writes them, and their tags.
 """
 
 from __future__ import annotations
@@ -121,6 +121,8 @@ def _run_restic(
     if plan.ssh_key_file:
         sftp = compose_sftp_command(plan, str(loaded.path.parent / plan.ssh_key_file))
         command += ["-o", f"sftp.command={sftp}"]
+    if plan.ca_file:
+        command += ["--cacert", str(loaded.path.parent / plan.ca_file)]
     # The password is not on the command line, which other users can see.
     settings = {
         **environment,

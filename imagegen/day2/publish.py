@@ -5,16 +5,14 @@ The files have the names of the store, in a directory for each cluster.
 
 from __future__ import annotations
 
-import base64
 from pathlib import Path
 
 from imagegen.base.files import replace_file
 from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2.delivery import extract_certificates, list_crls
 from imagegen.output.options import Options
 from imagegen.pki.model import Pki
-from imagegen.pki.pem import name_certificate_file
+from imagegen.pki.pem import convert_crl_to_der, extract_certificates, name_certificate_file
 from imagegen.store.generation import name_client_pair, name_member_pair
 
 
@@ -42,7 +40,8 @@ def publish(cluster: Cluster, pki: Pki, directory: Path) -> tuple[Path, ...]:
         name_certificate_file(name): extract_certificates(credential.certificate_pem).encode()
         for name, credential in credentials.items()
     }
-    files |= {Path(crl.path).name: base64.b64decode(crl.base64) for crl in list_crls(cluster, pki)}
+    crls = {cluster.crl_path: pki.crl_pem, cluster.peer_crl_path: pki.peer_crl_pem}
+    files |= {Path(path).name: convert_crl_to_der(crl) for path, crl in crls.items() if crl}
     changed = []
     with explain_os_errors(directory, "cannot write"):
         for name, content in files.items():

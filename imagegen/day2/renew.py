@@ -22,8 +22,11 @@ from imagegen.base.problems import Problem, ResultWithProblems, raise_errors
 from imagegen.base.timestamps import SOON
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2 import certificates, delivery
+from imagegen.day2 import certificates, scripts
+from imagegen.day2.member_update import MemberUpdate
 from imagegen.day2.publish import check_published_directory, publish
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import RENEW
 from imagegen.documents.templates import Templates
 from imagegen.output.load import LoadedSpec
@@ -120,21 +123,22 @@ def renew(
         cluster, pki = plan.cluster, plan.pki
         if request.publish:
             return replace(plan, published=publish(cluster, pki, request.publish))
-        deliveries = [
-            delivery.Delivery(
+        templates = Templates(options.templates)
+        updates = [
+            MemberUpdate(
                 purpose="New certificates",
-                member=member,
-                pairs=delivery.build_pairs(cluster, member, pki, plan.with_keys),
-                cas=delivery.list_trusted_cas(cluster, pki) if plan.with_cas else (),
-                crls=delivery.list_crls(cluster, pki) if plan.with_cas else (),
+                sources=Sources(cluster=cluster, member=member, pki=pki, templates=templates),
+                kinds=(
+                    FileKind.CERTIFICATE,
+                    *([FileKind.KEY] if member.name in plan.with_keys else []),
+                    *([FileKind.CA, FileKind.CRL] if plan.with_cas else []),
+                ),
             )
             for member in cluster.members
             if member.name in plan.members
         ]
-        if deliveries:
-            delivery.write_deliveries(
-                cluster, deliveries, plan.directory, Templates(options.templates)
-            )
+        if updates:
+            scripts.write_scripts(updates, plan.directory)
     return plan
 
 
@@ -170,7 +174,7 @@ def _open_plan(
         raise_errors(certificates.find_certificate_faults(cluster, stored.pki, pki, now))
         old, new = stored.pki.client_credentials, pki.client_credentials
         changed = tuple(name for name in new if new[name] != old.get(name))
-        with_older_keys = delivery.find_members_with_older_keys(store, pki)
+        with_older_keys = scripts.find_members_with_older_keys(store, pki)
         plan = RenewalPlan(
             cluster=cluster,
             pki=pki,

@@ -26,12 +26,15 @@ from imagegen.base.problems import (
 )
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
+from imagegen.day2 import scripts
 from imagegen.day2.certificate_selection import (
     RevocationEntry,
     RevocationRequest,
     select_certificates,
 )
-from imagegen.day2.delivery import Delivery, list_crls, write_deliveries
+from imagegen.day2.member_update import MemberUpdate
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import REVOKE
 from imagegen.documents.templates import Templates
 from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
@@ -95,12 +98,17 @@ def revoke(
         settings = {CRL_SETTINGS[Role.SERVER]: cluster.crl_path}
         if plan.pki.peer_crl_pem:
             settings[CRL_SETTINGS[Role.PEER]] = cluster.peer_crl_path
-        crls = list_crls(cluster, plan.pki)
-        deliveries = [
-            Delivery(purpose="Revoked certificates", member=member, crls=crls, settings=settings)
+        templates = Templates(options.templates)
+        updates = [
+            MemberUpdate(
+                purpose="Revoked certificates",
+                sources=Sources(cluster=cluster, member=member, pki=plan.pki, templates=templates),
+                kinds=(FileKind.CRL,),
+                settings=settings,
+            )
             for member in cluster.members
         ]
-        write_deliveries(cluster, deliveries, plan.directory, Templates(options.templates))
+        scripts.write_scripts(updates, plan.directory)
     return plan
 
 

@@ -27,8 +27,11 @@ from imagegen.base.files import write_new_file
 from imagegen.base.problems import ImagegenError, Problem, ResultWithProblems, raise_errors
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
-from imagegen.day2 import delivery
+from imagegen.day2 import scripts
 from imagegen.day2.certificates import find_certificate_faults
+from imagegen.day2.member_update import MemberUpdate
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import ROTATE_CA
 from imagegen.documents.templates import Templates
 from imagegen.live.client import Caller, CallerFactory, create_caller
@@ -106,24 +109,24 @@ def rotate_ca(
     with _open_plan(loaded, options, name, go_on, offline, directory, who) as (plan, save):
         announce(plan)
         save()
-        cluster, pki = plan.cluster, plan.pki
         if plan.step:
-            deliveries = [
-                delivery.Delivery(
-                    purpose=f"Rotation of {plan.name}, step {plan.step}: {STEPS[plan.step]}",
-                    member=member,
-                    pairs=delivery.build_pairs(cluster, member, pki, plan.with_keys),
-                    # In step 2 the members already trust both CAs; only their order changes.
-                    cas=() if plan.step == 2 else delivery.list_trusted_cas(cluster, pki),
-                    # The script verifies a CRL before it installs it, so the current CA signs it.
-                    crls=delivery.list_crls(cluster, pki),
-                )
-                for member in cluster.members
-            ]
-            delivery.write_deliveries(
-                cluster, deliveries, plan.directory, Templates(options.templates)
-            )
+            scripts.write_scripts(_list_updates(plan, Templates(options.templates)), plan.directory)
     return plan
+
+
+def _list_updates(plan: RotationPlan, templates: Templates) -> Iterator[MemberUpdate]:
+    """Yield what each member needs for the present step."""
+    assert plan.step  # tells mypy that the rotation has not ended
+    # In step 2 the members already trust both CAs; only their order changes.
+    cas = [] if plan.step == 2 else [FileKind.CA]
+    for member in plan.cluster.members:
+        keys = [FileKind.KEY] if member.name in plan.with_keys else []
+        yield MemberUpdate(
+            purpose=f"Rotation of {plan.name}, step {plan.step}: {STEPS[plan.step]}",
+            sources=Sources(cluster=plan.cluster, member=member, pki=plan.pki, templates=templates),
+            # The script verifies a CRL before it installs it, so the current CA signs it.
+            kinds=(FileKind.CERTIFICATE, FileKind.CRL, *keys, *cas),
+        )
 
 
 @contextmanager
@@ -157,7 +160,7 @@ def _open_plan(
             moved=pki != stored.pki,
             order=tuple(sorted((m.name for m in cluster.members), key=lambda n: n == leader)),
             leader=leader,
-            with_keys=delivery.find_members_with_older_keys(store, pki),
+            with_keys=scripts.find_members_with_older_keys(store, pki),
             problems=(*loaded.problems, *stored.warnings),
             directory=directory or options.output / cluster.name / ROTATE_CA,
         )

@@ -8,7 +8,6 @@ etcd refuses to start.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -16,7 +15,6 @@ from datetime import datetime
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from imagegen._version import __version__
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -27,9 +25,9 @@ from imagegen.base.problems import (
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import firstboot_config, guest
-from imagegen.documents.guest_files import render_unit_files
+from imagegen.documents.contents import MachineSources, render_etcd_dropin, render_etcd_unit
+from imagegen.documents.launcher import render_launcher
 from imagegen.documents.output_names import SCRIPT, UPGRADE
-from imagegen.documents.script_programs import load_script_programs
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.upgrade_path import UpgradeStep, find_missing_steps, plan_upgrade_path
@@ -44,11 +42,12 @@ from imagegen.output.load import LoadedSpec, check_etcd_release
 from imagegen.output.options import Options
 from imagegen.output.pinned_files import pin_file
 from imagegen.specification.model import BundledFile, Install
-from imagegen.specification.secrets import Secrets
 from imagegen.store.identity import determine_identity
 
-#: The programs that an upgrade script runs, besides the first-boot program.
-PROGRAMS = ("ask_member.py", "etcd_log.py", "etcd_unit.py", "upgrade.py")
+_USAGE = (
+    "It changes etcd only if all other members are healthy; IMAGEGEN_FORCE=1 skips this check.",
+    "`apply.sh back` returns to the previous release, if etcd still allows it.",
+)
 
 #: The first minor that etcd can downgrade, to the minor before it.
 FIRST_DOWNGRADABLE_MINOR = 6
@@ -314,17 +313,15 @@ def _suggest_downgrade(target: Version, cluster_version: Version) -> str:
 
 def render_upgrade_script(cluster: Cluster, member: Member, templates: Templates) -> Artifact:
     """Render a member's script. It includes every program that it needs."""
-    firstboot, programs = load_script_programs(templates, PROGRAMS)
-    text = templates.render(
-        "upgrade.sh.j2",
-        release=cluster.spec.install.release_version,
-        version=__version__,
-        cluster=cluster,
-        member=member,
-        config=json.dumps(build_upgrade_config(cluster, member, templates), indent=1) + "\n",
-        programs=programs,
-        firstboot=firstboot,
-    )
+    sources = MachineSources(cluster=cluster, member=member, templates=templates)
+    config = build_upgrade_config(cluster, member, templates)
+    if templates.has_old_programs:
+        from imagegen.day2.old_scripts import render_old_upgrade_script
+
+        text = render_old_upgrade_script(sources, config)
+    else:
+        purpose = f"etcd {cluster.spec.install.release_version or 'from the package sources'}"
+        text = render_launcher(sources, "upgrade", config, purpose=purpose, usage=_USAGE)
     return Artifact(path=PurePosixPath(member.name, SCRIPT), data=text.encode(), mode=0o700)
 
 
@@ -334,7 +331,11 @@ def build_upgrade_config(
     """Return the settings of the upgrade script."""
     folder = f"{guest.STATE_DIRECTORY}/{UPGRADE}"
     # Members with etcd from a package also get the unit for a release: they may change to one.
-    units = render_unit_files(cluster, member, templates, Secrets.EMBED, of_release=True)
+    sources = MachineSources(cluster=cluster, member=member, templates=templates)
+    units = {
+        guest.ETCD_DROPIN: render_etcd_dropin(sources, of_release=True),
+        guest.ETCD_UNIT: render_etcd_unit(sources),
+    }
     release = cluster.spec.etcd_version
     return {
         **firstboot_config.compose_identity_config(cluster, member),
@@ -353,7 +354,7 @@ def build_upgrade_config(
         "owner": guest.ETCD_USER,
         "service": "etcd.service",
         "unit": guest.ETCD_UNIT,
-        "units": {path: units[path] for path in (guest.ETCD_DROPIN, guest.ETCD_UNIT)},
+        "units": units,
         "settings": guest.ETCD_DEFAULTS,
         "unknown": [name for name in SETTINGS if not SETTINGS[name].releases.includes(release)],
         "releases": guest.RELEASES,

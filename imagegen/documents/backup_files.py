@@ -7,35 +7,25 @@ from collections.abc import Mapping
 from dataclasses import fields
 from pathlib import PurePosixPath
 from shlex import quote
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from imagegen.cluster.cluster import Cluster, Member, format_url_host
+from imagegen.cluster.cluster import format_url_host
 from imagegen.documents import guest
+from imagegen.documents.contents import Sources
 from imagegen.documents.readback import parse_unit
-from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
 from imagegen.specification.model import BackupPlan
-
-if TYPE_CHECKING:
-    from imagegen.pki.model import Pki
 
 #: The path of each secret file on the members, by its setting.
 SECRETS: Mapping[str, str] = {
     "password_file": guest.BACKUP_PASSWORD,
     "environment_file": guest.BACKUP_ENVIRONMENT,
     "ssh_key_file": guest.BACKUP_SSH_KEY,
+    "ca_file": guest.BACKUP_CA,
 }
+SECRET_PATHS = (*SECRETS.values(), guest.BACKUP_KEY)
 #: File names of all secrets, on the member and on the disk with its private keys.
-SECRET_NAMES = frozenset(PurePosixPath(path).name for path in (*SECRETS.values(), guest.BACKUP_KEY))
-
-
-def collect_backup_secrets(cluster: Cluster, pki: Pki) -> dict[str, str]:
-    """Return the secret files for backups by their paths; none if the spec has no backups."""
-    secrets = {SECRETS[setting]: text for setting, text in cluster.backup_secrets.items()}
-    if cluster.spec.backup and cluster.spec.backup.client:
-        secrets[guest.BACKUP_KEY] = pki.client_credentials[cluster.spec.backup.client].key_pem
-    return secrets
+SECRET_NAMES = frozenset(PurePosixPath(path).name for path in SECRET_PATHS)
 
 
 def compose_sftp_command(plan: BackupPlan, key: str) -> str:
@@ -60,16 +50,26 @@ def compose_sftp_command(plan: BackupPlan, key: str) -> str:
     return f"ssh -i {quote(key)} {' '.join(words)} {quote(login)} -s sftp"
 
 
-def render_backup_files(
-    cluster: Cluster, member: Member, pki: Pki, templates: Templates
-) -> dict[str, str]:
-    """Return the files for backups by their paths, except the secret ones."""
-    plan, paths = cluster.spec.backup, cluster.credential_paths
-    assert plan  # tells mypy that the spec has backups
+def render_secret(path: str, sources: Sources) -> str | None:
+    """Return a secret file for backups, if the spec has it."""
+    if path == guest.BACKUP_KEY:
+        client = _get_plan(sources).client
+        return sources.pki.client_credentials[client].key_pem if client else None
+    secrets = sources.cluster.backup_secrets
+    return {SECRETS[setting]: text for setting, text in secrets.items()}.get(path)
+
+
+def render_certificate(sources: Sources) -> str | None:
+    """Return the certificate of the client that makes backups, if the spec names one."""
+    client = _get_plan(sources).client
+    return sources.pki.client_credentials[client].certificate_pem if client else None
+
+
+def render_config(sources: Sources) -> str:
+    """Return the configuration of the backup program."""
+    cluster, member, plan = sources.cluster, sources.member, _get_plan(sources)
     keep = {setting.name: getattr(plan.keep, setting.name) for setting in fields(plan.keep)}
-    address = format_url_host(member.own_addresses[-1])
-    directory = plan.repository.removeprefix("local:")
-    directory = directory if directory.startswith("/") else ""
+    is_local, is_first = bool(_get_directory(plan)), member.name == cluster.members[0].name
     config = {
         "cluster": cluster.name,
         "cluster_id": format_id(cluster.cluster_id),
@@ -77,38 +77,59 @@ def render_backup_files(
         "every": plan.interval,
         "keep": [f"--keep-{name}={count}" for name, count in keep.items() if count],
         # Members do not create a repository in a local directory: its share may not be mounted.
-        "creates_repository": not directory and member.name == cluster.members[0].name,
+        "is_local": is_local,
+        # Two members would create two keys. A replacement does not know whether there was one.
+        "creates_repository": not is_local and is_first and not cluster.joined(member),
+        "ca_file": "$CREDENTIALS_DIRECTORY/repository-ca" if plan.ca_file else "",
         "sftp_command": compose_sftp_command(plan, "$CREDENTIALS_DIRECTORY/ssh-key"),
         "metrics": guest.METRICS,
     }
-    files = {
-        guest.BACKUP_PROGRAM: templates.text("backup.py"),
-        guest.BACKUP_CONFIG: json.dumps(config, indent=1) + "\n",
+    return json.dumps(config, indent=1) + "\n"
+
+
+def render_service(sources: Sources) -> str:
+    """Return the unit that makes and tests backups."""
+    required = {"Service/User": "backup", "Service/ExecStart": guest.BACKUP_PROGRAM}
+    return _render_unit(sources, "imagegen-backup.service.j2", required)
+
+
+def render_timer(sources: Sources) -> str:
+    """Return the timer for backups."""
+    return _render_unit(sources, "imagegen-backup.timer.j2", {"Install/WantedBy": "timers.target"})
+
+
+def _render_unit(sources: Sources, template: str, required: Mapping[str, str]) -> str:
+    cluster, member, plan = sources.cluster, sources.member, _get_plan(sources)
+    paths = cluster.credential_paths
+    credentials = {
+        "password": guest.BACKUP_PASSWORD,
+        "ca": paths.ca,
+        "certificate": guest.BACKUP_CERTIFICATE if plan.client else paths.server,
+        "key": guest.BACKUP_KEY if plan.client else paths.server_key,
+        **({"ssh-key": guest.BACKUP_SSH_KEY} if plan.ssh_key_file else {}),
+        **({"repository-ca": guest.BACKUP_CA} if plan.ca_file else {}),
     }
-    certificate, key = paths.server, paths.server_key
-    if plan.client:
-        certificate, key = guest.BACKUP_CERTIFICATE, guest.BACKUP_KEY
-        files[certificate] = pki.client_credentials[plan.client].certificate_pem
-    context = {
-        "plan": plan,
-        "guest": guest,
-        "endpoint": f"https://{address}:{member.client_port}",
-        "credentials": {
-            "password": guest.BACKUP_PASSWORD,
-            "ca": paths.ca,
-            "certificate": certificate,
-            "key": key,
-            **({"ssh-key": guest.BACKUP_SSH_KEY} if plan.ssh_key_file else {}),
-        },
-        "directory": directory,
-        "hidden": [cluster.data_directory, cluster.spec.etcd.wal_directory],
-        "minutes": max(1, min(30, plan.interval // 120)),
-    }
-    units = {
-        guest.BACKUP_SERVICE: {"Service/User": "backup", "Service/ExecStart": guest.BACKUP_PROGRAM},
-        guest.BACKUP_TIMER: {"Install/WantedBy": "timers.target"},
-    }
-    for path, required in units.items():
-        name = f"{path.rpartition('/')[2]}.j2"
-        files[path] = templates.render_checked(name, parse_unit, required, **context)
-    return files
+    return sources.templates.render_checked(
+        template,
+        parse_unit,
+        required,
+        plan=plan,
+        guest=guest,
+        endpoint=f"https://{format_url_host(member.own_addresses[-1])}:{member.client_port}",
+        credentials=credentials,
+        directory=_get_directory(plan),
+        hidden=[cluster.data_directory, cluster.spec.etcd.wal_directory],
+        minutes=max(1, min(30, plan.interval // 120)),
+    )
+
+
+def _get_plan(sources: Sources) -> BackupPlan:
+    plan = sources.cluster.spec.backup
+    assert plan  # tells mypy that these files are rendered only if the spec has backups
+    return plan
+
+
+def _get_directory(plan: BackupPlan) -> str:
+    """Return the path of a repository in a local directory; empty for other repositories."""
+    directory = plan.repository.removeprefix("local:")
+    return directory if directory.startswith("/") else ""

@@ -5,55 +5,52 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.cloud_config import list_private_files
-from imagegen.documents.firstboot_program import COMMENTED, pack_program
-from imagegen.documents.templates import Templates
+from imagegen.documents.contents import Sources
+from imagegen.documents.program import OPTIONAL, join_program
 from imagegen.etcd.ids import format_id
-from imagegen.media.encodings import decode_file_content
 from imagegen.media.iso_writer import DISC_LIMIT
 from imagegen.media.nocloud import LABELS
 from imagegen.pki.pem import describe_certificate
 from imagegen.specification.model import Install
 from imagegen.specification.secrets import Secrets
 
-if TYPE_CHECKING:
-    from imagegen.pki.model import Pki
-
 #: Names that the kernel gives to disks in the order in which it finds them.
 _KERNEL_NAME = re.compile(r"/dev/(nvme\d+n\d+|(s|v|xv)d[a-y])$")
 
 
-def render_firstboot_files(
-    cluster: Cluster,
-    member: Member,
-    pki: Pki,
-    templates: Templates,
-    secrets: str,
-    written: Sequence[Mapping[str, str]],
-) -> dict[str, str]:
-    """Return the first-boot program and its configuration, by their paths on the member.
+def render_program(sources: Sources) -> str | None:
+    """Return the first-boot program: for a seed with the modules that it needs, else with all."""
+    if sources.cluster.spec.is_plain and not sources.is_running:
+        return None
+    optional = OPTIONAL if sources.is_running else select_modules(_compose_config(sources))
+    if sources.templates.has_old_programs:
+        from imagegen.documents.old_programs import render_old_firstboot
 
-    ``written`` are the other entries of ``write_files``, for which the configuration has digests.
-    """
-    credentials = pki.members[member.name]
+        return render_old_firstboot(sources, optional)
+    return join_program("firstboot", optional)
+
+
+def render_config(sources: Sources) -> str | None:
+    """Return member.json, with which first boot also detects damaged files."""
+    if sources.cluster.spec.is_plain:
+        return None
+    digests = {path: _hash_file(data) for path, data in sources.written.items()}
+    return _format_json(_compose_config(sources) | {"files": digests})
+
+
+def _compose_config(sources: Sources) -> dict[str, Any]:
+    credentials = sources.pki.members[sources.member.name]
     texts = {credentials.server.certificate_pem, credentials.peer.certificate_pem}
     not_before = max(describe_certificate(text).not_before for text in texts)
-    config = compose_firstboot_config(cluster, member, not_before, secrets)
-    parts = select_program_parts(config) | ({"backup"} if cluster.spec.backup else set())
-    parts |= {"tokens"} if cluster.spec.authentication else set()
-    program = pack_program(templates.text(COMMENTED), parts)
-    digests = {
-        file["path"]: _hash_file(file["content"], file.get("encoding", "")) for file in written
-    }
-    config["files"] = digests | {guest.PROGRAM: _hash_file(program, "gz+b64")}
-    return {guest.PROGRAM: program, guest.CONFIG: _format_json(config)}
+    return compose_firstboot_config(sources.cluster, sources.member, not_before, sources.secrets)
 
 
 def _format_json(config: Mapping[str, Any]) -> str:
@@ -62,12 +59,12 @@ def _format_json(config: Mapping[str, Any]) -> str:
     return f"{{\n{lines}\n}}\n"
 
 
-def _hash_file(content: str, encoding: str) -> str:
+def _hash_file(data: bytes) -> str:
     """Return the first digits of a file's SHA-256 digest.
 
     They are enough to detect a damaged file, and too few to reveal anything about a private key.
     """
-    return hashlib.sha256(decode_file_content(content, encoding)).hexdigest()[:4]
+    return hashlib.sha256(data).hexdigest()[:4]
 
 
 def compose_firstboot_config(
@@ -155,16 +152,12 @@ def compose_tls_config(cluster: Cluster) -> dict[str, str]:
     }
 
 
-def select_program_parts(config: Mapping[str, Any]) -> frozenset[str]:
-    """Return the parts of the first-boot program that a member with this configuration needs."""
+def select_modules(config: Mapping[str, Any]) -> frozenset[str]:
+    """Return the optional modules of first boot that a member with this configuration needs."""
     files = config["install"].get("files", [])
-    copies = files or config["snapshot"]
     needed = {
         "alone": not config["others"],
-        "second": len(config["others"]) == 1,
-        "copies": copies,
         "data_disk": config["data_disk"],
-        "discs": copies or config["keys"]["disk"],
         "disk_order": "skip" in (config["data_disk"] or {}),
         "keys": config["keys"]["secrets"] != Secrets.EMBED,
         "packages": config["install"]["packages"] or any(file.get("package") for file in files),

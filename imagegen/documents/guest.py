@@ -41,6 +41,7 @@ BACKUP_TIMER = "/etc/systemd/system/imagegen-backup.timer"
 BACKUP_PASSWORD = "/etc/imagegen/backup-password"  # noqa: S105 - a path
 BACKUP_ENVIRONMENT = "/etc/imagegen/backup-environment"
 BACKUP_SSH_KEY = "/etc/imagegen/backup-ssh-key"
+BACKUP_CA = "/etc/imagegen/backup-ca"
 BACKUP_CERTIFICATE = "/etc/imagegen/backup-client.pem"
 BACKUP_KEY = "/etc/imagegen/backup-client-key.pem"
 RENEWAL_PROGRAM = "/usr/local/lib/imagegen/renew"

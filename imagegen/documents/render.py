@@ -11,7 +11,7 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
 from imagegen._version import __version__
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
@@ -20,11 +20,11 @@ from imagegen.documents.cloud_config import (
     merge_extra_user_data,
     normalize_extra_user_data,
 )
-from imagegen.documents.firstboot_config import render_firstboot_files
-from imagegen.documents.guest_files import collect_private_keys, render_guest_files
-from imagegen.documents.guest_paths import compose_write_files
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import render_member_files
 from imagegen.documents.network_config import compose_network_config
 from imagegen.documents.node_documents import NodeDocuments
+from imagegen.documents.path_conflicts import find_path_conflicts, list_user_data_paths
 from imagegen.documents.plain_config import (
     check_plain_support,
     compose_plain_config,
@@ -48,8 +48,13 @@ def render_node(
 ) -> NodeDocuments:
     """Render the documents of one member. ``secrets`` is a value of :class:`Secrets`."""
     check_plain_support(cluster.spec, f"secrets: {secrets}")
-    contents = render_guest_files(cluster, member, pki, templates, secrets)
-    files = compose_write_files(cluster, contents)
+    sources = Sources(cluster=cluster, member=member, pki=pki, templates=templates, secrets=secrets)
+    rendered = render_member_files(sources)
+    if len({item.path for item in rendered}) < len(rendered):
+        raise_errors(find_path_conflicts(list_user_data_paths(cluster)))
+    keys = [item for item in rendered if item.file.is_secret and not sources.embeds_keys]
+    in_seed = (item for item in rendered if item not in keys)
+    files = [item.to_write_files_entry(is_plain=cluster.spec.is_plain) for item in in_seed]
     extra = normalize_extra_user_data(cluster.spec)
     if cluster.spec.is_plain:
         if cluster.identity.restored and not cluster.joined(member):
@@ -59,8 +64,7 @@ def render_node(
         extra.pop("packages", None)  # `config` already contains these packages
     else:
         template = "user-data.yaml.j2"
-        contents |= render_firstboot_files(cluster, member, pki, templates, secrets, files)
-        config = compose_cloud_config(cluster, member, compose_write_files(cluster, contents))
+        config = compose_cloud_config(cluster, member, files)
     user_data = templates.render_checked(
         template,
         load_trusted_yaml,
@@ -83,12 +87,11 @@ def render_node(
     context = {"cluster": cluster, "member": member}
     meta = {"instance-id": member.instance_id, "local-hostname": member.name}
     network = compose_network_config(cluster.spec, member.plan)
-    keys = {} if secrets == Secrets.EMBED else collect_private_keys(cluster, member, pki)
     return NodeDocuments(
         cluster=cluster,
         member=member,
         secrets=secrets,
-        keys={PurePosixPath(path).name: text for path, text in keys.items()},
+        keys={PurePosixPath(key.path).name: key.encoded for key in keys},
         user_data=user_data,
         meta_data=templates.render_checked(
             "meta-data.yaml.j2", load_trusted_yaml, meta, meta=meta, **context

@@ -21,8 +21,13 @@ if TYPE_CHECKING:
     from jinja2 import Environment
 
 _SHIPPED = find_shipped_directory(TEMPLATES)
-#: All shipped files; a user's directory may replace any of them.
-NAMES = tuple(sorted(path.name for path in _SHIPPED.glob("*") if path.suffix in (".j2", ".py")))
+#: All shipped templates; a user's directory may replace any of them.
+NAMES = tuple(sorted(path.name for path in _SHIPPED.glob("*.j2")))
+#: The programs and scripts that imagegen 0.2.0 exported. See `old_programs`.
+_FROZEN = _SHIPPED / "frozen"
+OLD_PROGRAMS = tuple(
+    sorted(path.name for path in _FROZEN.iterdir() if path.suffix in (".j2", ".py"))
+)
 
 
 def format_yaml_text(value: str, indent: int) -> str:
@@ -70,13 +75,23 @@ class Templates:
             )
         problems = []
         for path in sorted(directory.iterdir()):
-            if path.name in NAMES:
+            if path.name in (*NAMES, *OLD_PROGRAMS):
                 self._replacements[path.name] = _read_text(path)
             elif path.name not in ("README.md", "__pycache__") and path.name[0] != ".":
                 message = "this is not the name of a template; the file would be ignored"
                 hint = f"rename or remove it; templates are: {', '.join(NAMES)}"
                 problems.append(Problem(where=str(path), what=message, hint=hint))
         raise_errors(problems)
+
+    @property
+    def replacements(self) -> Mapping[str, str]:
+        """Return the user's own files by their names."""
+        return self._replacements
+
+    @property
+    def has_old_programs(self) -> bool:
+        """Tell whether the user has a program of imagegen 0.2.0, so that members get that set."""
+        return any(name in self._replacements for name in OLD_PROGRAMS)
 
     def render(self, name: str, **values: object) -> str:
         """Render a template."""
@@ -104,7 +119,7 @@ class Templates:
         return text
 
     def text(self, name: str) -> str:
-        """Return a file of the set that is not a template."""
+        """Return a file of the set without rendering it."""
         return self._replacements[name] if name in self._replacements else read_shipped(name)
 
 
@@ -119,7 +134,7 @@ def _read_text(path: Path) -> str:
 @cache
 def read_shipped(name: str) -> str:
     """Return a file of the shipped set, even if the user replaces it."""
-    return _read_text(_SHIPPED / name)
+    return _read_text((_FROZEN if name in OLD_PROGRAMS else _SHIPPED) / name)
 
 
 @lru_cache(maxsize=4)

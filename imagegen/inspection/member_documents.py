@@ -21,9 +21,9 @@ from imagegen.base.problems import Problem
 from imagegen.base.values import frozen
 from imagegen.base.yaml import load_untrusted_mapping
 from imagegen.cluster.cluster import TOKEN_KEY
-from imagegen.documents import guest, guest_paths
+from imagegen.documents import guest, path_conflicts
+from imagegen.documents.contents import check_named_files
 from imagegen.documents.env_file import parse_env
-from imagegen.documents.guest_files import check_named_files
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id, format_id
 from imagegen.etcd.variable_combinations import check_settings
 from imagegen.etcd.variables import list_named_files
@@ -160,7 +160,7 @@ class MemberDocuments:
         config = self.config
         disk, install = config.get("data_disk"), config.get("install")
         data, wal = (_get_path(config, name) for name in ("data_dir", "wal_dir"))
-        written = list(guest_paths.list_written_paths(self.document))
+        written = list(path_conflicts.list_written_paths(self.document))
         own_files = config.get("files")
         if isinstance(own_files, dict):
             # The operator may write a file twice, but must not replace one of imagegen's.
@@ -168,16 +168,16 @@ class MemberDocuments:
             written = [entry for entry in written if entry.path in own_files] + [*others.values()]
         paths = (
             *written,
-            *guest_paths.list_firstboot_paths(
+            *path_conflicts.list_firstboot_paths(
                 data_directory=data or "",
                 wal_directory=wal,
                 mount_point=_get_path(disk, "mount_point"),
                 release=isinstance(install, dict) and bool(install.get("version")),
             ),
-            *guest_paths.list_system_paths(),
-            *guest_paths.list_mount_points(self.document),
+            *path_conflicts.list_system_paths(),
+            *path_conflicts.list_mount_points(self.document),
         )
-        for problem in guest_paths.find_path_conflicts(paths):
+        for problem in path_conflicts.find_path_conflicts(paths):
             yield replace(problem, where=self.where, hint=SPEC)
 
     def _find_firstboot_problems(self) -> Iterator[Problem]:

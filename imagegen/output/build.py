@@ -19,6 +19,7 @@ from imagegen.base.problems import (
 )
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
+from imagegen.documents.template_faults import check_templates
 from imagegen.documents.templates import Templates
 from imagegen.output.artifacts import (
     FileChanges,
@@ -110,6 +111,7 @@ def build_cluster(loaded: LoadedSpec, options: Options) -> BuiltCluster:
             *prepared.problems,
             *packaged.warnings,
             *unapplied,
+            *check_templates(templates),
             *check_member_programs(spec, build_record(cluster, record)),
             *check_served_software(cluster, prepared.pki, options.served),
             *collect_notes(loaded, options.now),

@@ -26,7 +26,7 @@ from imagegen.base.yaml import load_untrusted_mapping
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
-from imagegen.documents.guest_paths import TIMER_FILES
+from imagegen.documents.member_files import FileKind, MemberFile, Requires, list_member_files
 from imagegen.documents.output_names import CLIENT, get_member_folder
 from imagegen.documents.readback import parse_hosts, parse_unit
 from imagegen.media.encodings import WRITE_FILES, get_file_text
@@ -254,20 +254,21 @@ def _compare_file(
             old["files"], new["files"] = "old digests", f"new digests of {', '.join(changed)}"
         yield from _compare_values("first boot's ", old, new, ChangeEffect.IGNORED)
     else:
-        paths = cluster.credential_paths
-        restart = (paths.ca, paths.peer_ca, guest.ETCD_DROPIN, guest.ETCD_UNIT)
-        handshake = (paths.server, paths.peer, paths.server_key, paths.peer_key)
-        timers = (file.path for files in TIMER_FILES.values() for file in files)
-        effects = {
-            **dict.fromkeys(timers, ChangeEffect.APPLY),
-            **dict.fromkeys(restart, ChangeEffect.RESTART),
-            **dict.fromkeys(handshake, ChangeEffect.HANDSHAKE),
-        }
-        effect = effects.get(path, ChangeEffect.IGNORED)
-        if public or path in (*restart, *handshake):
+        file = next((file for file in list_member_files(cluster) if file.path == path), None)
+        effect = _describe_effect(file)
+        if public or (file and file.kind is FileKind.KEY):  # a private key is only named
             yield from _compare_texts(path, before, after, effect)
         else:
             yield _create_change(path, before and "(not shown)", after and "(not shown)", effect)
+
+
+def _describe_effect(file: MemberFile | None) -> ChangeEffect:
+    """Return how a changed file reaches running members. None stands for the operator's own."""
+    if file is None or file.requires is Requires.NEW_MACHINE:
+        return ChangeEffect.IGNORED
+    if file.requires is Requires.RESTART:
+        return ChangeEffect.RESTART
+    return ChangeEffect.APPLY if file.kind is FileKind.OTHER else ChangeEffect.HANDSHAKE
 
 
 def _index_files(config: Mapping[str, Any]) -> dict[str, dict[str, Any]]:

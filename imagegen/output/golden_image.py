@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from imagegen.base.package_files import export_files, find_shipped_directory
-from imagegen.documents.guest_files import ETCD_SERVICE
+from imagegen.documents.contents import ETCD_SERVICE
 from imagegen.documents.templates import Templates
 
 #: The user that Packer logs in as. The Packer files use and remove it.

@@ -24,8 +24,8 @@ from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
 from imagegen.documents.cloud_config import FOR_DEFAULT_USER, can_become_root
-from imagegen.documents.guest_files import check_named_files
-from imagegen.documents.guest_paths import (
+from imagegen.documents.contents import check_named_files
+from imagegen.documents.path_conflicts import (
     find_path_conflicts,
     list_guest_paths,
     list_user_data_paths,
@@ -49,6 +49,7 @@ from imagegen.targets.target import Exposure, choose_secrets_by_target, load_tar
 _BACKUP_HINTS = {
     "password_file": "create it, for example with `openssl rand -hex 32`",
     "environment_file": "write lines such as AWS_ACCESS_KEY_ID=...",
+    "ca_file": "save the certificate of the server's CA in this file",
     "ssh_key_file": "create a key without a passphrase: ssh-keygen -t ed25519 -N '' -f FILE",
 }
 

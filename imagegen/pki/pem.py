@@ -220,6 +220,11 @@ class CertificateFacts:
     sans: tuple[str, ...]
 
 
+def extract_certificates(text: str) -> str:
+    """Return only the certificates of a PEM text, without any text around them."""
+    return encode_certificates(parse_certificates(text))
+
+
 @lru_cache(maxsize=64)
 def describe_certificate(certificate_pem: str) -> CertificateFacts:
     """Return the main fields of the first certificate in a PEM text.

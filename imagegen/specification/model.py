@@ -850,6 +850,9 @@ class BackupPlan:
         kinds.LINE,
         "File with variables for restic, such as AWS_ACCESS_KEY_ID=..., one on each line.",
     )
+    ca_file: str | None = declare_setting(
+        kinds.LINE, "File with the CA of the repository's server, in PEM, if it has a private one."
+    )
     ssh_key_file: str | None = declare_setting(
         kinds.LINE, "Private SSH key for a repository that begins with `sftp:`."
     )

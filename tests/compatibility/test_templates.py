@@ -10,12 +10,15 @@ from pathlib import Path
 import pytest
 
 from imagegen import Options, Software, apply_settings, build_cluster, load_spec
-from imagegen.day2.upgrade import PROGRAMS, render_upgrade_script
-from imagegen.documents.script_programs import load_script_programs
+from imagegen.day2.old_scripts import UPGRADE_PROGRAMS as PROGRAMS
+from imagegen.day2.upgrade import render_upgrade_script
+from imagegen.documents import guest
+from imagegen.documents.old_programs import load_script_programs
+from imagegen.documents.template_faults import check_templates, find_template_faults
 from imagegen.documents.templates import Templates
 from imagegen.media.encodings import decode_file_content
-from tests.conftest import EXAMPLES, NOW
-from tests.documents.rendered import RENDERED, built, documents
+from tests.conftest import EXAMPLES, NOW, TEMPLATES
+from tests.documents.rendered import RENDERED, built, documents, files_of
 
 ALL_PROGRAMS = ("firstboot.py", *PROGRAMS)
 VERSIONS = sorted(Path(__file__).parent.glob("*/templates"))
@@ -40,7 +43,7 @@ def test_client_files_and_scripts_are_rendered(exported: Path, tmp_path: Path) -
         served=(Software.KUBEADM, Software.PATRONI),
     )  # fmt: skip
     loaded = load_spec(EXAMPLES / "smallest.yaml", now=NOW)
-    build_cluster(loaded, options)
+    assert any("no longer templates" in p.what for p in build_cluster(loaded, options).warnings)
     assert len(apply_settings(loaded, options).members) == 3
     cluster, _ = built("release")
     assert render_upgrade_script(cluster, cluster.members[0], Templates(exported)).data
@@ -59,3 +62,25 @@ def test_programs_of_scripts_find_each_other(
     for name, text in programs.items():
         (tmp_path / name).write_text(text)
     subprocess.run([sys.executable, "-c", "import upgrade"], cwd=tmp_path, check=True)
+
+
+def test_old_and_new_programs_are_never_mixed(exported: Path, tmp_path: Path) -> None:
+    """One exported script selects the whole old set; exported documents and units do not."""
+    for name, is_old in (("user-data.yaml.j2", False), ("upgrade.sh.j2", True)):
+        shutil.copy(exported / name, tmp_path)
+        program = files_of(documents("icc-etcd", templates=Templates(tmp_path)))[guest.PROGRAM]
+        assert ("imagegen/on_member" not in program["content"]) is is_old
+        assert any(check_templates(Templates(tmp_path))) is is_old
+
+
+def test_exported_files_with_known_faults_cause_warnings(exported: Path) -> None:
+    faulty = {"firstboot.py", "apply.sh.j2", "upgrade.sh.j2", "backup.py", "renew.py"}
+    faulty |= {"imagegen-backup.service.j2", "imagegen-renewal.service.j2"}
+    warned = {problem.where for problem in find_template_faults(Templates(exported))}
+    assert warned == faulty & {path.name for path in exported.iterdir()}
+
+
+def test_corrected_files_cause_no_warning_about_faults(tmp_path: Path) -> None:
+    for path in (*TEMPLATES.glob("*.j2"), *TEMPLATES.glob("frozen/*.*")):
+        shutil.copy(path, tmp_path)
+    assert list(find_template_faults(Templates(tmp_path))) == []

@@ -24,16 +24,17 @@ import pytest
 from cryptography import x509
 
 from imagegen.base.problems import ImagegenError, Problem, Severity
-from imagegen.day2 import delivery as rollout
 from imagegen.day2 import renew as renewal
 from imagegen.day2 import revoke as revocation
 from imagegen.day2 import rotate_ca as rotation
+from imagegen.day2 import scripts
 from imagegen.day2.apply import apply_settings
 from imagegen.day2.certificates import list_certificates
 from imagegen.day2.renew import RenewalRequest, plan_renewal, renew
 from imagegen.day2.revoke import plan_revocation, revoke
 from imagegen.day2.rotate_ca import plan_rotation, rotate_ca
-from imagegen.documents.firstboot_program import prepare_program
+from imagegen.documents import guest
+from imagegen.documents.program import join_program
 from imagegen.live.client import Caller
 from imagegen.live.errors import UnreachableError
 from imagegen.live.revocation_check import accepts_certificate
@@ -50,7 +51,7 @@ from imagegen.pki.pem import (
 )
 from imagegen.store import store as store_module
 from imagegen.store.store import Store
-from tests.conftest import EXAMPLES, NOW, TEMPLATES, require_program
+from tests.conftest import EXAMPLES, NOW, require_program
 from tests.first_boot.lab import Authority, Lab
 from tests.helpers.command import Run, tree
 from tests.helpers.releases import install_section
@@ -89,6 +90,11 @@ class Place:
 
     def script(self, kind: str, member: str = "small-1") -> str:
         return (self.folder / "out/small" / kind / member / "apply.sh").read_text()
+
+    def list_files(self, kind: str) -> list[dict[str, Any]]:
+        """Return the files that the first member's script installs."""
+        config = self.script(kind).partition("<<'END'\n")[2].partition("\nEND\n")[0]
+        return list(json.loads(config)["files"])
 
 
 @pytest.fixture
@@ -205,11 +211,9 @@ def test_new_keys_are_delivered_until_the_member_has_them(place, monkeypatch):
 def test_script_contains_the_whole_first_boot_program(place):
     """It needs every part, because it is unknown how the member was set up."""
     renew(place.loaded, place.options(), RenewalRequest())
-    [packed] = re.findall(
-        r'gzip -d >"\$new/firstboot.py"\n(.*?)END', place.script("renew"), re.DOTALL
-    )
-    program = gzip.decompress(base64.b64decode(packed)).decode()
-    assert program == prepare_program((TEMPLATES / "firstboot.py").read_text())
+    [entry] = [file for file in place.list_files("renew") if file["path"] == guest.PROGRAM]
+    program = gzip.decompress(base64.b64decode(entry["content"])).decode()
+    assert program == join_program("firstboot")
     assert "def take_keys(" in program
 
 
@@ -491,7 +495,7 @@ def test_rotation_step_by_step(tmp_path, layout, name):
     assert step() == (1, [signer, new], False)
     assert step(go_on=True) == (2, [new, old.serial_number], True)
     assert step() == (2, [new, old.serial_number], False)
-    assert "put_ca" not in place.script("rotate-ca")
+    assert "ca" not in [file["kind"] for file in place.list_files("rotate-ca")]
     assert step(go_on=True) == (3, [new], True)
     assert step(go_on=True) == (None, [new], True)
     assert place.pki.rotation is None
@@ -559,7 +563,7 @@ def test_rotations_that_are_refused(place):
 # --- killed runs --------------------------------------------------------------------------
 
 TRACED = {
-    module.__file__ for module in (renewal, revocation, rotation, rollout, artifacts, store_module)
+    module.__file__ for module in (renewal, revocation, rotation, scripts, artifacts, store_module)
 }
 
 
@@ -636,7 +640,7 @@ def test_killed_run_is_complete_or_had_no_effect(tmp_path, command):
         if not is_old:
             check_new_pki(command, old, pki)
         script = place.folder / "out/small" / kind / "small-1/apply.sh"
-        assert not script.exists() or script.read_text().endswith('say "done"\n')
+        assert not script.exists() or script.read_text().endswith(f"{join_program('apply')}END\n")
         if not is_old and kind == "rotate-ca":
             rotate_ca(place.loaded, place.options(), None)
             assert place.pki == pki
@@ -687,7 +691,7 @@ def test_expiring_cas_are_renewed_with_the_same_keys(tmp_path, layout):
             )
         crl = x509.load_pem_x509_crl(new.crl_pem.encode())
         assert crl.next_update_utc == now + timedelta(days=3650)
-        assert "replace_ca" in place.script("renew")
+        assert "ca" in [file["kind"] for file in place.list_files("renew")]
     assert serials_of(before, "backup") <= revoked(place).keys()
     # A second run signs nothing, but its scripts still contain the CAs.
     again = renew(place.loaded, place.options(now), RenewalRequest(before=0))

@@ -1,16 +1,16 @@
-"""Test imagegen.documents.firstboot_config: member.json and the parts of the program."""
+"""Test imagegen.documents.firstboot_config: member.json and the optional modules."""
 
 from __future__ import annotations
 
 import json
-import re
 
 import pytest
 
 from imagegen.documents import guest
-from imagegen.documents.firstboot_config import compose_firstboot_config, select_program_parts
+from imagegen.documents.firstboot_config import compose_firstboot_config, select_modules
+from imagegen.documents.program import join_program
 from imagegen.etcd.ids import format_id
-from tests.conftest import NOW, TEMPLATES, make_cluster
+from tests.conftest import NOW, make_cluster
 from tests.documents.rendered import built, documents, files_of
 from tests.specification.specs import PLAIN
 
@@ -48,40 +48,25 @@ def test_etcds_user_owns_the_private_files_in_its_settings():
     ]
 
 
-def test_a_member_gets_only_the_necessary_parts():
-    """Include each part's functions only for members that need it."""
-    source = (TEMPLATES / "firstboot.py").read_text()
-    functions = {
-        name: re.findall(r"^def (\w+)", text, re.MULTILINE)
-        for name, text in re.findall(
-            r"^# part (\w+).*?\n(.*?)^# end of part \1$", source, re.MULTILINE | re.DOTALL
-        )
-    }
-    assert all(functions.values())
-    everything = {"alone", "copies", "data_disk", "discs", "keys", "packages", "release"}
-    everything |= {"disk_order", "scrub", "second", "snapshot"}
-    assert functions.keys() == everything
+def test_a_member_gets_only_the_necessary_modules():
+    """Include each optional module only for members that need it."""
     needed = {
         ("icc-etcd", "embed"): {"packages"},
-        ("icc-etcd", "split"): {"discs", "keys", "packages"},
+        ("icc-etcd", "split"): {"keys", "packages"},
         ("icc-etcd", "external"): {"keys", "packages"},
-        ("release", "embed"): {"copies", "discs", "release"},
-        ("hardened", "split"): {"data_disk", "discs", "keys", "packages", "scrub"},
+        ("release", "embed"): {"release"},
+        ("hardened", "split"): {"data_disk", "keys", "packages", "scrub"},
     }
-    for (example, secrets), parts in needed.items():
+    for (example, secrets), modules in needed.items():
         program = files_of(documents(example, secrets=secrets))[guest.PROGRAM]["content"]
-        defined = set(re.findall(r"^def (\w+)", program, re.MULTILINE))
-        for name in everything:
-            assert (set(functions[name]) <= defined) is (name in parts), (example, secrets, name)
-            assert bool(set(functions[name]) & defined) is (name in parts)
+        assert program == join_program("firstboot", frozenset(modules))
+        assert ("def take_keys(" in program) is ("keys" in modules)
     config = json.loads(files_of(documents("icc-etcd"))[guest.CONFIG]["content"])
-    large = {"copies", "discs", "packages"}
-    assert select_program_parts({**config, "snapshot": {"file": "x"}}) == large | {"snapshot"}
+    assert select_modules({**config, "snapshot": {"file": "x"}}) == {"packages", "snapshot"}
     install = {**config["install"], "packages": [], "files": [{"package": "etcd-server=3.5.16-4"}]}
-    assert select_program_parts({**config, "install": install}) == large | {"release"}
-    assert select_program_parts({**config, "install": {**install, "files": []}}) == set()
-    assert select_program_parts({**config, "others": []}) == {"alone", "packages"}
-    assert select_program_parts({**config, "others": [{}]}) == {"second", "packages"}
+    assert select_modules({**config, "install": install}) == {"packages", "release"}
+    assert select_modules({**config, "install": {**install, "files": []}}) == set()
+    assert select_modules({**config, "others": []}) == {"alone", "packages"}
 
 
 @pytest.mark.parametrize(
@@ -98,4 +83,4 @@ def test_disks_whose_order_can_change(device, secrets, can_change):
     cluster = make_cluster(f"{PLAIN}data_disk: {{device: {device}}}\n")
     config = compose_firstboot_config(cluster, cluster.members[0], NOW, secrets)
     assert config["data_disk"].get("skip") == (config["keys"]["disk"] if can_change else None)
-    assert ("disk_order" in select_program_parts(config)) is can_change
+    assert ("disk_order" in select_modules(config)) is can_change

@@ -37,9 +37,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from imagegen.base.package_files import load_schema
+from imagegen.documents.program import join_program
 from tests.conftest import require_program
 
-FIRSTBOOT = Path(__file__).parents[2] / "cloud_init_templates" / "firstboot.py"
 PYTHON = os.environ.get("IMAGEGEN_GUEST_PYTHON", sys.executable)
 
 # Each member has its own address in 127.0.0.0/8. So the standard ports are always free, and tests
@@ -48,9 +48,9 @@ _net = itertools.count(os.getpid() % 150 * 256)
 
 
 def load_program() -> ModuleType:
-    """Load the first-boot program as a module, without writing bytecode next to the templates."""
+    """Load the first-boot program, as members get it, as a module."""
     module = ModuleType("firstboot")
-    exec(compile(FIRSTBOOT.read_text(encoding="utf-8"), FIRSTBOOT, "exec"), module.__dict__)
+    exec(join_program("firstboot"), module.__dict__)
     return module
 
 
@@ -139,7 +139,7 @@ class Member:
     folder: Path
     member_id: int
     others: list[Member] = field(default_factory=list)
-    program: Path = FIRSTBOOT
+    program: Path
 
     @property
     def peer_url(self) -> str:
@@ -371,6 +371,8 @@ class Lab:
         self.token = token or secrets.token_hex(8)
         self.peer_ca = Authority(folder, "peer")
         self.client_ca = Authority(folder, "client")
+        self.program = folder / "firstboot"
+        self.program.write_text(join_program("firstboot"))
         self.processes: list[subprocess.Popen[bytes]] = []
         net = next(_net)
         addresses = [f"127.{64 + net // 256}.{net % 256}.{i}" for i in range(1, size + 1)]
@@ -389,7 +391,14 @@ class Lab:
         (folder / "console").touch()
         (folder / "bin").mkdir()
         member_id = id_of(f"https://{address}:2380".encode(), self.token.encode())
-        member = Member(lab=self, name=name, address=address, folder=folder, member_id=member_id)
+        member = Member(
+            lab=self,
+            name=name,
+            address=address,
+            folder=folder,
+            member_id=member_id,
+            program=self.program,
+        )
         member.unit()
         member.stand_in(
             "systemctl",

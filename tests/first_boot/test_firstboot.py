@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import errno
 import hashlib
 import json
@@ -13,7 +12,6 @@ import socket
 import ssl
 import stat
 import subprocess
-import sys
 import tarfile
 import threading
 import time
@@ -26,12 +24,11 @@ from typing import Any
 import pytest
 import yaml
 
-from imagegen.documents.firstboot_program import prepare_program
+from imagegen.documents.program import join_program
 from imagegen.live.client import Caller, MemberClient
 from imagegen.live.errors import RefusedError
 from tests.conftest import require_program
 from tests.first_boot.lab import (
-    FIRSTBOOT,
     Authority,
     Lab,
     Member,
@@ -45,22 +42,6 @@ from tests.helpers.releases import archive, elf, real_archive, sha256, web_serve
 
 # Exit statuses with a special meaning for systemd (systemd.service, ExecCondition).
 REFUSED, FAILED = 1, 255
-
-
-def test_it_runs_on_every_guest() -> None:
-    """Use only the standard library and the syntax of Python 3.10."""
-    tree = ast.parse(FIRSTBOOT.read_text(), feature_version=(3, 10))
-    names = {
-        name.split(".")[0]
-        for node in ast.walk(tree)
-        if isinstance(node, ast.Import | ast.ImportFrom)
-        for name in (
-            [node.module] if isinstance(node, ast.ImportFrom) else [a.name for a in node.names]
-        )
-        if name
-    }
-    assert names <= sys.stdlib_module_names
-    assert FIRSTBOOT.stat().st_mode & stat.S_IXUSR
 
 
 # --- steps of `run` -------------------------------------------------------------------------
@@ -698,7 +679,7 @@ def test_a_disk_with_other_data_is_not_changed(
 def test_data_without_a_signature(alone: Member, disk: Path) -> None:
     """Do not format a disk that has data without a signature; the hint can erase it."""
     with tarfile.open(disk, "w") as archive:
-        archive.add(FIRSTBOOT, "firstboot.py")
+        archive.add(__file__, "firstboot.py")
     data = disk.read_bytes()
     for content in (data + bytes(4 << 20), bytes(3 << 20) + b"x" * (1 << 20)):
         disk.write_bytes(content)
@@ -870,7 +851,8 @@ def test_backup_secrets_from_a_disk(
     disk = tmp_path / "disk"
     disk.mkdir()
     (disk / "backup-password").write_text("correct horse\n")
-    assert firstboot.copy_keys(tmp_path / "sr0", [], disk) == problem
+    (disk / "key.pem").write_text("key\n")
+    assert firstboot.copy_keys(tmp_path / "sr0", [("", tmp_path / "key.pem")], disk) == problem
     copy = tmp_path / "backup-password"
     assert copy.exists() == (not problem)
     assert problem or stat.S_IMODE(copy.stat().st_mode) == 0o600
@@ -968,14 +950,9 @@ def test_start_enables_the_unit(alone: Member) -> None:
     assert str(link.readlink()) == "/lib/systemd/system/etcd.service"
 
 
-def test_a_program_without_unnecessary_parts(
-    alone: Member, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Run the program without the parts that most members do not need."""
-    program = alone.folder / "firstboot"
-    program.write_text(prepare_program(FIRSTBOOT.read_text(), frozenset()))
-    monkeypatch.setattr("tests.first_boot.lab.FIRSTBOOT", program)
-    assert "def take_keys" not in program.read_text()
+def test_a_program_without_optional_modules(alone: Member) -> None:
+    """Run the program without the modules that only some members need."""
+    alone.program.write_text(join_program("firstboot", frozenset()))
     alone.lab.form(alone)
     alone.unit(ActiveState="active")
     assert alone.run().wait(30) == 0
@@ -1433,7 +1410,7 @@ def test_the_operator_can_skip_a_machine_that_will_never_start(lab: Lab) -> None
     boots = [member.boot() for member in (first, second)]
     for member in (first, second):
         eventually(lambda member=member: waits_for(member, absent))
-    assert f"firstboot.py without {absent.name}" in first.result["hint"]
+    assert f"firstboot without {absent.name}" in first.result["hint"]
     status, output = without(first, "stranger")
     assert status == 1
     assert "no: " in output

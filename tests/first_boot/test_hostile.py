@@ -15,6 +15,7 @@ from types import ModuleType
 
 import pytest
 
+from imagegen.documents.program import join_program
 from tests.conftest import require_program
 from tests.first_boot.lab import Authority, Lab, Member, run_until
 
@@ -24,7 +25,8 @@ NOBODY = 65534
 
 def test_a_key_is_never_readable_for_others(tmp_path: Path) -> None:
     """Create a key with mode 0600 at once, even after an interrupted run."""
-    program = Path(__file__).parents[2] / "cloud_init_templates/firstboot.py"
+    program = tmp_path / "firstboot"
+    program.write_text(join_program("firstboot"))
     key = tmp_path / "peer-key.pem"
     (tmp_path / ".peer-key.pem.new").write_text("left over, for everybody")
     code = (

@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import require_namespace, require_program
-from tests.first_boot.lab import FIRSTBOOT, PYTHON, Lab, Member, eventually
+from tests.first_boot.lab import PYTHON, Lab, Member, eventually
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="only root makes network namespaces")
 REFUSED = 1
-LOOK = f"import runpy; print(runpy.run_path({str(FIRSTBOOT)!r})['find_twin_at']('10.9.0.1'))"
+LOOK = "import runpy, sys; print(runpy.run_path(sys.argv[1])['find_twin_at']('10.9.0.1'))"
 
 
 class Namespace:
@@ -92,7 +92,7 @@ class Wire(Lab):
         """Search for twins on several machines at the same time, and return the results."""
         looks = [
             subprocess.Popen(
-                self.space(member).inside(PYTHON, "-c", LOOK),
+                self.space(member).inside(PYTHON, "-c", LOOK, str(member.program)),
                 stdout=subprocess.PIPE,
                 text=True,
             )

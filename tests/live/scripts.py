@@ -10,8 +10,9 @@ from pathlib import Path
 import yaml
 
 from imagegen.base.yaml import LOADER
-from imagegen.day2.delivery import Delivery
+from imagegen.day2.member_update import MemberUpdate
 from imagegen.documents import guest
+from imagegen.documents.member_files import FileKind
 from imagegen.etcd.advisories import ALARMS_SKIP_CHECKS
 from imagegen.etcd.versions import Version
 from imagegen.inspection.seed.write_files import decode_content
@@ -39,7 +40,7 @@ def restart(cluster: Simulated, server: Server) -> None:
     cluster.pass_time(10)
 
 
-def run_script(cluster: Simulated, server: Server, script: Delivery | Version) -> str:
+def run_script(cluster: Simulated, server: Server, script: MemberUpdate | Version) -> str:
     """Install what a script contains: files and settings, or a release of etcd.
 
     Return the reason if it refuses to restart etcd, or if etcd is unhealthy afterwards.
@@ -50,17 +51,16 @@ def run_script(cluster: Simulated, server: Server, script: Delivery | Version) -
         server.version = str(script)
         restart(cluster, server)
         return find_failure(cluster, server)
-    files = server.files | {
-        pair.certificate_path: pair.certificate_pem.encode() for pair in script.pairs
-    }
-    cas = {ca.path: ca.certificate_pem.encode() for ca in script.cas}
+    new = script.render_files()
+    files = server.files | {f.path: f.data for f in new if f.file.kind is FileKind.CERTIFICATE}
+    cas = {item.path: item.data for item in new if item.file.kind is FileKind.CA}
     settings = {k: v for k, v in (server.settings | script.settings).items() if v}
     old_cas = (server.read_certificate(f"ETCD_{role}TRUSTED_CA_FILE") for role in ("", "PEER_"))
     has_expired = bool(cas) and not all(is_trusted(ca, ca) for ca in old_cas)
     must_restart = (
         settings != server.settings
         or any(files[path] != content for path, content in cas.items())
-        or any(pair.new_key_pem for pair in script.pairs)
+        or FileKind.KEY in script.kinds
     )
     reason = find_restart_risk(cluster, server) if must_restart and not has_expired else ""
     if reason:

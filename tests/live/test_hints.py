@@ -24,7 +24,8 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli.entry import app
 from imagegen.cli.output import print_problems
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2.delivery import Delivery, write_deliveries
+from imagegen.day2.member_update import MemberUpdate
+from imagegen.day2.scripts import write_scripts
 from imagegen.day2.upgrade import render_upgrade_script
 from imagegen.etcd.quota import DEFAULT_QUOTA
 from imagegen.etcd.versions import Version
@@ -70,7 +71,7 @@ class Operator:
     lost: set[str] = field(default_factory=set)
     log: list[str] = field(default_factory=list)
     #: The scripts of the last command, by member.
-    scripts: dict[str, Delivery | Version] = field(default_factory=dict)
+    scripts: dict[str, MemberUpdate | Version] = field(default_factory=dict)
 
     @property
     def spec(self) -> Path:
@@ -113,9 +114,9 @@ class Operator:
         """Let commands ask the simulated cluster, and remember the scripts that they write."""
         self.scripts.clear()
 
-        def write(cluster: Cluster, deliveries: Any, *arguments: Any) -> Any:
-            self.scripts |= {delivery.member.name: delivery for delivery in deliveries}
-            return write_deliveries(cluster, self.scripts.values(), *arguments)
+        def write(updates: Any, *arguments: Any) -> Any:
+            self.scripts |= {update.sources.member.name: update for update in updates}
+            return write_scripts(self.scripts.values(), *arguments)
 
         def render(cluster: Cluster, member: Any, *arguments: Any) -> Any:
             self.scripts[member.name] = cluster.spec.etcd_release or NEWEST
@@ -135,7 +136,7 @@ class Operator:
         caller = caller_for(self.cluster)
         for module in ("member", "snapshot", "status", "upgrade"):
             self.monkeypatch.setattr(f"imagegen.cli.{module}.choose_caller", lambda *_: caller)
-        self.monkeypatch.setattr("imagegen.day2.delivery.write_deliveries", write)
+        self.monkeypatch.setattr("imagegen.day2.scripts.write_scripts", write)
         self.monkeypatch.setattr("imagegen.day2.upgrade.render_upgrade_script", render)
         old_cluster = "imagegen.day2.old_cluster_check.fetch_all_certificates"
         self.monkeypatch.setattr(old_cluster, fetch_all_certificates)

@@ -113,7 +113,7 @@ def test_a_setting_gets_its_new_name(etcd: str, tmp_path: Path) -> None:
         first = lab.members[0]
         script = tmp_path / "out/small/apply" / first.name / "apply.sh"
         leaves_it = script.with_name("leaves-it.sh")
-        leaves_it.write_text(script.read_text().replace(f"\nset_variable {check}", "\n:"))
+        leaves_it.write_text(script.read_text().replace(f'"{check}": ""', '"ETCD_OTHER": ""'))
         failed = first.run("sh", str(leaves_it))
         assert "with the previous settings" in failed.stdout
         assert "cannot specify both flags: --experimental-initial-corrupt-check" in failed.stderr

@@ -51,6 +51,14 @@ def test_user_backup_cannot_run_code_as_root(cluster: Lab) -> None:
     assert not (member.folder / MARK.lstrip("/")).exists()
 
 
+def test_user_etcd_cannot_run_code_as_root(cluster: Lab) -> None:
+    """The start check runs as root, with the home directory of etcd's user."""
+    member = cluster.members[0]
+    plant_module(member, "/var/lib/etcd", "etcd")
+    sh(member, "systemctl restart etcd")
+    assert not (member.folder / MARK.lstrip("/")).exists()
+
+
 def test_user_backup_cannot_publish_a_file_of_root(cluster: Lab) -> None:
     member = cluster.members[0]
     create_victim(member)

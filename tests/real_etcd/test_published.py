@@ -93,7 +93,7 @@ def test_certificates_renew_for_a_dozen_lifetimes(etcd, tmp_path):
             shutil.copy(lab.client / f"writer{part}.pem", lab.client / f"client{part}.pem")
         for member in lab.members:  # within ten seconds instead of a day
             program = member.folder / guest.RENEWAL_PROGRAM.lstrip("/")
-            program.write_text(program.read_text().replace("DAY = 24 * 3600", "DAY = 10"))
+            program.write_text(program.read_text().replace("DAY=24*3600", "DAY=10"))
         formation = [len(member.log) for member in lab.members]
         with lab.written_to() as writer:
             for number in range(ROUNDS):

@@ -17,10 +17,9 @@ import pytest
 import yaml
 
 from imagegen.documents import guest
-from imagegen.documents.firstboot_program import COMMENTED, prepare_program
-from imagegen.documents.templates import Templates
+from imagegen.documents.program import join_program
 from imagegen.pki.pem import parse_certificates
-from tests.conftest import EXAMPLES, ROOT
+from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.fixtures.older import FIXTURES, VERSIONS
 
 from .lab import PATH, Lab, Member, build, eventually, formed, lab_of, require_lab
@@ -67,20 +66,20 @@ class Cluster:
         *arguments: str,
         script_of: Member | None = None,
         host: str | None = None,
-        path: str = PATH,
+        wrapper: tuple[str, ...] = (),
     ) -> subprocess.CompletedProcess[str]:
         """Run a member's script on it as root; the test restarts etcd instead of systemd."""
         output = self.folder / "out" / self.lab.manifest["cluster"]
         script = output / kind / (script_of or member).name / "apply.sh"
         wish = member.folder / "restart"
         restart = f"touch {wish}; while [ -e {wish} ]; do sleep 0.1; done"
-        run = 'hostname "$1"; shift; IMAGEGEN_RESTART=$1; shift; export IMAGEGEN_RESTART; sh "$@"'
+        run = 'hostname "$1"; shift; IMAGEGEN_RESTART=$1; shift; export IMAGEGEN_RESTART; "$@"'
         command = member.inside(
             *("unshare", "--uts", "sh", "-c", run, "sh"),
-            *(host or member.name, restart, str(script), *arguments),
+            *(host or member.name, restart, *wrapper, "sh", str(script), *arguments),
         )
         with subprocess.Popen(
-            command, env={"PATH": path}, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+            command, env={"PATH": PATH}, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
         ) as process:
             end = time.monotonic() + 150
             # In this thread, because the kernel kills etcd together with the thread that started
@@ -255,7 +254,7 @@ def test_scripts_update_an_older_first_boot_program(etcd, version, tmp_path):
 
         cluster.imagegen("certs", "renew", "cluster.yaml")
         assert f"replaced {guest.PROGRAM}" in cluster.apply(member, "renew").stdout
-        assert program.read_text() == prepare_program(Templates().text(COMMENTED))
+        assert program.read_text() == join_program("firstboot")
         assert member.running
         member.stop()
         member.boot()
@@ -268,18 +267,11 @@ def cut_off_everywhere(cluster: Cluster, member: Member) -> None:
     cut = 0
     while True:
         cut += 1
-        folder = member.folder / "bin"
-        folder.mkdir(exist_ok=True)  # first on the script's PATH
-        (folder / "left").write_text(str(cut))
-        (folder / "mv").write_text(
-            f"""#!/bin/sh
-left=$(($(cat {folder}/left) - 1)); echo $left >{folder}/left
-[ $left -gt 0 ] || kill -9 $PPID
-exec /bin/mv "$@"
-"""
+        renames = "/^rename"
+        kill = (f"--trace={renames}", f"--inject={renames}:error=EIO:signal=KILL:when={cut}")
+        run = cluster.apply(
+            member, "renew", wrapper=(require_program("strace"), "-o/dev/null", *kill)
         )
-        (folder / "mv").chmod(0o755)
-        run = cluster.apply(member, "renew", path=f"{folder}:{PATH}")
         match = (
             f'[ "$(openssl x509 -in {certificate} -noout -pubkey)" = '
             f'"$(openssl pkey -in {key} -pubout)" ]'
@@ -287,7 +279,7 @@ exec /bin/mv "$@"
         assert member.run("sh", "-c", match).returncode == 0, f"cut {cut}"
         if run.returncode == 0:
             break
-        assert run.returncode == 137, run.stderr
+        assert run.returncode in (-9, 137), run.stderr
     assert cut > 3
 
 
@@ -387,7 +379,9 @@ def test_an_older_store_cannot_restore_a_replaced_ca(etcd, tmp_path):
         cluster.rotate("--next")
         cluster.apply_all("rotate-ca")
         assert ": replaced" in cluster.rotate("--next")
-        assert "CA rotation" in is_refused(last)
+        refusal = is_refused(last)
+        assert "older than the cluster" in refusal
+        assert "FORCE" not in refusal
         cluster.imagegen("certs", "renew", "cluster.yaml")
         cluster.apply_all("renew")
 

@@ -134,7 +134,7 @@ class Cluster:
         command = member.inside("sh", str(self.script(member.name)))
         with subprocess.Popen(command, env={"PATH": PATH}, stdout=subprocess.DEVNULL):
             eventually(lambda: when(member), what, seconds=120)
-            member.run("pkill", "-TERM", "-f", "upgrade.py")
+            member.run("pkill", "-TERM", "-f", "python3 -I - ")
 
     def versions(self) -> list[str]:
         """Return the version that each member reports."""
@@ -197,8 +197,8 @@ def test_member_by_member_and_back(etcd, releases, tmp_path):
 
         with cluster.lab.written_to():
             # An unreadable WAL causes a snapshot too, if the minor version changes.
-            line = "        last = find_last_snapshot(config)\n"
-            with cluster.changed_script(first, line, "        raise LookupError\n"):
+            line = "\tlast=find_last_snapshot(config)\n"
+            with cluster.changed_script(first, line, "\traise LookupError\n"):
                 output = cluster.apply(first)
             assert ("cannot check the WAL" in output) is (old_minor != new_minor)
             assert ("has taken a snapshot" in output) is (old_minor != new_minor)
@@ -312,7 +312,7 @@ def test_members_marked_as_removed(releases, tmp_path, is_marked):
     with running(tmp_path, releases, "3.4") as cluster:
         for member in cluster.in_order(cluster.plan("3.5.35")):
             with cluster.changed_script(
-                member, " prepare_wal(etcd, running, release)\n", " pass\n"
+                member, "\tprepare_wal(etcd,running,release)\n", "\tpass\n"
             ):
                 cluster.apply(member)
         cluster.plan("3.6")
@@ -477,7 +477,7 @@ def refused_without_a_snapshot(cluster: Cluster, member: Booted, words: str) -> 
     """Report a release that cannot read the WAL, and return to the previous one."""
     runs = member.ask("/version")["etcdserver"]
     began = time.monotonic()
-    with cluster.changed_script(member, " prepare_wal(etcd, running, release)\n", " pass\n"):
+    with cluster.changed_script(member, "\tprepare_wal(etcd,running,release)\n", "\tpass\n"):
         output = cluster.apply(member, status=1)
     assert time.monotonic() - began < 40
     assert words in output

@@ -139,8 +139,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item, unit in units.items():
         item.add_marker(pytest.mark.xdist_group(" ".join(unit)))
     left_out = [item for item, unit in units.items() if unit not in running]
+    left_out += [item for item in items if day and item.get_closest_marker("full")]
     config.hook.pytest_deselected(items=left_out)
-    items[:] = [item for item in items if units.get(item) in {None, *running}]
+    deselected = set(left_out)
+    items[:] = [item for item in items if item not in deselected]
     # The longest first; at the end, one process would run them alone for minutes.
     items.sort(key=lambda item: item.path.name != "test_upgrade.py")
 

@@ -1,0 +1,86 @@
+"""Describe an update of a running member: some files of its list, and etcd's settings."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import field, replace
+from pathlib import PurePosixPath
+
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import format_url_host
+from imagegen.documents import guest
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import (
+    TIMER_SECTIONS,
+    FileKind,
+    MemberFile,
+    RenderedFile,
+    Requires,
+    list_member_files,
+    render_member_files,
+)
+from imagegen.pki import pem
+
+
+@frozen
+class MemberUpdate:
+    """What one script brings to a member. It also updates the member's first-boot program."""
+
+    purpose: str
+    sources: Sources
+    #: The kinds of files to install.
+    kinds: Collection[FileKind] = ()
+    #: An empty value removes the setting.
+    settings: Mapping[str, str] = field(default_factory=dict)
+    #: Every setting that the spec determines, so that the script can report all others.
+    known_settings: tuple[str, ...] = ()
+    #: Whether the member gets the timers of the spec, and loses all others.
+    has_timers: bool = False
+
+    def render_files(self) -> list[RenderedFile]:
+        """Return the files to install. Certificates lose any text around them."""
+        files = render_member_files(replace(self.sources, is_running=True), self._includes)
+        return [
+            replace(item, data=pem.extract_certificates(item.encoded).encode())
+            if item.file.kind in (FileKind.CA, FileKind.CERTIFICATE)
+            else item
+            for item in files
+        ]
+
+    def _includes(self, file: MemberFile) -> bool:
+        is_timer = self.has_timers and file.section in TIMER_SECTIONS
+        return file.kind in self.kinds or is_timer or file.path == guest.PROGRAM
+
+    def list_obsolete_paths(self, files: Collection[RenderedFile]) -> list[str]:
+        """Return the files of timers that are not among those to install."""
+        if not self.has_timers:
+            return []
+        cluster, kept = self.sources.cluster, {item.path for item in files}
+        paths = [file.path for file in list_member_files(cluster) if file.section in TIMER_SECTIONS]
+        # Prometheus would raise alerts for the old metrics of a removed timer.
+        removed = (section for section in TIMER_SECTIONS if not getattr(cluster.spec, section))
+        paths += (f"{guest.METRICS}/imagegen_{section}.prom" for section in removed)
+        return [path for path in paths if path not in kept]
+
+    def may_restart(self, files: Collection[RenderedFile]) -> bool:
+        """Tell whether the script may restart etcd. The first CRL also needs a restart."""
+        return bool(self.settings) or any(
+            item.file.requires is Requires.RESTART or item.file.kind in (FileKind.KEY, FileKind.CRL)
+            for item in files
+        )
+
+    def list_served_urls(self, certificate: str) -> dict[str, str]:
+        """Return the URLs at which etcd presents a certificate, by the role of their clients."""
+        member, paths = self.sources.member, self.sources.cluster.credential_paths
+        # The script connects from the member itself, which may not reach its public address.
+        client_url = f"https://{format_url_host(member.own_addresses[-1])}:{member.client_port}"
+        ports = (("client", paths.server, client_url), ("peer", paths.peer, member.own_peer_url))
+        return {role: url for role, path, url in ports if path == certificate}
+
+    def name_beside(self, file: MemberFile) -> str:
+        """Return the name of a secret next to the script. Keys are named as in the store."""
+        cluster = self.sources.cluster
+        if file.kind is not FileKind.KEY:
+            return PurePosixPath(file.path).name
+        role = "server" if file.path == cluster.credential_paths.server_key else "peer"
+        return pem.name_key_file("member" if cluster.one_credential else role)

@@ -1,0 +1,275 @@
+"""Render the contents of the files in `member_files`, except those of backups and renewal."""
+
+from __future__ import annotations
+
+import base64
+import posixpath
+from collections.abc import Iterator, Mapping
+from dataclasses import field
+from types import SimpleNamespace
+from typing import TYPE_CHECKING
+
+from cryptography import x509
+
+from imagegen.base.problems import Problem, create_warning
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Cluster, Member
+from imagegen.documents import guest
+from imagegen.documents.env_file import parse_env
+from imagegen.documents.program import join_program
+from imagegen.documents.readback import parse_hosts, parse_unit
+from imagegen.documents.templates import Templates
+from imagegen.etcd.variables import list_named_files
+from imagegen.pki.pem import convert_crl_to_der
+from imagegen.specification.model import AptSource, DataDisk
+from imagegen.specification.secrets import Secrets
+
+if TYPE_CHECKING:
+    from imagegen.pki.model import Pki
+
+#: Values for the unit of an upstream release.
+ETCD_SERVICE = {
+    "etcd": guest.ETCD,
+    "user": guest.ETCD_USER,
+    "settings": guest.ETCD_DEFAULTS,
+}
+
+
+@frozen
+class MachineSources:
+    """What the files of one member are rendered from, except those with certificates and keys."""
+
+    cluster: Cluster
+    member: Member
+    templates: Templates
+    #: How the member receives its private keys: a value of :class:`Secrets`.
+    secrets: str = Secrets.EMBED
+
+    @property
+    def embeds_keys(self) -> bool:
+        """Tell whether user-data contains the member's secrets."""
+        return self.secrets == Secrets.EMBED
+
+
+@frozen
+class Sources(MachineSources):
+    """Everything that the files of one member are rendered from."""
+
+    pki: Pki = field(repr=False)
+    #: Whether the files are for a running member. It is unknown how that member was set up.
+    is_running: bool = False
+    #: The contents of the files that user-data writes before member.json, by their paths.
+    written: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+
+
+def render_credential(part: str, sources: Sources) -> str | None:
+    """Return a certificate, key or CA, by its name in `Cluster.credential_paths`."""
+    pki = sources.pki
+    own = pki.members[sources.member.name]
+    return {
+        "ca": pki.ca.certificate_pem,
+        "server": own.server.certificate_pem,
+        "server_key": own.server.key_pem,
+        "peer_ca": pki.peer_ca.certificate_pem,
+        "peer": own.peer.certificate_pem,
+        "peer_key": own.peer.key_pem,
+        "token_key": pki.token_key,
+    }[part]
+
+
+def render_crl(role: str, sources: Sources) -> bytes | None:
+    """Return the CRL for clients or peers in the format that etcd reads, if the store has it."""
+    crl = sources.pki.peer_crl_pem if role == "peer" else sources.pki.crl_pem
+    return convert_crl_to_der(crl) if crl else None
+
+
+def render_command(entry: str, sources: Sources) -> str:
+    """Return the program that a timer starts, by its entry point in `imagegen.on_member`."""
+    if sources.templates.has_old_programs:
+        return sources.templates.text({"backup": "backup.py", "renewal": "renew.py"}[entry])
+    return join_program(entry)
+
+
+def compose_etcd_settings(cluster: Cluster, member: Member, pki: Pki) -> Mapping[str, str]:
+    """Return a member's ETCD_ variables, including the CRLs that exist."""
+    return cluster.settings(
+        member,
+        pki.peer_common_name,
+        crl=pki.crl_pem is not None,
+        peer_crl=pki.peer_crl_pem is not None,
+    )
+
+
+def check_named_files(settings: Mapping[str, str], files: Mapping[str, str]) -> Iterator[Problem]:
+    """Yield a problem for each file in etcd's settings that is missing or an invalid CRL.
+
+    ``files`` has the contents of ``write_files``, as `get_file_text` returns them. A missing file
+    is only a warning, because the image can contain it.
+    """
+    for name, path in list_named_files(settings):
+        if path not in files:
+            yield create_warning(
+                name,
+                f"{path} is not in write_files; without this file, etcd does not work",
+                "add it to extra_user_data.write_files, unless your image contains it",
+            )
+        elif name.endswith("_CRL_FILE") and files[path] and not _is_crl(files[path]):
+            yield Problem(
+                where=name,
+                what=f"{path} is not a CRL in DER format; etcd 3.6 or newer rejects all clients",
+                hint="set `encoding: b64` and use the output of this command as the content: "
+                "openssl crl -in CRL.pem -outform DER | base64 -w0",
+            )
+
+
+def _is_crl(encoded: str) -> bool:
+    try:
+        x509.load_der_x509_crl(base64.b64decode(encoded))
+    except ValueError:
+        return False
+    return True
+
+
+def render_settings(sources: Sources) -> str:
+    """Return /etc/default/etcd."""
+    cluster, member = sources.cluster, sources.member
+    settings = compose_etcd_settings(cluster, member, sources.pki)
+    return sources.templates.render_checked(
+        "etcd.env.j2", parse_env, settings, cluster=cluster, member=member, settings=settings
+    )
+
+
+def render_hosts(sources: Sources) -> str:
+    """Return /etc/hosts."""
+    cluster, member = sources.cluster, sources.member
+    hosts = _list_hosts(cluster, member)
+    lines = {f"{address} {name}": None for address, names in hosts for name in names}
+    return sources.templates.render_checked(
+        "hosts.j2", parse_hosts, lines, cluster=cluster, member=member, hosts=hosts
+    )
+
+
+def render_apt_source(source: AptSource, _: Sources) -> str:
+    """Return a package source's deb822 entry. cloud-init's `apt.sources` would need gnupg."""
+    fields = {
+        "Types": "deb",
+        "URIs": source.uri,
+        "Suites": source.suite,
+        "Components": " ".join(source.components),
+        "Signed-By": guest.get_apt_key_path(source.name),
+    }
+    return "".join(f"{name}: {value}\n" for name, value in fields.items() if value)
+
+
+def render_apt_key(source: AptSource, _: Sources) -> str:
+    """Return the key of a package source."""
+    return source.key
+
+
+def render_firstboot_unit(sources: Sources) -> str | None:
+    """Return the unit that runs the first-boot program, if the member has it."""
+    if sources.cluster.spec.is_plain:
+        return None
+    required = {
+        "Unit/ConditionPathExists": f"!{guest.get_finished_path(sources.member.instance_id)}",
+        "Service/ExecStart": f"{guest.PROGRAM} run",
+    }
+    return _render_unit(sources, "imagegen-firstboot.service.j2", required)
+
+
+def render_etcd_dropin(sources: MachineSources, *, of_release: bool = False) -> str:
+    """Return imagegen's settings for etcd's unit; with ``of_release``, for that of a release."""
+    spec = sources.cluster.spec
+    required = {
+        "Unit/ConditionPathExists": get_gate(sources.cluster),
+        "Service/TimeoutStartSec": "infinity",
+    }
+    if not spec.is_plain:
+        required["Service/ExecCondition"] = f"+{guest.PROGRAM} start-check"
+    if spec.data_disk:
+        required["Unit/RequiresMountsFor"] = spec.data_disk.mount_point
+    return _render_unit(sources, "etcd-dropin.conf.j2", required, of_release=of_release)
+
+
+def render_keys_unit(sources: Sources) -> str | None:
+    """Return the unit that waits for private keys, unless user-data contains them."""
+    if sources.embeds_keys:
+        return None
+    required = {"Path/Unit": guest.FIRSTBOOT_UNIT.rpartition("/")[2]}
+    return _render_unit(sources, "imagegen-keys.path.j2", required)
+
+
+def render_etcd_unit(sources: MachineSources) -> str:
+    """Return the unit for an upstream release of etcd."""
+    required = {
+        "Service/Type": "notify",
+        "Service/User": guest.ETCD_USER,
+        "Service/EnvironmentFile": f"-{guest.ETCD_DEFAULTS}",
+        "Service/ExecStart": guest.ETCD,
+    }
+    return _render_unit(sources, "etcd.service.j2", required, of_release=True)
+
+
+def render_mount_unit(disk: DataDisk, sources: Sources) -> str:
+    """Return the unit that mounts the data disk."""
+    required = {"Mount/What": f"/dev/disk/by-label/{disk.label}", "Mount/Where": disk.mount_point}
+    return _render_unit(sources, "data-disk.mount.j2", required)
+
+
+def _render_unit(
+    sources: MachineSources, template: str, required: Mapping[str, str], *, of_release: bool = False
+) -> str:
+    """Render a unit of etcd or first boot. All their templates get the same variables."""
+    cluster, member = sources.cluster, sources.member
+    of_release = of_release or cluster.spec.install.release_version is not None
+    program = "" if cluster.spec.is_plain else guest.PROGRAM
+    return sources.templates.render_checked(
+        template,
+        parse_unit,
+        required,
+        cluster=cluster,
+        member=member,
+        disk=cluster.spec.data_disk,
+        finished=guest.get_finished_path(member.instance_id),
+        keys=_list_key_paths(cluster, member, sources.secrets),
+        guest=SimpleNamespace(gate=get_gate(cluster), program=program, **ETCD_SERVICE),
+        written=_list_written_directories(cluster, of_release=of_release),
+    )
+
+
+def get_gate(cluster: Cluster) -> str:
+    """Return the path without which etcd does not start, because its configuration is incomplete.
+
+    Without the first-boot program, it is the private key that cloud-init writes last.
+    """
+    return cluster.credential_paths.peer_key if cluster.spec.is_plain else guest.GATE
+
+
+def _list_written_directories(cluster: Cluster, *, of_release: bool) -> list[str]:
+    """Return the directories that etcd writes to, if its unit makes all others read-only."""
+    if cluster.spec.install.pinned_packages and not of_release:
+        return []
+    data, log = cluster.data_directory, cluster.spec.etcd.wal_directory
+    # etcd creates the WAL next to its final path, and so needs the parent directory.
+    return list(dict.fromkeys((data, posixpath.dirname(log)) if log else (data,)))
+
+
+def _list_key_paths(cluster: Cluster, member: Member, secrets: str) -> list[str]:
+    """Return the paths that appear on the member when its private keys arrive."""
+    if secrets == Secrets.SPLIT:
+        return [f"/dev/disk/by-label/{guest.get_keys_label(member.instance_id)}"]
+    paths = cluster.credential_paths
+    return list(dict.fromkeys((paths.server_key, paths.peer_key)))
+
+
+def _list_hosts(cluster: Cluster, member: Member) -> list[tuple[str, tuple[str, ...]]]:
+    # Leave out members that joined after this one, so that its documents do not change.
+    included = {listed.name for listed in cluster.initial_members(member)}
+    names: dict[str, tuple[str, ...]] = {}
+    for listed in cluster.members:
+        if listed.name in included:
+            names[str(listed.plan.address)] = (listed.name, *listed.plan.dns_names)
+    for entry in cluster.spec.hosts:
+        address = str(entry.address)
+        names[address] = (*names.get(address, ()), *entry.names)
+    return list(names.items())

@@ -1,0 +1,39 @@
+"""Pack a command of `imagegen.on_member` and its configuration into a shell script."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from imagegen._version import __version__
+from imagegen.documents import guest
+from imagegen.documents.contents import MachineSources
+from imagegen.documents.program import join_program
+
+
+def render_launcher(
+    sources: MachineSources,
+    entry: str,
+    config: Mapping[str, Any],
+    *,
+    purpose: str,
+    usage: Sequence[str] = (),
+    has_secrets: bool = False,
+) -> str:
+    """Return the script that runs an entry point on one member, and on no other machine.
+
+    ``purpose`` and the lines of ``usage`` become its first comments.
+    """
+    config = {"member": sources.member.name, "settings": guest.ETCD_DEFAULTS, **config}
+    return sources.templates.render(
+        "launcher.sh.j2",
+        purpose=purpose,
+        usage=usage,
+        secrets=has_secrets,
+        version=__version__,
+        cluster=sources.cluster,
+        member=sources.member,
+        config=json.dumps(config, indent=1) + "\n",
+        program=join_program(entry),
+    )

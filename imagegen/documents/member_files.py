@@ -1,0 +1,347 @@
+"""List the files that imagegen writes on a member: path, content, owner, mode, and effect.
+
+This is the only such list. Seeds write its files, scripts install some of them on running members,
+`imagegen diff` reports what a change requires, and `imagegen check` looks for conflicting paths.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Iterator
+from dataclasses import field, replace
+from enum import StrEnum
+from functools import cache, partial
+from typing import Any
+
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Cluster
+from imagegen.documents import backup_files, contents, firstboot_config, guest, renewal_files
+from imagegen.documents.contents import Sources
+from imagegen.media.encodings import Encoding, encode_document
+
+ROOT, ETCD = "root:root", f"{guest.ETCD_USER}:{guest.ETCD_USER}"
+#: The sections of a spec that install a systemd timer.
+TIMER_SECTIONS = ("backup", "renewal")
+
+
+class Requires(StrEnum):
+    """What a running member needs before it uses a changed file."""
+
+    NOTHING = "nothing"
+    RELOAD = "reload"  # of systemd's units
+    RESTART = "restart"  # of etcd
+    NEW_MACHINE = "new-machine"  # or a new `generation`: only first boot uses the file
+
+
+class FileKind(StrEnum):
+    """The kinds of files that scripts select, or check before they install them."""
+
+    CA = "ca"
+    CERTIFICATE = "certificate"
+    KEY = "key"
+    TOKEN_KEY = "token-key"  # noqa: S105 - a name
+    CRL = "crl"
+    OTHER = "other"
+
+
+@frozen
+class MemberFile:
+    """A file on the members.
+
+    ``render`` returns its content for one member, or None if that member does not have the file.
+    ``description`` appears in messages, with the ``setting`` that determines the path.
+    """
+
+    path: str
+    description: str
+    render: Callable[[Sources], str | bytes | None] = field(repr=False)
+    requires: Requires
+    kind: FileKind = FileKind.OTHER
+    owner: str = ROOT
+    mode: str = "0644"
+    #: cloud-init's name for the encoding in which the content travels.
+    encoding: str = ""
+    setting: str = ""
+    #: The setting that determines the directory.
+    folder_setting: str = ""
+    #: The section of the spec without which members do not have the file.
+    section: str = ""
+    #: For a certificate, the path of its key. For a certificate or a CRL, the path of its CA.
+    key: str = ""
+    ca: str = ""
+
+    @property
+    def is_secret(self) -> bool:
+        """Tell whether the content has to be kept from other users, and out of scripts."""
+        return self.mode.endswith("00")
+
+    def is_used(self, cluster: Cluster) -> bool:
+        """Tell whether the spec asks for this file."""
+        return not self.section or bool(getattr(cluster.spec, self.section))
+
+
+@frozen
+class RenderedFile:
+    """A file with the content that it has on one member."""
+
+    file: MemberFile
+    data: bytes = field(repr=False)
+
+    @property
+    def path(self) -> str:
+        """Return the path on the member."""
+        return self.file.path
+
+    @property
+    def encoded(self) -> str:
+        """Return the content as it travels in user-data or in a script."""
+        if self.file.encoding == "gz+b64":
+            return _compress(self.data)
+        return (base64.b64encode(self.data) if self.file.encoding else self.data).decode()
+
+    def to_write_files_entry(self, *, is_plain: bool) -> dict[str, Any]:
+        """Return the entry of cloud-init's ``write_files`` that creates this file."""
+        file = self.file
+        entry: dict[str, Any] = {"path": file.path, "owner": file.owner, "permissions": file.mode}
+        entry["content"] = self.encoded
+        if file.encoding:
+            entry["encoding"] = file.encoding
+        if file.owner == ETCD:
+            # User etcd exists only after the installation. Either cloud-init writes the file that
+            # late, or first boot changes its owner.
+            entry |= {"defer": True} if is_plain else {"owner": ROOT, "permissions": "0600"}
+        return entry
+
+
+@cache
+def _compress(program: bytes) -> str:
+    """Compress a program only once for all members."""
+    return encode_document(program, Encoding.GZIP_BASE64).decode()
+
+
+def render_member_files(
+    sources: Sources, select: Callable[[MemberFile], bool] = lambda _: True
+) -> list[RenderedFile]:
+    """Return the selected files that a member has, with their contents, secrets included."""
+    rendered: list[RenderedFile] = []
+    for file in list_member_files(sources.cluster):
+        if not file.is_used(sources.cluster) or not select(file):
+            continue
+        if file.path == guest.CONFIG:  # it is the last file, and has digests of the others
+            in_seed = (item for item in rendered if sources.embeds_keys or not item.file.is_secret)
+            sources = replace(sources, written={item.path: item.data for item in in_seed})
+        if (content := file.render(sources)) is not None:
+            data = content.encode() if isinstance(content, str) else content
+            rendered.append(RenderedFile(file=file, data=data))
+    return rendered
+
+
+def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
+    """Yield every file that a member may have, in the order in which cloud-init writes them."""
+    yield from _list_certificates(cluster)
+    yield from _list_keys(cluster)
+    yield from _list_crls(cluster)
+    yield from _list_system_files(cluster)
+    yield from _list_units(cluster)
+    yield from _list_backup_files()
+    yield from _list_renewal_files()
+    yield MemberFile(
+        path=guest.PROGRAM,
+        description="the first-boot program",
+        render=firstboot_config.render_program,
+        requires=Requires.NOTHING,
+        mode="0755",
+        encoding="gz+b64",
+    )
+    yield MemberFile(
+        path=guest.CONFIG,
+        description="the first-boot program's configuration",
+        render=firstboot_config.render_config,
+        requires=Requires.NEW_MACHINE,
+    )
+
+
+def _describe_credential(cluster: Cluster, part: str, **facts: Any) -> MemberFile:
+    """Return a file in `pki.directory`, by its name in `Cluster.credential_paths`."""
+    has_setting = getattr(cluster.spec.pki.files, part, None)
+    return MemberFile(
+        path=getattr(cluster.credential_paths, part),
+        render=partial(contents.render_credential, part),
+        setting=f"pki.files.{part}" if has_setting else "pki.directory",
+        folder_setting="pki.directory",
+        **facts,
+    )
+
+
+def _list_certificates(cluster: Cluster) -> Iterator[MemberFile]:
+    """Yield CAs, which etcd reads at its start, and certificates, which it reads at each use."""
+    paths, describe = cluster.credential_paths, partial(_describe_credential, cluster)
+    ca = partial(describe, kind=FileKind.CA, requires=Requires.RESTART)
+    leaf = partial(describe, kind=FileKind.CERTIFICATE, requires=Requires.NOTHING)
+    yield ca("ca", description="the CA certificate")
+    yield leaf("server", description="the server certificate", key=paths.server_key, ca=paths.ca)
+    if not cluster.one_credential:
+        yield ca("peer_ca", description="the peers' CA certificate")
+        yield leaf("peer", description="the peer certificate", key=paths.peer_key, ca=paths.peer_ca)
+
+
+def _list_keys(cluster: Cluster) -> Iterator[MemberFile]:
+    """Yield etcd's private keys. The peer's is last, because etcd may start once it exists."""
+    private = partial(_describe_credential, cluster, owner=ETCD, mode="0400")
+    key = partial(private, kind=FileKind.KEY, requires=Requires.NOTHING)
+    yield private(
+        "token_key",
+        description="the key for etcd's tokens",
+        kind=FileKind.TOKEN_KEY,
+        requires=Requires.RESTART,
+        section="authentication",
+    )
+    yield key("server_key", description="the server's private key")
+    if not cluster.one_credential:
+        yield key("peer_key", description="the peer's private key")
+
+
+def _list_crls(cluster: Cluster) -> Iterator[MemberFile]:
+    paths = cluster.credential_paths
+    for role, path, ca in (
+        ("client", cluster.crl_path, paths.ca),
+        ("peer", cluster.peer_crl_path, paths.peer_ca),
+    ):
+        yield MemberFile(
+            path=path,
+            description=f"the CRL for {role} certificates",
+            render=partial(contents.render_crl, role),
+            requires=Requires.NOTHING,
+            kind=FileKind.CRL,
+            encoding="b64",
+            setting="pki.directory",
+            ca=ca,
+        )
+
+
+def _list_system_files(cluster: Cluster) -> Iterator[MemberFile]:
+    yield MemberFile(
+        path=guest.ETCD_DEFAULTS,
+        description="etcd's settings",
+        render=contents.render_settings,
+        requires=Requires.RESTART,
+    )
+    apt = cluster.spec.install.apt
+    for index, source in enumerate(apt.sources if apt else ()):
+        file = partial(
+            MemberFile, requires=Requires.NEW_MACHINE, setting=f"install.apt.sources[{index}]"
+        )
+        yield file(
+            path=guest.get_apt_source_path(source.name),
+            description="a package source",
+            render=partial(contents.render_apt_source, source),
+        )
+        yield file(
+            path=guest.get_apt_key_path(source.name),
+            description="the key of a package source",
+            render=partial(contents.render_apt_key, source),
+        )
+    yield MemberFile(
+        path=guest.HOSTS,
+        description="the host names of all members",
+        render=contents.render_hosts,
+        requires=Requires.NEW_MACHINE,
+    )
+
+
+def _list_units(cluster: Cluster) -> Iterator[MemberFile]:
+    for_first_boot = partial(MemberFile, requires=Requires.NEW_MACHINE)
+    for_etcd = partial(MemberFile, requires=Requires.RESTART)
+    yield for_first_boot(
+        path=guest.FIRSTBOOT_UNIT,
+        description="the unit for first boot",
+        render=contents.render_firstboot_unit,
+    )
+    yield for_etcd(
+        path=guest.ETCD_DROPIN,
+        description="the drop-in for etcd's unit",
+        render=contents.render_etcd_dropin,
+    )
+    yield for_first_boot(
+        path=guest.KEYS_UNIT,
+        description="the unit that waits for private keys",
+        render=contents.render_keys_unit,
+    )
+    if cluster.spec.install.release_version:
+        yield for_etcd(
+            path=guest.ETCD_UNIT, description="etcd's unit", render=contents.render_etcd_unit
+        )
+    if disk := cluster.spec.data_disk:
+        yield for_first_boot(
+            path=guest.get_unit_path(guest.get_mount_unit_name(disk.mount_point)),
+            description="the data disk's unit",
+            render=partial(contents.render_mount_unit, disk),
+            setting="data_disk.mount_point",
+        )
+
+
+def _list_backup_files() -> Iterator[MemberFile]:
+    unit = partial(MemberFile, section="backup", requires=Requires.RELOAD)
+    file = partial(MemberFile, section="backup", requires=Requires.NOTHING)
+    yield unit(
+        path=guest.BACKUP_TIMER,
+        description="the timer for backups",
+        render=backup_files.render_timer,
+    )
+    yield unit(
+        path=guest.BACKUP_SERVICE,
+        description="the unit for backups",
+        render=backup_files.render_service,
+    )
+    yield file(
+        path=guest.BACKUP_PROGRAM,
+        description="the backup program",
+        render=partial(contents.render_command, "backup"),
+        mode="0755",
+        encoding="gz+b64",
+    )
+    yield file(
+        path=guest.BACKUP_CONFIG,
+        description="the backup program's configuration",
+        render=backup_files.render_config,
+    )
+    yield file(
+        path=guest.BACKUP_CERTIFICATE,
+        description="the client certificate for backups",
+        render=backup_files.render_certificate,
+    )
+    for path in backup_files.SECRET_PATHS:
+        render = partial(backup_files.render_secret, path)
+        yield file(path=path, description="a secret for backups", render=render, mode="0600")
+
+
+def _list_renewal_files() -> Iterator[MemberFile]:
+    unit = partial(MemberFile, section="renewal", requires=Requires.RELOAD)
+    file = partial(MemberFile, section="renewal", requires=Requires.NOTHING)
+    yield unit(
+        path=guest.RENEWAL_TIMER,
+        description="the timer for certificates",
+        render=renewal_files.render_timer,
+    )
+    yield unit(
+        path=guest.RENEWAL_SERVICE,
+        description="the unit for certificates",
+        render=renewal_files.render_service,
+    )
+    yield unit(
+        path=guest.RENEWAL_DROPIN,
+        description="the drop-in that renews certificates before etcd starts",
+        render=renewal_files.render_etcd_dropin,
+    )
+    yield file(
+        path=guest.RENEWAL_PROGRAM,
+        description="the certificate program",
+        render=partial(contents.render_command, "renewal"),
+        mode="0755",
+        encoding="gz+b64",
+    )
+    yield file(
+        path=guest.RENEWAL_CONFIG,
+        description="the certificate program's configuration",
+        render=renewal_files.render_config,
+    )

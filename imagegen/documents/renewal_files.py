@@ -1,0 +1,72 @@
+"""Render the files with which a member fetches new certificates and reports expiry dates."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from imagegen.documents import guest
+from imagegen.documents.contents import Sources
+from imagegen.documents.readback import parse_unit
+
+
+def render_config(sources: Sources) -> str:
+    """Return the configuration of the renewal program."""
+    cluster, member, pki = sources.cluster, sources.member, sources.pki
+    paths, url = cluster.credential_paths, _get_url(sources)
+    server = {"path": paths.server, "key": paths.server_key, "ca": paths.ca}
+    peer = {"path": paths.peer, "key": paths.peer_key, "ca": paths.peer_ca}
+    config: dict[str, Any] = {
+        "cluster": cluster.name,
+        "member": member.name,
+        "url": url and f"{url.rstrip('/')}/{cluster.name}",
+        # On the web server, files have the same names as in imagegen's store.
+        "certificates": {
+            f"members/{member.name}/{role}.pem": peer if role == "peer" else server
+            for role in pki.roles
+        },
+        "crls": {
+            path.rpartition("/")[2]: {"path": path, "ca": ca}
+            for path, ca in ((cluster.crl_path, paths.ca), (cluster.peer_crl_path, paths.peer_ca))
+        },
+        # The certificate and key to use for each URL when a member tests new files.
+        "own_urls": {cluster.own_http_url(member): server, member.own_peer_url: peer},
+        "other_urls": [
+            {cluster.http_url(other) or other.client_url: server, other.peer_url: peer}
+            for other in cluster.members
+            if other != member
+        ],
+        "metrics": guest.METRICS,
+    }
+    return json.dumps(config, indent=1) + "\n"
+
+
+def render_service(sources: Sources) -> str:
+    """Return the unit that runs the renewal program."""
+    required = {"Service/ExecStart": guest.RENEWAL_PROGRAM}
+    return _render_unit(sources, "imagegen-renewal.service.j2", required)
+
+
+def render_timer(sources: Sources) -> str:
+    """Return the timer for renewal."""
+    return _render_unit(sources, "imagegen-renewal.timer.j2", {"Install/WantedBy": "timers.target"})
+
+
+def render_etcd_dropin(sources: Sources) -> str | None:
+    """Return the drop-in that renews certificates before etcd starts, if any are published."""
+    return _render_unit(sources, "etcd-renewal.conf.j2", {}) if _get_url(sources) else None
+
+
+def _render_unit(sources: Sources, template: str, required: Mapping[str, str]) -> str:
+    cluster = sources.cluster
+    files = cluster.credential_paths.server, cluster.credential_paths.peer, cluster.crl_path
+    directories = [*sorted({path.rpartition("/")[0] for path in files}), guest.METRICS]
+    return sources.templates.render_checked(
+        template, parse_unit, required, guest=guest, directories=directories
+    )
+
+
+def _get_url(sources: Sources) -> str | None:
+    plan = sources.cluster.spec.renewal
+    return plan.url if plan else None

@@ -1,0 +1,58 @@
+"""Warn about files that a user has exported from imagegen 0.2.0, and that have its faults."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from imagegen.base.problems import Problem, create_warning
+from imagegen.documents.templates import OLD_PROGRAMS, Templates
+
+_AS_ROOT = "lets other users of a member run code as root"
+_WITHOUT_ISOLATION = r"\A#!\S*python3\s*$"
+_SCRIPT = (r"\bpython3 (?!-[EI]\b)", _AS_ROOT, "start Python as `python3 -E -s`")
+#: For each file: what shows a fault, its effect, and the correction.
+_FAULTS = {
+    "firstboot.py": (_WITHOUT_ISOLATION, _AS_ROOT, "add ` -I` to its first line"),
+    "backup.py": (
+        r"imagegen_backup\.new|" + _WITHOUT_ISOLATION,
+        "writes files as root through links of other users",
+        "remove this file from your templates",
+    ),
+    "renew.py": (
+        r"imagegen_renewal\.new|" + _WITHOUT_ISOLATION,
+        "writes files as root through links of other users",
+        "remove this file from your templates",
+    ),
+    "apply.sh.j2": _SCRIPT,
+    "upgrade.sh.j2": _SCRIPT,
+    "imagegen-backup.service.j2": (
+        r"^ExecStopPost=\+(?!\S*python3 -I )",
+        "starts Python as root with the home directory of user backup",
+        "write `ExecStopPost=+/usr/bin/python3 -I ` before the program",
+    ),
+    "imagegen-renewal.service.j2": (
+        r"^After=.*\betcd\.service",
+        "never renews the certificates of a member that starts with expired ones",
+        "remove etcd.service from the line After=",
+    ),
+}
+
+
+def find_template_faults(templates: Templates) -> Iterator[Problem]:
+    """Yield a warning for each of the user's files that has a known fault."""
+    for name, text in templates.replacements.items():
+        if name in _FAULTS and re.search(_FAULTS[name][0], text, re.MULTILINE):
+            yield create_warning(name, *_FAULTS[name][1:])
+
+
+def check_templates(templates: Templates) -> Iterator[Problem]:
+    """Yield warnings about known faults, and about programs that keep members on an old version."""
+    if names := [name for name in OLD_PROGRAMS if name in templates.replacements]:
+        yield create_warning(
+            ", ".join(names),
+            "programs are no longer templates. Because of these files, members get the programs of "
+            "imagegen 0.2.0, which are not corrected any more",
+            "remove these files from your templates; use extra_user_data for your own steps",
+        )
+    yield from find_template_faults(templates)

@@ -1,0 +1,21 @@
+"""The program that runs on the members, as root. It needs only the standard library of Python 3.10.
+
+Each command has one module as its entry point:
+
+    firstboot   in every seed: first boot, and the check before each start of etcd
+    backup      in seeds with `backup`
+    renewal     in seeds with `renewal`
+    apply       in the scripts of `imagegen apply` and `imagegen certs`
+    upgrade     in the scripts of `imagegen upgrade`
+
+`imagegen.documents.program` joins an entry point and the modules that it imports into one file.
+This has three consequences, which tests check:
+
+* Modules import from each other by name, at the top: ``from imagegen.on_member.files import link``.
+* A name at the top level of a module has only one meaning in each joined file.
+* A seed gets an optional module only if its spec needs it. So use the names of an optional module
+  only inside functions, and only if the configuration asks for its feature.
+
+Seeds must fit into the 16,384 bytes that EC2 accepts, so each line of `firstboot` and its imports
+counts. Comments, docstrings and annotations do not: they are removed.
+"""

@@ -1,0 +1,44 @@
+"""Run the programs that make a backup, and name the ways in which a backup can fail."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+#: The reasons in the metrics. They have the exit statuses from 10 on, so add new ones at the end.
+FAILURES = ("repository", "etcd", "disk", "backup", "proof", "gone", "damaged", "data", "retention")
+
+
+class BackupError(Exception):
+    """The failure of a run, with one of the FAILURES and a message for the journal."""
+
+    def __init__(self, failure: str, message: object) -> None:
+        super().__init__(f"{failure}: {message}")
+        self.failure, self.message = failure, str(message)
+
+
+def run_tool(failure: str, *command: str, **options: Any) -> str:
+    """Run a program and return its output. Raise BackupError if it fails."""
+    options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "timeout": 120} | options
+    try:
+        done = subprocess.run(command, text=True, check=False, **options)
+    except (FileNotFoundError, subprocess.TimeoutExpired) as problem:
+        raise BackupError(failure, problem) from None
+    if done.returncode:
+        raise BackupError(failure, f"{command[0]}: {done.stderr.strip()}")
+    return str(done.stdout)
+
+
+def get_etcd_environment() -> dict[str, str]:
+    """Return the variables for etcd's programs. The operator's, such as a proxy, are for restic."""
+    return {k: v for k, v in os.environ.items() if k == "PATH" or k.startswith("ETCDCTL_")}
+
+
+def check_space(folder: Path, needed: int) -> None:
+    """Check that a tenth of the disk would remain free."""
+    disk = shutil.disk_usage(folder)
+    if disk.free - needed < disk.total / 10:
+        raise BackupError("disk", f"{disk.free:,} bytes are free, and {needed:,} bytes are needed")

@@ -1,0 +1,86 @@
+"""Create the data directory of a new cluster from a snapshot."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.copies import copy_from_disk, hash_file
+from imagegen.on_member.data import give_directory, has_data
+from imagegen.on_member.errors import FailedError
+from imagegen.on_member.files import locate, open_new_file
+from imagegen.on_member.progress import ASK_EVERY, Progress
+from imagegen.on_member.system import get_last_line, run_program
+
+
+def take_snapshot(config: dict[str, Any], progress: Progress) -> None:
+    """Wait for the snapshot with the expected digest."""
+    snapshot = config["snapshot"]
+    if has_data(config):
+        return
+    file, disk = Path(snapshot["file"]), None
+    if snapshot["disk"]:
+        disk = locate(config, f"dev/disk/by-label/{snapshot['disk']}")
+    while not file.exists() or hash_file(file) != snapshot["sha256"]:
+        if disk and disk.exists():
+            problem = copy_from_disk(disk, file, Path(config["state_dir"], "disk"))
+        else:
+            problem = f"no disk labelled {disk.name}" if disk else f"{file} is missing"
+        if file.exists() and hash_file(file) != snapshot["sha256"]:
+            problem = f"{file} does not have SHA-256 {snapshot['sha256']}"
+        if problem:
+            hint = "attach snapshot.iso" if disk else "copy the snapshot to that path, as root"
+            progress.report("waiting", f"snapshot: {problem}", hint)
+            time.sleep(ASK_EVERY)
+
+
+def restore(config: dict[str, Any], progress: Progress) -> None:
+    """Create the data directory from the snapshot; the WAL comes last and makes it valid."""
+    snapshot, data = config["snapshot"], Path(config["data_dir"])
+    file, restored = Path(snapshot["file"]), Path(data, "restored")
+    tool = shutil.which("etcdutl") or shutil.which("etcdctl")
+    if not tool:
+        raise FailedError(
+            "cannot restore the snapshot: neither etcdutl nor etcdctl is installed",
+            "use an image with one of them, or add its package to install.packages",
+        )
+    if not file.exists() or hash_file(file) != snapshot["sha256"]:
+        raise FailedError(
+            f"{file} does not have SHA-256 {snapshot['sha256']}",
+            "to get the right file, run: systemctl start imagegen-firstboot",
+        )
+    progress.report("starting", f"restoring {file}")
+    for leftover in (restored, Path(data, "member")):
+        if leftover.is_symlink():  # etcd's user could have created it
+            leftover.unlink()
+        shutil.rmtree(leftover, ignore_errors=True)
+    flags = {
+        "name": config["member"],
+        "initial-cluster": snapshot["initial_cluster"],
+        "initial-cluster-token": snapshot["token"],
+        "initial-advertise-peer-urls": config["peer_url"],
+        "data-dir": restored,
+    }
+    if snapshot["bump_revision"]:
+        flags |= {"bump-revision": snapshot["bump_revision"], "mark-compacted": "true"}
+    options = [f"--{name}={value}" for name, value in flags.items()]
+    status, output = run_program(tool, "snapshot", "restore", str(file), *options)
+    if status:
+        raise FailedError(f"{Path(tool).name} snapshot restore: {get_last_line(output)}")
+    owner = data.stat().st_uid, data.stat().st_gid
+    give_directory(restored, *owner)
+    # The WAL directory may be on another disk.
+    wal = Path(config["wal_dir"] or Path(data, "member/wal"))
+    log = Path(restored, "wal")
+    Path(restored, "member/wal").replace(log)
+    Path(restored, "member").replace(Path(data, "member"))
+    give_directory(wal, *owner)
+    for part in sorted(log.iterdir()):
+        os.sync()  # the database has to be on the disk before the WAL makes it valid
+        with part.open("rb") as source, open_new_file(wal / part.name, 0o600, owner) as copy:
+            shutil.copyfileobj(source, copy)
+    shutil.rmtree(restored)
+    file.unlink()

@@ -1,0 +1,125 @@
+"""Test imagegen.documents.program: the modules of imagegen.on_member as one file."""
+
+from __future__ import annotations
+
+import ast
+import builtins
+import dis
+import json
+import subprocess
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
+from types import CodeType
+
+import pytest
+
+from imagegen._version import __version__
+from imagegen.documents import program
+from imagegen.documents.program import OPTIONAL, PACKAGE, SOURCES, join_program, list_modules
+from tests.conftest import ROOT, require_program
+
+MODULES = {path.stem: path.read_text() for path in SOURCES.glob("[!_]*.py")}
+ENTRIES = sorted(name for name, source in MODULES.items() if '__name__ == "__main__"' in source)
+every_entry = pytest.mark.parametrize("entry", ENTRIES)
+
+
+def list_definitions(module: str) -> Iterator[tuple[str, str]]:
+    """Yield each name at the top level of a module, and where its value comes from."""
+    for node in ast.parse(MODULES[module]).body:
+        if isinstance(node, ast.Import):
+            yield from ((alias.asname or alias.name, alias.name) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            for alias in node.names:
+                yield alias.asname or alias.name, f"{node.module}.{alias.name}"
+        elif isinstance(node, ast.FunctionDef | ast.ClassDef):
+            yield node.name, f"{PACKAGE}.{module}.{node.name}"
+        else:
+            names = (item for item in ast.walk(node) if isinstance(item, ast.Name))
+            stored = (name.id for name in names if isinstance(name.ctx, ast.Store))
+            yield from ((name, f"{PACKAGE}.{module}.{name}") for name in stored)
+
+
+def list_used_globals(code: CodeType) -> Iterator[str]:
+    for instruction in dis.get_instructions(code):
+        if instruction.opname == "LOAD_GLOBAL":
+            yield instruction.argval
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from list_used_globals(constant)
+
+
+def test_every_module_belongs_to_a_command():
+    assert {name for entry in ENTRIES for name in list_modules(entry)} == MODULES.keys()
+    assert all(set(list_modules(entry)) & set(ENTRIES) == {entry} for entry in ENTRIES)
+
+
+@every_entry
+def test_names_do_not_collide(entry):
+    origins = defaultdict(set)
+    for module in list_modules(entry):
+        for name, origin in list_definitions(module):
+            origins[name].add(origin)
+    assert {name: found for name, found in origins.items() if len(found) > 1} == {}
+
+
+@every_entry
+def test_a_program_needs_only_the_library_of_python_3_10(entry):
+    text = join_program(entry)
+    assert text.startswith(f"#!/usr/bin/python3 -I\n# imagegen {__version__}; ")
+    imported = {
+        getattr(node, "module", None) or node.names[0].name
+        for node in ast.walk(ast.parse(text, feature_version=(3, 10)))
+        if isinstance(node, ast.Import | ast.ImportFrom)
+    }
+    assert {name.partition(".")[0] for name in imported} <= sys.stdlib_module_names
+
+
+@pytest.mark.parametrize(
+    ("entry", "optional"),
+    [
+        *((entry, OPTIONAL) for entry in ENTRIES),
+        *(
+            ("firstboot", frozenset(names))
+            for names in ((), *([name] for name in sorted(OPTIONAL)))
+        ),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "+".join(sorted(value))[:20],
+)
+def test_only_names_of_missing_optional_modules_are_undefined(entry, optional):
+    code, names = compile(join_program(entry, optional), entry, "exec"), {"__name__": entry}
+    exec(code, names)
+    left_out = {
+        name
+        for module in OPTIONAL - optional
+        for name, origin in list_definitions(module)
+        if origin.startswith(f"{PACKAGE}.{module}.")
+    }
+    assert set(list_used_globals(code)) - names.keys() - vars(builtins).keys() <= left_out
+
+
+def test_a_wheel_has_the_same_modules_as_a_checkout(monkeypatch):
+    """Use a shortened module only for the source that it was made from."""
+    shortened = json.loads(program.shorten_all_modules())
+    expected = program.read_module("files")
+    monkeypatch.setattr(program, "_load_shortened", lambda: shortened)
+    monkeypatch.setattr("imagegen.documents.shorten.shorten", lambda _: "shortened again")
+    assert program.read_module.__wrapped__("files") == expected
+    monkeypatch.setattr(program, "_compute_checksum", lambda _: "changed")
+    assert program.read_module.__wrapped__("files") == "shortened again"
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("version", ["3.12", "3.14"])  # 3.12 has changed the tokens of f-strings
+def test_other_versions_of_python_write_the_same_programs(version):
+    code = "from imagegen.documents.program import *; print(shorten_all_modules(), end='')"
+    command = (require_program(f"python-{version}"), "-B", "-c", code)
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    assert done.stdout == program.shorten_all_modules()
+
+
+@pytest.mark.programs
+@every_entry
+def test_python_3_10_loads_each_program(entry):
+    command = (require_program("python-3.10"), "-I", "-c", "import sys; exec(sys.stdin.read(), {})")
+    subprocess.run(command, input=join_program(entry), text=True, check=True)

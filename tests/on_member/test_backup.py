@@ -1,0 +1,44 @@
+"""Test imagegen.on_member.backup: the metrics. tests/real_etcd runs it as users do."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from imagegen.on_member import backup
+
+
+@pytest.fixture
+def publish(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Return a function that publishes these facts, and returns the metrics."""
+    config = tmp_path / "backup.json"
+    config.touch()
+    os.utime(config, (1000, 1000))
+    monkeypatch.setattr(backup, "BACKUP_CONFIG", config)
+
+    def run(facts: str, result: str = "exit-code") -> str:
+        (tmp_path / "facts.json").write_text(facts)
+        monkeypatch.setenv("SERVICE_RESULT", result)
+        monkeypatch.setenv("EXIT_STATUS", "12")
+        backup.publish({"cluster": "c", "every": 60, "metrics": str(tmp_path)}, tmp_path)
+        return (tmp_path / "imagegen_backup.prom").read_text()
+
+    return run
+
+
+@pytest.mark.parametrize(("result", "reason"), [("exit-code", "disk"), ("timeout", "timeout")])
+@pytest.mark.parametrize("facts", ["", "[" * 4000, '{"proven_keys": []}', "7"], ids=len)
+def test_a_failure_is_reported_whatever_the_last_run_has_left(publish, facts, result, reason):
+    assert f'reason="{reason}"}} 1' in publish(facts, result)
+
+
+def test_a_backup_is_due_from_the_first_day(publish):
+    assert 'imagegen_backup_due_since_timestamp_seconds{cluster="c"} 1000.0' in publish("")
+    facts = json.dumps({"last_success_timestamp_seconds": 5000, "other{} 1\nmetric": 1})
+    metrics = publish(facts)
+    assert 'imagegen_backup_due_since_timestamp_seconds{cluster="c"} 5060.0' in metrics
+    assert 'imagegen_backup_proof_due_since_timestamp_seconds{cluster="c"} 1000.0' in metrics
+    assert "other" not in metrics
