@@ -6,7 +6,7 @@ Messages never quote a line of a document, because it may be part of a private k
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from typing import Any
 
 import yaml
@@ -44,7 +44,7 @@ def _find_faults(actual: Any, expected: Mapping[str, Any]) -> Iterator[str]:
         elif key == "write_files":
             yield from _compare_files(actual[key], value)
         elif key in ("bootcmd", "runcmd") and isinstance(actual[key], list):
-            if any(command not in actual[key] for command in value):
+            if not set(map(_freeze, value)) <= set(map(_freeze, actual[key])):
                 yield f"{key} lacks a required command"
         elif actual[key] != value:
             yield f"{key} does not have the required value"
@@ -55,13 +55,24 @@ def _compare_files(actual: Any, expected_files: list[dict[str, str]]) -> Iterato
         yield "write_files is not a list of files"
         return
     counts = Counter(str(file.get("path")) for file in actual)
+    expected_counts = Counter(file["path"] for file in expected_files)
+    entries = set(map(_freeze, actual))
     for file in expected_files:
         # Do not show the content, because it may be a private key.
         path = file["path"]
-        if file not in actual:
+        if _freeze(file) not in entries:
             yield f"write_files: {path} is missing or different"
-        if counts[path] > sum(expected["path"] == path for expected in expected_files):
+        if counts[path] > expected_counts[path]:
             yield f"write_files contains {path} more than once"
+
+
+def _freeze(value: Any) -> Hashable:
+    """Return a value of a document in a form for sets, because a list may have thousands."""
+    if isinstance(value, dict):
+        return frozenset((key, _freeze(item)) for key, item in value.items())
+    if isinstance(value, list):
+        return tuple(map(_freeze, value))
+    return value if isinstance(value, Hashable) else repr(value)
 
 
 def parse_unit(text: str) -> dict[str, str]:
