@@ -24,7 +24,7 @@ PROMETHEUS_CLIENT = "prometheus"
 EXAMPLE_URL = Release(version=EXAMPLE_RELEASE, sha256={}).url.format(
     version=EXAMPLE_RELEASE, architecture="amd64"
 )
-#: MinExternalEtcdVersion in kubeadm's constants.go, 1.35 to 1.37. (1.34: 3.5.21, 1.33: 3.5.11.)
+#: MinExternalEtcdVersion in kubeadm's constants.go of 1.33.6, 1.34.2, and 1.35 to 1.37.
 _KUBEADM_MINIMUM = Version(3, 5, 24)
 #: File names of the CA, the certificate and its key (kubeadm's "External etcd topology").
 _FILES = {
@@ -118,8 +118,8 @@ def check_kubeadm_minimum(spec: Spec) -> Iterator[Problem]:
         )
     yield create_warning(
         f"{CLIENT}/{Software.KUBEADM}",
-        f"`kubeadm init` of Kubernetes 1.35 and later requires etcd {_KUBEADM_MINIMUM} or later, "
-        f"and {finding}",
+        f"`kubeadm init` of Kubernetes 1.33.6, 1.34.2 and newer requires etcd "
+        f"{_KUBEADM_MINIMUM} or later, and {finding}",
         f"{condition}install a release of the etcd project: run `curl -LO {EXAMPLE_URL}`, then "
         f"`imagegen pin {EXAMPLE_URL.rpartition('/')[2]}`, and add the printed section to the spec",
     )

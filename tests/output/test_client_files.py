@@ -127,6 +127,7 @@ def test_etcd_versions_that_kubeadm_rejects(folder, settings, reason):
     stderr = build(folder, "--for", "kubeadm").err
     assert ("kubeadm init" in stderr) is (reason is not None)
     assert reason is None or reason in stderr
+    assert reason is None or "1.33.6, 1.34.2 and newer requires etcd 3.5.24" in stderr
 
 
 UNUSABLE = {
