@@ -9,6 +9,7 @@ from __future__ import annotations
 import copyreg
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
 
@@ -33,6 +34,7 @@ class Problem:
     a setting's name. Neither ``where`` nor ``what`` may contain a secret.
     ``excerpt`` shows the place: a line of the file, and a caret below it.
     ``summary`` is one line about a note that every build of the spec would repeat.
+    ``blocks_seeds`` marks a warning that is an error for new seeds; see :func:`judge_for_seeds`.
     """
 
     where: str
@@ -41,6 +43,7 @@ class Problem:
     severity: Severity = Severity.ERROR
     excerpt: str = ""
     summary: str = ""
+    blocks_seeds: bool = False
 
     def to_json(self) -> dict[str, str]:
         """Return the problem as a JSON object for scripts."""
@@ -62,6 +65,18 @@ def create_warning(where: str, what: str, hint: str = "") -> Problem:
 def create_note(where: str, what: str, hint: str = "", *, summary: str = "") -> Problem:
     """Create a problem that is only information."""
     return Problem(where=where, what=what, hint=hint, severity=Severity.NOTE, summary=summary)
+
+
+def judge_for_seeds(problems: Iterable[Problem]) -> tuple[Problem, ...]:
+    """Return the problems as ``check`` and builds report them: those that block seeds are errors.
+
+    A cluster may be running with a spec that only a newer check rejects. Such a problem is a
+    warning everywhere else, so that an update of imagegen does not stop renewals or backups.
+    """
+    return tuple(
+        replace(problem, severity=Severity.ERROR) if problem.blocks_seeds else problem
+        for problem in problems
+    )
 
 
 def select_warnings(problems: Iterable[Problem]) -> tuple[Problem, ...]:

@@ -43,7 +43,13 @@ def diff(
     from imagegen.output.build import compare_cluster
 
     loaded, options = load_spec_and_options(
-        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates
+        spec,
+        now,
+        ca_passphrase_file,
+        pki=pki,
+        output=output,
+        templates=templates,
+        for_running_cluster=True,
     )
     if output.name == loaded.spec.cluster and (output / MANIFEST).exists():
         output = output.parent

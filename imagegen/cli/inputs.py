@@ -3,14 +3,17 @@
 import os
 import re
 import sys
+from collections.abc import Iterable
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import typer
 
-from imagegen.base.problems import ImagegenError, explain_os_errors
+from imagegen.base.problems import ImagegenError, Problem, explain_os_errors
 from imagegen.base.timestamps import parse_timestamp
+from imagegen.cli.output import print_problems
 
 if TYPE_CHECKING:
     from imagegen.live.client import CallerFactory
@@ -47,22 +50,39 @@ def parse_now(text: str | None) -> datetime:
 def load_spec_and_options(
     spec: Path, now: str | None, ca_passphrase_file: Path | None = None, **settings: Any
 ) -> "tuple[LoadedSpec, Options]":
-    """Read a spec, and return it with the options of this run; ``settings`` are more options."""
+    """Read a spec, and return it with the options of this run; ``settings`` are more options.
+
+    Warnings that are errors for new seeds are printed here, because not every command prints the
+    warnings about its spec.
+    """
     from imagegen.output.load import load_specs
     from imagegen.output.options import Options
 
     passphrase = read_passphrase(ca_passphrase_file)
     options = Options(now=parse_now(now), passphrase=passphrase, **settings)
     [loaded] = load_specs([spec], options)
-    return loaded, options
+    _warn_of_seed_errors(loaded.problems)
+    unprinted = tuple(problem for problem in loaded.problems if not problem.blocks_seeds)
+    return replace(loaded, problems=unprinted), options
 
 
-def read_spec(path: Path) -> "Spec":
+def read_spec(path: Path, *, quiet: bool = False) -> "Spec":
     """Return a spec, without reading the files that it imports."""
     from imagegen.output.load import read_spec_text
     from imagegen.specification.read import parse_spec
 
-    return parse_spec(read_spec_text(path), source=str(path))[0]
+    spec, warnings = parse_spec(read_spec_text(path), source=str(path))
+    if not quiet:
+        _warn_of_seed_errors(warnings)
+    return spec
+
+
+def _warn_of_seed_errors(problems: Iterable[Problem]) -> None:
+    print_problems(
+        replace(problem, what=f"{problem.what} (an error for `imagegen build`)")
+        for problem in problems
+        if problem.blocks_seeds
+    )
 
 
 def check_ssh_options(ssh: bool, yes: bool, as_json: bool = False) -> None:

@@ -62,7 +62,7 @@ def _read_typed_specs(ctx: typer.Context) -> "Iterator[model.Spec]":
     paths = ctx.params.get("spec") or ctx.params.get("specs") or ctx.args
     for path in [paths] if isinstance(paths, str | Path) else paths:
         with suppress(ImagegenError):  # the command will report the error
-            yield read_spec(Path(path))
+            yield read_spec(Path(path), quiet=True)
 
 
 Spec = Annotated[Path, typer.Argument(metavar="SPEC", help="Cluster spec (YAML file).")]

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.inputs import load_spec_and_options
 from imagegen.cli.output import print_notes, print_problems
@@ -56,6 +56,7 @@ def render(
         templates=templates,
         secrets=secrets,
     )
+    raise_errors(loaded.seed_errors)
     stored = Store(pki, loaded.spec.cluster).load_existing()
     prepared = prepare_without_signing(loaded, options, stored)
     print_problems(prepared.problems)

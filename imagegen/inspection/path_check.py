@@ -11,7 +11,7 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
-from imagegen.base.problems import ImagegenError, Problem, select_warnings
+from imagegen.base.problems import ImagegenError, Problem, judge_for_seeds, select_warnings
 from imagegen.documents.cloud_config import normalize_extra_user_data
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.output_directory import check_output, is_output_directory
@@ -53,9 +53,9 @@ def find_problems(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
         loaded = load_spec(path, data, now=now)
         text = read_spec_text(path, data)
         user_data_problems = _check_extra_user_data(loaded.spec, text, str(path))
-        return [*loaded.problems, *collect_notes(loaded, now), *user_data_problems]
+        return [*judge_for_seeds(loaded.problems), *collect_notes(loaded, now), *user_data_problems]
     except ImagegenError as error:
-        return list(error.problems)
+        return list(judge_for_seeds(error.problems))
 
 
 def _check_extra_user_data(spec: Spec, text: str, source: str) -> Iterator[Problem]:

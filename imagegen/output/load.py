@@ -18,6 +18,7 @@ from imagegen.base.problems import (
     create_note,
     create_warning,
     explain_os_errors,
+    judge_for_seeds,
     raise_errors,
 )
 from imagegen.base.values import frozen
@@ -65,6 +66,8 @@ class LoadedSpec(ResultWithProblems):
     spec: Spec
     imported: ImportedPki | None = field(repr=False)
     backup_secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: Why no seeds can be made from this spec. For a running cluster, these are only warnings.
+    seed_errors: tuple[Problem, ...] = ()
 
 
 def load_specs(paths: Sequence[Path], options: Options, *, jobs: int = 1) -> list[LoadedSpec]:
@@ -173,6 +176,7 @@ def load_spec(
         imported=imported,
         backup_secrets=backup_secrets,
         problems=tuple(reader.problems),
+        seed_errors=judge_for_seeds(problem for problem in reader.problems if problem.blocks_seeds),
     )
 
 

@@ -58,7 +58,7 @@ def prepare_without_signing(
     loaded: LoadedSpec, options: Options, stored: StoreContents
 ) -> PreparedCluster:
     """Return the cluster with the credentials in its store. Nothing is written."""
-    prepared = prepare_with_store(loaded, options, stored)
+    prepared = prepare_with_store(loaded, replace(options, for_running_cluster=True), stored)
     imported = loaded.imported.members if loaded.imported else {}
     what = "the store does not have this member's certificates yet"
     hint = "run imagegen build, which signs and saves them"
@@ -79,6 +79,8 @@ def prepare_with_store(
     loaded: LoadedSpec, options: Options, stored: StoreContents | None
 ) -> PreparedCluster:
     """Return what :func:`prepare` would create with this store. Nothing is written."""
+    if not options.for_running_cluster:
+        raise_errors(loaded.seed_errors)
     spec = loaded.spec
     record: ClusterRecord | None = stored.record if stored else None
     identity = determine_identity(spec, record, now=options.now, new_cluster=options.new_cluster)

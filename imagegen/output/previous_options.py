@@ -77,7 +77,13 @@ def read_previous_member_options(spec: Spec, options: Options, name: str) -> Opt
     previous = read_previous_options(spec, directory, read_manifest(directory), options)[name]
     targets = (*(options.targets or ()), *(previous.targets or ())) or None
     # At the first build, the operator has already accepted who can read the keys.
-    return replace(previous, targets=targets, members=(name,), allow_secrets_over_network=True)
+    return replace(
+        previous,
+        targets=targets,
+        members=(name,),
+        allow_secrets_over_network=True,
+        for_running_cluster=True,
+    )
 
 
 def add_previous_targets(
