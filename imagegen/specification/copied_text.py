@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from itertools import islice
 from shlex import quote
 from typing import NamedTuple
 
 import yaml
 
-from imagegen.base.yaml import LOADER
+from imagegen.base.yaml import LOADER, is_nested_too_deeply
 
 #: Characters that look like those of YAML's syntax, and what to write instead.
 _LOOKALIKES = {
@@ -25,6 +26,13 @@ _LOOKALIKES = {
 }
 #: Characters that YAML forbids.
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
+#: The beginning of a certificate or key in PEM, also in base64 as in a kubeconfig.
+PEM_TEXT = "-----BEGIN |LS0tLS1CRUdJTi"
+#: How other languages begin a comment.
+FOREIGN_COMMENT = r"(?://|;|/\*|<!--|--(?=\s)|REM(?=\s))"
+COMMENT_HINT = "comments begin with #, on each of their lines"
+_COMMENT_LINES = rf"(?m)^[ \t]*(?:/\*(?s:.*?)\*/|<!--(?s:.*?)-->|{FOREIGN_COMMENT}.*)"
+_SEARCHED = 16 * 1024
 _COMMENTS = r"([ \t]*(#.*)?\n)*"
 _START = "create a spec with `imagegen init`, and copy the machines to `members`"
 #: Other formats: a pattern that recognizes the text, the name of the format, and a hint.
@@ -129,6 +137,8 @@ def explain_copied_text(text: str, line: int, source: str) -> TextFault | None:
     YAML could not be read on ``line``, counted from 0, or the cause is on an earlier line. Pass -1
     if the text is valid YAML.
     """
+    if fault := _find_comment(text, line):
+        return fault
     for pattern, name, hint in _FORMATS:
         if re.search(pattern, text):
             return TextFault(0, 0, f"is {name}, not a spec", hint.format(source=quote(source)))
@@ -150,7 +160,24 @@ def explain_copied_text(text: str, line: int, source: str) -> TextFault | None:
     return None
 
 
+def _find_comment(text: str, line: int) -> TextFault | None:
+    """Return the last comment of another language up to a line, if the rest is like a spec."""
+    comments = list(islice(re.finditer(_COMMENT_LINES, text[:_SEARCHED]), 100))
+    starts = [text.count("\n", 0, comment.start()) for comment in comments]
+    earlier = [start for start in starts if start <= line]
+    if not earlier or not re.search(r"""(?m)^[ {]*"?(cluster|members)"?:""", text):
+        return None
+    # In a block of text, such lines are not the reason. The first line cannot be in one.
+    rest = re.sub(_COMMENT_LINES, "", text[:_SEARCHED]) + text[_SEARCHED:]
+    if earlier[0] > 0 and not _is_mapping(rest):
+        return None
+    number = 0 if earlier[0] == 0 else earlier[-1]
+    return TextFault(number, 0, "YAML does not have this kind of comment", COMMENT_HINT)
+
+
 def _is_mapping(text: str) -> bool:
+    if is_nested_too_deeply(text):
+        return False
     try:
         return isinstance(yaml.compose(text, Loader=LOADER), yaml.MappingNode)
     except (yaml.YAMLError, ValueError):

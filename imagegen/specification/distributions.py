@@ -62,6 +62,8 @@ GROUPS = SYSTEM_USERS | {
     "staff", "users", "nogroup", "crontab", "input", "kvm", "render", "sgx", "netdev", "lxd",
     "admin", "systemd-journal",
 }  # fmt: skip
+#: Those of these groups that only Ubuntu's images are known to have before the first boot.
+UBUNTU_GROUPS = frozenset({"admin", "lxd"})
 #: Releases whose etcd is older than 3.4, the oldest version that imagegen supports.
 TOO_OLD: Mapping[str, str] = {
     "debian-11": "3.3.25",
@@ -82,3 +84,8 @@ def get_shipped_etcd(distribution: str | None) -> Version:
 def get_cloud_init_version(distribution: str | None) -> tuple[int, int]:
     """Return the distribution's cloud-init version, or the oldest one (Debian 12) if unknown."""
     return CLOUD_INIT.get(distribution or "", CLOUD_INIT["debian-12"])
+
+
+def list_default_users(distribution: str | None) -> tuple[str, ...]:
+    """Return the name of the image's default user, or each possible name if it is unknown."""
+    return (distribution.partition("-")[0],) if distribution else ("debian", "ubuntu")

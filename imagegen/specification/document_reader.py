@@ -11,7 +11,7 @@ import yaml
 from imagegen.base.problems import Problem, ProblemsError
 from imagegen.base.yaml import LOADER, is_nested_too_deeply
 from imagegen.specification.copied_text import explain_copied_text
-from imagegen.specification.suggestions import explain_yaml_error
+from imagegen.specification.suggestions import explain_yaml_error, find_missing_dash, suggest_dash
 
 #: Text that may be a key or a password.
 _SECRET = re.compile(r"(?<=//)[^/\s]+(?=@)|[A-Za-z0-9+/=]{30,}")
@@ -56,6 +56,11 @@ def compose_yaml(text: str, source: str) -> yaml.Node:
         _check_copied_text(text, mark.line if mark else 0, source)
         message = getattr(error, "problem", None) or str(error)
         hint = explain_yaml_error(message, text[mark.index :][:1] if mark else "")
+        # libyaml may notice a missing dash only on a later line.
+        marks = filter(None, (mark, getattr(error, "context_mark", None)))
+        is_in_list = "'-'" in message or "expected ':'" in message or "expected key" in message
+        if is_in_list and (line := find_missing_dash(text, (mark.line for mark in marks))):
+            hint = suggest_dash(line)
         position = (mark.line, mark.column) if mark else None
         raise _create_error(f"invalid YAML: {message}", hint, source, text, position) from None
     if node is None:

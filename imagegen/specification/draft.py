@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 import yaml
 
 from imagegen.base.problems import Severity
+from imagegen.specification.copied_text import trim
 from imagegen.specification.yaml_nodes import Path
 
 T = TypeVar("T")
@@ -29,11 +30,20 @@ class SettingProblem(NamedTuple):
     what: str
     hint: str = ""
     severity: Severity = Severity.ERROR
+    blocks_seeds: bool = False
 
 
 def create_warning(path: Path, what: str, hint: str = "") -> SettingProblem:
     """Create a problem that does not make the spec invalid."""
     return SettingProblem(path, what, hint, Severity.WARNING)
+
+
+def create_seed_error(path: Path, what: str, hint: str) -> SettingProblem:
+    """Create an error for ``check`` and new seeds, which is a warning for a running cluster.
+
+    Use this instead of an error for everything that an earlier release accepted.
+    """
+    return SettingProblem(path, what, hint, Severity.WARNING, blocks_seeds=True)
 
 
 class Draft:
@@ -66,6 +76,11 @@ class Draft:
     def has_value(self, *path: str | int) -> bool:
         """Return whether the setting is valid, or was left out of a section of the spec."""
         return path in self._values[path[:1], len(path)]
+
+    def get_text(self, *path: str | int) -> str:
+        """Return a single value as the user typed it, or an empty text."""
+        node = self.places.get(path)
+        return trim(node.value) if isinstance(node, yaml.ScalarNode) else ""
 
     def get_line(self, path: Path) -> int:
         """Return the line of a path that is in the file."""

@@ -10,9 +10,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from datetime import datetime
 from typing import Any, NamedTuple
 from urllib.parse import unquote
+
+import yaml
 
 from imagegen.base.values import frozen, renamed
 from imagegen.etcd.variables import SETTINGS, get_variable_name
@@ -36,6 +39,7 @@ from imagegen.specification.schema import (
     MappingOf,
     OneOf,
     Section,
+    SpecReader,
     Text,
     declare_required,
     declare_setting,
@@ -62,13 +66,25 @@ APPENDED = ("bootcmd", "write_files", "runcmd", "users", "ssh_authorized_keys")
 class Route:
     """A static route."""
 
-    to: Network = declare_required(kinds.NETWORK, "Destination network.")
+    to: Network = declare_required(
+        kinds.DESTINATION, "Destination network, or `default` for all addresses."
+    )
     via: Address = declare_required(
         kinds.ADDRESS, "Router. It must be in one of this NIC's networks."
     )
     metric: int | None = declare_setting(
         Integer(0, 2**32 - 1), "Metric. The kernel prefers the route with the lowest metric."
     )
+
+
+class _RouteSection(Section[Route]):
+    """A route, in which the router's IP version determines the meaning of ``to: default``."""
+
+    def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> Route:
+        route = super().read(node, path, reader)
+        if route.to and route.via and reader.draft.get_text(*path, "to") == kinds.DEFAULT_ROUTE:
+            return replace(route, to=kinds.ALL_ADDRESSES[route.via.version])
+        return route
 
 
 @frozen
@@ -84,7 +100,7 @@ class Nic:
     )
     dhcp: bool = declare_setting(Boolean(), "Get an address by DHCP.", default=False)
     gateway: Address | None = declare_setting(kinds.ADDRESS, "Default gateway on this NIC.")
-    routes: tuple[Route, ...] = declare_setting(ListOf(Section(Route)), "Static routes.")
+    routes: tuple[Route, ...] = declare_setting(ListOf(_RouteSection(Route)), "Static routes.")
     mtu: int | None = declare_setting(Integer(576, 65535), "MTU in bytes.")
     vlan: int | None = declare_setting(
         Integer(1, 4094), "VLAN ID (802.1Q). This NIC's addresses are on the VLAN."
@@ -152,7 +168,7 @@ class NetworkPlan:
     gateway: Address | None = declare_setting(kinds.ADDRESS, "Default gateway. Optional.")
     dns: tuple[Address, ...] = declare_setting(ListOf(kinds.ADDRESS), "DNS servers.")
     search: tuple[str, ...] = declare_setting(ListOf(kinds.DNS_NAME), "DNS search domains.")
-    routes: tuple[Route, ...] = declare_setting(ListOf(Section(Route)), "Static routes.")
+    routes: tuple[Route, ...] = declare_setting(ListOf(_RouteSection(Route)), "Static routes.")
     mtu: int | None = declare_setting(Integer(576, 65535), "MTU in bytes.")
     vlan: int | None = declare_setting(
         Integer(1, 4094), "VLAN ID (802.1Q). The members' addresses are on the VLAN."
@@ -183,7 +199,7 @@ class SettingSource(NamedTuple):
 
 
 #: Settings that are etcd variables with a simpler name.
-_VARIABLE_BY_SETTING: Mapping[str, str] = {
+VARIABLE_BY_SETTING: Mapping[str, str] = {
     "heartbeat_interval_ms": "ETCD_HEARTBEAT_INTERVAL",
     "election_timeout_ms": "ETCD_ELECTION_TIMEOUT",
     "quota": "ETCD_QUOTA_BACKEND_BYTES",
@@ -277,7 +293,7 @@ class EtcdPlan:
 
     def explicit_settings(self) -> Iterator[tuple[str, SettingSource]]:
         """Yield each etcd variable that the operator sets, twice if it is set in two places."""
-        for key, name in _VARIABLE_BY_SETTING.items():
+        for key, name in VARIABLE_BY_SETTING.items():
             if (value := getattr(self, key)) is not None:
                 yield name, SettingSource(str(value), ("etcd", key))
         if self.auto_compaction:
@@ -617,11 +633,11 @@ class ImportedCa:
     """A certificate authority (CA) that the operator supplies, to sign new certificates."""
 
     certificate: str = declare_required(
-        kinds.LINE,
+        kinds.LOCAL_FILE,
         "PEM file of the CA certificate, relative to the spec. It may include the chain.",
     )
     key: str = declare_required(
-        kinds.LINE,
+        kinds.LOCAL_FILE,
         "PEM file of the CA's private key. Without the key, supply certificates that the CA has "
         "signed, and write `ca_certificate` instead of `ca`.",
     )
@@ -632,9 +648,9 @@ class ImportedCredential:
     """An existing certificate and its private key."""
 
     certificate: str = declare_required(
-        kinds.LINE, "PEM file of the certificate, relative to the spec."
+        kinds.LOCAL_FILE, "PEM file of the certificate, relative to the spec."
     )
-    key: str = declare_required(kinds.LINE, "PEM file of the private key.")
+    key: str = declare_required(kinds.LOCAL_FILE, "PEM file of the private key.")
 
 
 @frozen
@@ -661,10 +677,10 @@ class Import:
         Section(ImportedCa), "CA that signs peer certificates (layout separate)."
     )
     ca_certificate: str | None = declare_setting(
-        kinds.LINE, "PEM file of the CA that signed the existing certificates."
+        kinds.LOCAL_FILE, "PEM file of the CA that signed the existing certificates."
     )
     peer_ca_certificate: str | None = declare_setting(
-        kinds.LINE, "PEM file of the CA of existing peer certificates (layout separate)."
+        kinds.LOCAL_FILE, "PEM file of the CA of existing peer certificates (layout separate)."
     )
     members: Mapping[str, ImportedMember] = declare_setting(
         MappingOf(kinds.HOST_LABEL, Section(ImportedMember)),
@@ -844,17 +860,17 @@ class BackupPlan:
         "Repository, as restic names it. The first member creates it if it does not exist.",
     )
     password_file: str = declare_required(
-        kinds.LINE, "File with the repository's password, relative to the spec."
+        kinds.LOCAL_FILE, "File with the repository's password, relative to the spec."
     )
     environment_file: str | None = declare_setting(
-        kinds.LINE,
+        kinds.LOCAL_FILE,
         "File with variables for restic, such as AWS_ACCESS_KEY_ID=..., one on each line.",
     )
     ca_file: str | None = declare_setting(
         kinds.LINE, "File with the CA of the repository's server, in PEM, if it has a private one."
     )
     ssh_key_file: str | None = declare_setting(
-        kinds.LINE, "Private SSH key for a repository that begins with `sftp:`."
+        kinds.LOCAL_FILE, "Private SSH key for a repository that begins with `sftp:`."
     )
     ssh_host_key: str | None = declare_setting(
         Text(

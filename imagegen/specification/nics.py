@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from ipaddress import ip_interface
-from typing import Any
+from ipaddress import ip_interface, ip_network
+from typing import Any, NamedTuple
 
 from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.model import MemberPlan, NetworkPlan, Nic, Spec
@@ -16,7 +16,7 @@ from imagegen.specification.network_renderers import (
     Renderer,
     find_losses,
 )
-from imagegen.specification.setting_types import Address, Interface
+from imagegen.specification.setting_types import ALL_ADDRESSES, Address, Interface
 
 #: Hint for a NIC that is listed twice, such as for two VLANs.
 SEVERAL_NETWORKS_HINT = "to use several networks on one NIC, write the member's `network_config`"
@@ -265,3 +265,31 @@ def choose_config_version(
         for form in (1, 2)
     }
     return min(losses, key=lambda form: (losses[form][0], sum(losses[form]), form))
+
+
+class DestinationFault(NamedTuple):
+    """A destination of a route that is valid, but is not what the operator meant."""
+
+    what: str
+    #: The destination that was probably meant.
+    meant: str
+    #: Whether the route cannot match any packet; it was then meant as the default route.
+    is_useless: bool
+
+
+def find_destination_fault(text: str) -> DestinationFault | None:
+    """Return the fault of a destination whose prefix length is missing or matches no packet."""
+    try:
+        network = ip_network(text, strict=False)
+    except ValueError:
+        return None
+    address = network.network_address
+    # 0.0.0.0/8 and ::/8 are reserved. Shorter prefixes, such as the 0.0.0.0/1 of VPNs, work.
+    if address.is_unspecified and network.prefixlen >= 8:
+        what = f"{text} is not a default route: its prefix length is not 0"
+        return DestinationFault(what, str(ALL_ADDRESSES[network.version]), is_useless=True)
+    prefix = 24 if network.version == 4 else 64
+    if "/" not in text and ip_network((address, prefix), strict=False).network_address == address:
+        what = f"{text} looks like a network, but does not have a prefix length"
+        return DestinationFault(what, f"{address}/{prefix}", is_useless=False)
+    return None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import yaml
 
@@ -21,6 +22,7 @@ from imagegen.specification.document_reader import compose_yaml
 from imagegen.specification.draft import Draft, SettingProblem
 from imagegen.specification.model import FORMAT, MemberPlan, Spec
 from imagegen.specification.schema import Section, SpecReader, convert_lines
+from imagegen.specification.yaml_nodes import Path
 
 #: Checks that involve several settings: every function check_* in these modules. They ignore
 #: invalid values.
@@ -35,7 +37,8 @@ CHECKS: list[Callable[[Draft], Iterator[SettingProblem]]] = [
 def parse_spec(text: str, *, source: str) -> tuple[Spec, tuple[Problem, ...]]:
     """Return the spec in ``text``, and the warnings about it.
 
-    ``source`` names the text in messages, such as ``cluster.yaml``.
+    ``source`` names the text in messages, such as ``cluster.yaml``. A warning with
+    ``blocks_seeds`` is an error in a build.
     """
     spec, reader = read_spec(text, source=source)
     return spec, select_warnings(reader.problems)
@@ -43,8 +46,8 @@ def parse_spec(text: str, *, source: str) -> tuple[Spec, tuple[Problem, ...]]:
 
 def read_spec(text: str, *, source: str) -> tuple[Spec, SpecReader]:
     """Read a spec like :func:`parse_spec`, and return the reader too, to report more problems."""
-    reader = SpecReader(source, text)
     root = compose_yaml(text, source)
+    reader = SpecReader(source, text, partial(_suggest_rewrite, root))
     if isinstance(root, yaml.ScalarNode):
         members = "\n  - ".join(("", *convert_lines(Section(MemberPlan), text)))
         if members:
@@ -63,3 +66,9 @@ def read_spec(text: str, *, source: str) -> tuple[Spec, SpecReader]:
         reader.add_problem(problem)
     raise_errors(reader.problems)
     return spec, reader
+
+
+def _suggest_rewrite(root: yaml.Node, path: Path, node: yaml.Node) -> str:
+    from imagegen.specification.rewrites import suggest_rewrite  # a valid spec does not need it
+
+    return suggest_rewrite(root, path, node)

@@ -26,6 +26,10 @@ Every setting of the YAML spec. Only `cluster` and `members` are required. `imag
 a spec to start from, `imagegen check SPEC` reports mistakes, and `imagegen schema` prints a JSON
 Schema for editors. Required settings are in bold.
 
+A new release of imagegen may reject a spec that an earlier one accepted. That is an error only in
+`check`, `build`, `render` and `lab up`. Commands for a running cluster, including `member add` and
+`member replace`, print it as a warning and continue.
+
 This page is generated: `make docs` writes it.
 """
 

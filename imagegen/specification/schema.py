@@ -22,12 +22,26 @@ from typing import Any, Generic, TypeVar
 
 import yaml
 
-from imagegen.base.problems import Problem, ProblemsError, Severity
+from imagegen.base.problems import Problem, ProblemsError
 from imagegen.base.yaml import DEEPEST, MOST_NODES
-from imagegen.specification.copied_text import find_lookalike, replace_lookalikes, trim
+from imagegen.specification.copied_text import (
+    COMMENT_HINT,
+    FOREIGN_COMMENT,
+    PEM_TEXT,
+    find_lookalike,
+    replace_lookalikes,
+    trim,
+)
 from imagegen.specification.document_reader import format_excerpt
 from imagegen.specification.draft import Draft, SettingProblem
-from imagegen.specification.suggestions import find_nearest, suggest_colon, suggest_setting
+from imagegen.specification.suggestions import (
+    SEARCHED_KEYS,
+    explain_duplicate,
+    find_nearest,
+    suggest_colon,
+    suggest_dash,
+    suggest_setting,
+)
 from imagegen.specification.yaml_nodes import (
     BOOLEANS,
     INTEGER,
@@ -38,6 +52,7 @@ from imagegen.specification.yaml_nodes import (
     Path,
     construct_value,
     describe_value,
+    format_flow,
     format_node,
     format_path,
     get_unambiguous_text,
@@ -50,14 +65,19 @@ Key_co = TypeVar("Key_co", covariant=True)
 _SETTING = re.compile(r"[\w-]+(\.[\w-]+|\[[0-9]+\])*")
 #: What `etcdctl member list` prints besides the name and addresses of a member.
 _MEMBER_STATE = re.compile(r"^[0-9a-f]{16}, (un)?started, |, (true|false)$")
+_FULL_NAME = r"([A-Za-z0-9-]+\.)+[A-Za-z]+"
 _PARTS = re.compile(r"([\w-]+)|\[([0-9]+)\]")
+
+#: Returns a hint that keeps everything in an invalid value or an unknown setting, if it has one.
+Rewriter = Callable[[Path, yaml.Node], str]
 
 
 class SpecReader:
     """Reads settings. It keeps the valid ones in a :class:`Draft`, and reports all errors."""
 
-    def __init__(self, source: str, text: str = "") -> None:
+    def __init__(self, source: str, text: str = "", rewrite: Rewriter | None = None) -> None:
         self.source, self.text = source, text
+        self._rewrite = rewrite or (lambda _path, _node: "")
         self.draft = Draft()
         self._root: SettingType[Any] | None = None
         #: The problems with their lines and columns.
@@ -78,12 +98,26 @@ class SpecReader:
         try:
             value = kind.read(node, path, self)
         except SettingError as error:
-            self.report_error(path, *error.args)
+            self._report_invalid(kind, node, path, *error.args)
         if len(self.found) > errors:
             return None
         if keep:
             self.draft.add(path, value)
         return value
+
+    def _report_invalid(
+        self, kind: SettingType[Any], node: yaml.Node, path: Path, what: str, hint: str = ""
+    ) -> None:
+        text = str(node.value) if isinstance(node, yaml.ScalarNode) else ""
+        if path[:1] in (("pki",), ("backup",)) and re.search(PEM_TEXT, text):
+            what, hint = _explain_pem(kind, path)
+        elif path[:1] == ("backup",) and "\n" in text.strip():
+            what = "has several lines"  # not shown, because they are probably secrets
+        elif _has_foreign_comment(kind, node):
+            hint = COMMENT_HINT
+        else:
+            hint = self._rewrite(path, node) or hint
+        self.report_error(path, what, hint)
 
     @cached_property
     def _all_paths(self) -> list[Path]:
@@ -109,14 +143,14 @@ class SpecReader:
         """Report an error in the setting at ``path``."""
         self.add_problem(SettingProblem(path, what, hint))
 
-    def report_unknown(self, path: Path, section: Section[Any]) -> str:
+    def report_unknown(self, path: Path, section: Section[Any], value: yaml.Node) -> str:
         """Report an unknown setting of a section, and return the most likely one instead."""
         parent = tuple(part for part in path[:-1] if isinstance(part, str))
         nested = [(*parent, *inner) for inner in _list_paths(section)]
         guess, hint = suggest_setting(
             path, section.settings, dict.fromkeys((*self._all_paths, *nested))
         )
-        message = "unknown setting"
+        message, hint = "unknown setting", self._rewrite(path, value) or hint
         if found := find_lookalike(str(path[-1])):
             message, hint = found.what, found.hint
         elif guess and (letter := next((c for c in str(path[-1]) if not c.isascii()), "")):
@@ -128,16 +162,16 @@ class SpecReader:
     def add_problem(self, problem: SettingProblem) -> None:
         """Add a problem at its path, or at the nearest parent that is in the file."""
         message = f"{format_path(problem.path)}: {problem.what}" if problem.path else problem.what
-        self._add(problem.path, message, problem.hint, problem.severity)
+        self._add(problem.path, message, problem)
 
     def add_named_problem(self, problem: Problem) -> None:
         """Add a problem whose ``where`` begins with the name of a setting."""
         match = _SETTING.match(problem.where)
         parts = _PARTS.findall(match[0]) if match else ()
         path = tuple(int(index) if index else key for key, index in parts)
-        self._add(path, f"{problem.where}: {problem.what}", problem.hint, problem.severity)
+        self._add(path, f"{problem.where}: {problem.what}", problem)
 
-    def _add(self, path: Path, message: str, hint: str, severity: Severity) -> None:
+    def _add(self, path: Path, message: str, problem: Problem | SettingProblem) -> None:
         while path and path not in self.draft.places:
             path = path[:-1]
         where, line, column, excerpt = self.source, 0, 0, ""
@@ -145,8 +179,15 @@ class SpecReader:
             line, column = node.start_mark.line + 1, node.start_mark.column + 1
             where = f"{self.source}:{line}:{column}"
             excerpt = format_excerpt(self.text, line - 1, column - 1)
-        problem = Problem(where=where, what=message, hint=hint, severity=severity, excerpt=excerpt)
-        self.found.append((line, column, problem))
+        located = Problem(
+            where=where,
+            what=message,
+            hint=problem.hint,
+            severity=problem.severity,
+            excerpt=excerpt,
+            blocks_seeds=problem.blocks_seeds,
+        )
+        self.found.append((line, column, located))
 
 
 class SettingError(Exception):
@@ -387,7 +428,9 @@ def _read_entries(
         elif name in first_lines:
             first = f"first defined on line {first_lines[name]}"
             message = f"duplicate key, {first}; YAML would silently use the last one"
-            reader.report_error(key_path, message, "remove one of them")
+            is_item = bool(path) and isinstance(path[-1], int)
+            hint = explain_duplicate(node, key, value, is_item=is_item)
+            reader.report_error(key_path, message, hint)
         else:
             first_lines[name] = key.start_mark.line + 1
             yield name, value, key_path
@@ -434,8 +477,10 @@ class Section(SettingType[T_co]):
         values: dict[str, Any] = {}
         guessed = set()
         for name, value_node, value_path in _read_entries(node, path, reader):
-            if name not in settings:
-                guessed.add(reader.report_unknown(value_path, self))
+            if name not in settings and (dash := _find_item_without_dash(node, name)):
+                reader.report_error(value_path, "unknown setting", suggest_dash(dash))
+            elif name not in settings:
+                guessed.add(reader.report_unknown(value_path, self, value_node))
             # `key:` without a value means the default.
             elif value_node.tag != NULL or settings[name]["required"]:
                 values[name] = reader.read(settings[name]["kind"], value_node, value_path)
@@ -474,19 +519,83 @@ class AnyValue(SettingType[Any]):
         raise SettingError(f"{message}, which other parsers may not accept", "quote it")
 
 
+def _find_item_without_dash(mapping: yaml.Node, name: str) -> int | None:
+    """Return the line of an item that has left a list without indentation, if it has this key."""
+    item_keys: list[str] = []
+    line = None
+    for key, value in mapping.value[:SEARCHED_KEYS]:
+        if key.value in item_keys:
+            line = key.start_mark.line if key.value == item_keys[0] else line
+            if key.value == name:
+                return line
+        elif isinstance(value, yaml.SequenceNode) and value.value and not value.flow_style:
+            last, is_level = value.value[-1], value.start_mark.column == key.start_mark.column
+            entries = last.value if is_level and isinstance(last, yaml.MappingNode) else ()
+            item_keys, line = [str(item_key.value) for item_key, _ in entries], None
+        else:
+            item_keys = []
+    return None
+
+
+def _explain_pem(kind: SettingType[Any], path: Path) -> tuple[str, str]:
+    """Return a message and a hint for a certificate or key in place of the name of its file."""
+    message = "is the text of a certificate or key, but must be the name of a file"
+    name = "-".join(str(part) for part in path[1:] if part not in ("imports", "members", "files"))
+    if isinstance(kind, Section) and "certificate" in kind.settings:
+        written = f"`{path[-1]}: {{certificate: {name}.pem, key: {name}-key.pem}}`"
+        return message, f"save the certificate and its key as files next to the spec: {written}"
+    if not isinstance(kind, ParsedSetting) or "files" in path:
+        return message, "save the text as a file next to the spec, and name it in pki.imports"
+    mode = ", with mode 0600" if "key" in str(path[-1]) else ""
+    return message, (
+        f"save the text as a file next to the spec{mode}, and write `{path[-1]}: {name}.pem`; "
+        "decode it first if it is in base64"
+    )
+
+
+def _has_foreign_comment(kind: SettingType[Any], node: yaml.Node) -> bool:
+    """Tell whether a value is valid without the comment of another language at its end."""
+    if not isinstance(node, yaml.ScalarNode) or isinstance(kind, Section | ListOf | MappingOf):
+        return False
+    value, *comment = re.split(rf"\s{FOREIGN_COMMENT}", node.value, maxsplit=1)
+    with suppress(SettingError):
+        if comment and not node.style:
+            kind.read(yaml.ScalarNode(STRING, value.strip()), (), SpecReader(""))
+            return True
+    return False
+
+
 def _explain_type(kind: SettingType[Any], node: yaml.Node, expected: str) -> SettingError:
     """Return the error for a node that is not the mapping or list that its type requires."""
     hint = f"write {format_example(kind, 'value')}"
     if isinstance(kind, ListOf) and isinstance(kind.item, Section):
-        items = [*islice(_convert_node(kind.item, node), kind.at_most)]
+        items = [
+            *islice(_split_items(kind.item, node) or _convert_node(kind.item, node), kind.at_most)
+        ]
         items = items or [format_example(kind.item, "")]
         hint = "\n  - ".join(("write each item on a line of its own:", *items))
     elif isinstance(kind, Section) and isinstance(node, yaml.ScalarNode):
         converted = (f"write {item}" for item in _convert_node(kind, node))
         hint = suggest_colon(node.value, kind.settings)[1] or next(converted, hint)
-    elif isinstance(kind, Section) and [type(item) for item in node.value] == [yaml.MappingNode]:
-        hint = "remove the dash"
-    return SettingError(f"expected {expected}, got {format_node(node)!r}", hint)
+    elif isinstance(kind, Section | MappingOf) and {*map(type, node.value)} == {yaml.MappingNode}:
+        hint = "remove the dash" if len(node.value) == 1 else "remove the dashes"
+    # A document that is written as text may have passwords.
+    is_document = isinstance(kind, MappingOf) and re.search(r"\n|: ", format_node(node))
+    found = "a block of text" if is_document else repr(format_node(node))
+    return SettingError(f"expected {expected}, got {found}", hint)
+
+
+def _split_items(section: Section[Any], node: yaml.Node) -> list[str]:
+    """Return the items of a list in which every dash is missing, which YAML reads as a mapping."""
+    items: list[dict[str, str]] = []
+    for key, value in node.value if isinstance(node, yaml.MappingNode) else ():
+        name = str(key.value).removeprefix("-")
+        if name not in section.settings or not (text := format_flow(value)):
+            return []
+        if not items or name in items[-1]:
+            items.append({})
+        items[-1][name] = f"{name}: {text}"
+    return [f"{{{', '.join(item.values())}}}" for item in items]
 
 
 def _convert_node(section: Section[Any], node: yaml.Node) -> Iterator[str]:
@@ -510,13 +619,18 @@ def convert_lines(section: Section[Any], text: str) -> Iterator[str]:
         if re.search(r"\b(localhost|ip6-\w+)\b", line):  # in every /etc/hosts
             continue
         values: dict[str, str] = {}
+        full_name = ""
         for word in re.split(r"[\s,;|=]+", _MEMBER_STATE.sub("", line)):
             for name, kind in reversed(kinds.items()):
                 if isinstance(kind, ParsedSetting) and (value := kind.correct(word)):
+                    if name == "name" and name not in values and "dns_names" in section.settings:
+                        full_name = word.lower() if re.fullmatch(_FULL_NAME, word) else ""
                     values.setdefault(name, f'"{value}"' if ":" in value else value)
                     break
             if len(values) == len(kinds):
-                yield f"{{{', '.join(f'{name}: {values[name]}' for name in kinds)}}}"
+                entries = [f"{name}: {values[name]}" for name in kinds]
+                entries += [f"dns_names: [{full_name}]"] if full_name else []
+                yield f"{{{', '.join(entries)}}}"
                 values = {}
 
 

@@ -24,6 +24,7 @@ import yaml
 
 from imagegen.base.timestamps import parse_timestamp
 from imagegen.etcd.versions import parse_release
+from imagegen.specification.copied_text import PEM_TEXT
 from imagegen.specification.network_renderers import explain_interface_name
 from imagegen.specification.schema import Integer, ParsedSetting, SettingError, Text
 from imagegen.specification.yaml_nodes import BOOLEAN, INTEGER, format_node, get_unambiguous_text
@@ -31,6 +32,10 @@ from imagegen.specification.yaml_nodes import BOOLEAN, INTEGER, format_node, get
 Address: TypeAlias = IPv4Address | IPv6Address
 Interface: TypeAlias = IPv4Interface | IPv6Interface
 Network: TypeAlias = IPv4Network | IPv6Network
+
+#: netplan's word for the destination of a default route, and its meaning by IP version.
+DEFAULT_ROUTE = "default"
+ALL_ADDRESSES: dict[int, Network] = {4: IPv4Network("0.0.0.0/0"), 6: IPv6Network("::/0")}
 
 
 class VerbatimText(Text):
@@ -101,8 +106,10 @@ def parse_size(text: str) -> int:
 
 def _find_address(text: str) -> str:
     """Return the only address in a text, such as a URL or an interface's address."""
-    pattern = r"[0-9]+(?:\.[0-9]+){3}|[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*"
-    addresses = re.findall(pattern, text)
+    # A search that also starts within a word would take quadratic time.
+    ipv4 = r"(?<![0-9])[0-9]+(?:\.[0-9]+){3}"
+    ipv6 = r"(?<![0-9a-fA-F])[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*"
+    addresses = re.findall(f"{ipv4}|{ipv6}", text)
     return addresses[0] if len(addresses) == 1 else ""
 
 
@@ -141,6 +148,20 @@ def _parse_interface(text: str) -> Interface:
     if interface.network.prefixlen == 0:
         raise ValueError("a network with prefix length 0 would contain every address")
     return interface
+
+
+def _parse_destination(text: str) -> Network:
+    return ALL_ADDRESSES[4] if text == DEFAULT_ROUTE else ip_network(_reject_zone_index(text))
+
+
+def _suggest_destination(text: str) -> str:
+    """Return the network that an address is in, or `default` for other programs' words for it."""
+    if re.fullmatch(r"(?i)default\W?(route|gateway|gw|[46])?|any|all|\*|0(\.0)*/0", text):
+        return DEFAULT_ROUTE
+    try:
+        return str(ip_network("/".join(text.split()), strict=False))
+    except ValueError:
+        return ""
 
 
 def _check_interface_name(text: str) -> str:
@@ -236,10 +257,11 @@ INTERFACE = ParsedSetting(
     parse=_parse_interface,
     hint="use an address such as 10.240.0.11/24",
 )
-NETWORK = ParsedSetting(
+DESTINATION = ParsedSetting(
     description="a network",
-    parse=lambda text: ip_network(_reject_zone_index(text)),
-    hint="use a network such as 10.0.0.0/8, with host bits set to zero",
+    parse=_parse_destination,
+    hint="use a network such as 10.0.0.0/8, with host bits set to zero, or `default`",
+    suggest=_suggest_destination,
 )
 MAC = Text(
     description="a MAC address",
@@ -309,6 +331,11 @@ LINE = Text(
     description="a line of text",
     pattern=r"[^\x00-\x1f\x7f]+",
     hint="remove line breaks and other control characters",
+)
+LOCAL_FILE = Text(
+    description="a file name",
+    pattern=rf"(?!.*(?:{PEM_TEXT}))" + str(LINE.pattern),
+    hint="save the text as a file next to the spec, and write the file's name here",
 )
 SHA256 = Text(
     description="a SHA-256",

@@ -5,6 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Mapping
 
+import yaml
+
+from imagegen.specification.copied_text import COMMENT_HINT, FOREIGN_COMMENT
 from imagegen.specification.yaml_nodes import Path, format_path
 
 #: Names that other tools use for a setting, and imagegen's name for it.
@@ -13,8 +16,10 @@ _OTHER_NAMES: Mapping[str, str] = {
     "cert": "certificate",
     "cluster_name": "cluster",
     "days": "leaf_days",
+    "destination": "to",
     "disk": "data_disk",
     "dns_servers": "dns",
+    "gateway": "via",
     "hostname": "name",
     "ip": "address",
     "ip_address": "address",
@@ -29,6 +34,9 @@ _OTHER_NAMES: Mapping[str, str] = {
     "servers": "members",
     "ssh_keys": "ssh_authorized_keys",
 }
+
+#: How many keys of a mapping are searched for the cause of each problem; a file may have thousands.
+SEARCHED_KEYS = 200
 
 _ADD_COLON = "write a colon and a space after"
 _TABS = "indent with spaces, not with tabs"
@@ -54,6 +62,45 @@ def explain_yaml_error(problem: str, character: str) -> str:
         return _TABS
     hints = (hint for beginning, hint in _YAML_HINTS.items() if problem.startswith(beginning))
     return next(hints, "compare the file with the output of `imagegen init`")
+
+
+def find_missing_dash(text: str, lines: Iterable[int]) -> int | None:
+    """Return the first of these lines that begins like the list item before it, but has no dash."""
+    all_lines = text.splitlines()
+    for number in lines:
+        start = re.match(r" *-?(\{? *[\w\"]+:)", "".join(all_lines[number : number + 1]))
+        items = (line.strip() for line in reversed(all_lines[:number]) if re.match(r" *- ", line))
+        if start and any(item[1:].lstrip().startswith(start[1]) for item in items):
+            return number
+    return None
+
+
+def suggest_dash(line: int) -> str:
+    """Return the hint for a list item without a dash on this line, counted from 0."""
+    return (
+        f"begin the item on line {line + 1} with a dash and a space (`- `), and indent it like the "
+        "item before it"
+    )
+
+
+def explain_duplicate(
+    mapping: yaml.Node, key: yaml.Node, value: yaml.Node, *, is_item: bool
+) -> str:
+    """Return the hint for a key that is in a mapping for the second time."""
+    keys = [name for name, _ in mapping.value[:SEARCHED_KEYS]]
+    names = [str(name.value) for name in keys]
+    # A second item without its dash continues the first one, and repeats several of its keys.
+    if is_item and (len(names) - len(set(names)) > 1 or key.value == names[0]):
+        if mapping.flow_style:  # type: ignore[attr-defined]  # a mapping
+            return "write each item on a line of its own, in braces, after `- `"
+        # Each item probably begins with the same key as the first one.
+        starts = [name for name in keys[1:] if name.value == names[0]]
+        if not starts or key in starts:
+            return suggest_dash(key.start_mark.line)
+        return "begin each item with a dash and a space (`- `)"
+    if isinstance(value, yaml.CollectionNode):
+        return "move its entries to the first one"
+    return "remove one of them"
 
 
 def find_nearest(word: str, words: Iterable[str]) -> str:
@@ -82,6 +129,8 @@ def suggest_setting(
     ``names`` are the settings in this section, ``all_paths`` those in the whole spec.
     """
     name = str(path[-1])
+    if re.match(FOREIGN_COMMENT, name):
+        return "", COMMENT_HINT
     if name.startswith("ETCD_"):
         return "", "move it to etcd.settings"
     if (suggestion := suggest_colon(name, names))[0]:

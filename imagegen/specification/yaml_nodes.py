@@ -8,6 +8,8 @@ from typing import Any, TypeAlias
 
 import yaml
 
+from imagegen.base.yaml import format_yaml_scalar
+
 Path: TypeAlias = tuple[str | int, ...]
 """The position of a value in a document: the keys and indexes that lead to it."""
 
@@ -46,6 +48,18 @@ def format_path(path: Path) -> str:
     return text
 
 
+def find_node(node: yaml.Node, path: Path) -> yaml.Node | None:
+    """Return the node at a path below ``node``, or None."""
+    if not path:
+        return node
+    children: dict[Any, yaml.Node] = {}
+    if isinstance(node, yaml.MappingNode):
+        children = {str(key.value): value for key, value in node.value if key.value == path[0]}
+    elif isinstance(node, yaml.SequenceNode):
+        children = dict(enumerate(node.value))
+    return find_node(children[path[0]], path[1:]) if path[0] in children else None
+
+
 def format_node(node: yaml.Node) -> str:
     """Return the text that the user typed, shortened for a message."""
     if not isinstance(node, yaml.ScalarNode):
@@ -55,6 +69,19 @@ def format_node(node: yaml.Node) -> str:
         return "a private key"  # not shortened, because even its first bytes are secret
     text = _LOGIN_IN_URL.sub("...", text)
     return text if len(text) <= 60 else f"{text[:57]}..."
+
+
+def format_flow(node: yaml.Node) -> str:
+    """Return a value or a list of values on one line; an empty text for others, and for secrets."""
+    items = node.value if isinstance(node, yaml.SequenceNode) else [node]
+    texts = [item.value for item in items if isinstance(item, yaml.ScalarNode)]
+    if len(texts) < len(items) or any("PRIVATE" in text or "://" in text for text in texts):
+        return ""
+    words = ", ".join(
+        text if re.fullmatch(r"[\w./-]+", text, re.ASCII) else format_yaml_scalar(text)
+        for text in texts
+    )
+    return f"[{words}]" if isinstance(node, yaml.SequenceNode) else words
 
 
 def get_unambiguous_text(node: yaml.ScalarNode) -> str | None:

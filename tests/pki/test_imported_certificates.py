@@ -790,6 +790,22 @@ def test_policy_constraints_require_go_1_24(etcd, is_rejected, make, tmp_path):
     assert ["PolicyConstraints" in message for message in messages] == [True] * is_rejected
 
 
+@pytest.mark.parametrize(
+    ("etcd", "is_critical", "is_rejected"),
+    [
+        ("debian-12", True, True),
+        ("ubuntu-24.04", True, True),
+        ("debian-12", False, False),
+        ("debian-13", True, False),
+    ],
+)
+def test_inhibit_any_policy_requires_go_1_24(etcd, is_critical, is_rejected, make, tmp_path):
+    more = (x509.InhibitAnyPolicy(0),)
+    make.certificate("ca", ca=True, days=3650, more=more, critical=is_critical)
+    messages = errors(read(f"{OWN_CA}distribution: {etcd}\n", tmp_path)[1])
+    assert ["InhibitAnyPolicy" in message for message in messages] == [True] * is_rejected
+
+
 def test_an_encrypted_ca_key_needs_its_passphrase_to_sign(make, tmp_path):
     """Check the passphrase if there is one. Otherwise it is needed when imagegen signs."""
     path = tmp_path / "ca-key.pem"

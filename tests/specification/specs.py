@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
-from imagegen.base.problems import ProblemsError, Severity
-from imagegen.specification.read import read_spec
+from imagegen.base.problems import Problem, ProblemsError, Severity, judge_for_seeds
+from imagegen.specification.model import Spec
+from imagegen.specification.read import parse_spec, read_spec
 
 PLAIN = """\
 cluster: c
@@ -60,3 +62,23 @@ def assert_reported(fault: Fault) -> None:
     matching = [p for p in problems if all(word in p for word in fault.words)]
     assert matching, problems
     assert matching[0].startswith(f"{fault.severity}: c.yaml")
+
+
+def list_problems(text: str) -> list[Problem]:
+    """Return the errors and warnings about a spec, as ``check`` reports them."""
+    try:
+        return list(judge_for_seeds(parse_spec(text, source="c.yaml")[1]))
+    except ProblemsError as error:
+        return list(judge_for_seeds(error.problems))
+
+
+def parse_clean(text: str) -> Spec:
+    """Return a spec, which must not have errors or warnings."""
+    spec, warnings = parse_spec(text, source="c.yaml")
+    assert not warnings
+    return spec
+
+
+def find_written(problem: Problem) -> list[str]:
+    """Return what the hint of a problem tells the user to write."""
+    return re.findall("`([^`]+)`", problem.hint)

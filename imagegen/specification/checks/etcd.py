@@ -77,7 +77,9 @@ def check_each_setting(draft: Draft) -> Iterator[SettingProblem]:
     versions = [version] if version else MAY_BE
     plan = draft.get(EtcdPlan, "etcd") or EtcdPlan()
     settings = [
-        (path, str(path[-1]), value) for path, value in draft.iterate(str, "etcd", "settings", str)
+        (path, str(path[-1]), value)
+        for path, value in draft.iterate(str, "etcd", "settings", str)
+        if str(path[-1]).startswith("ETCD_")  # any other key was reported, with a better hint
     ]
     settings += [
         (source.path, name, source.value)

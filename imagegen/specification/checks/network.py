@@ -7,7 +7,7 @@ from ipaddress import ip_network
 
 from imagegen.base.problems import Severity
 from imagegen.specification.distributions import get_cloud_init_version
-from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.model import MemberPlan, NetworkPlan, Nic, Route
 from imagegen.specification.network_renderers import (
     LEAST_IPV6_MTU,
@@ -19,6 +19,7 @@ from imagegen.specification.nics import (
     SEVERAL_NETWORKS_HINT,
     choose_config_version,
     find_addresses,
+    find_destination_fault,
     find_needs,
     is_network_config_disabled,
     iterate_values,
@@ -27,7 +28,7 @@ from imagegen.specification.nics import (
     list_renderers,
     matches_any_nic,
 )
-from imagegen.specification.setting_types import Address, Network
+from imagegen.specification.setting_types import ALL_ADDRESSES, Address, Network
 from imagegen.specification.yaml_nodes import Path, format_path
 
 
@@ -68,10 +69,29 @@ def _check_routers(path: Path, nic: Nic) -> Iterator[SettingProblem]:
             )
 
 
+def _iterate_routes(draft: Draft) -> Iterator[tuple[Path, Route]]:
+    yield from draft.iterate(Route, "network", "routes", int)
+    yield from draft.iterate(Route, "members", int, "nics", int, "routes", int)
+
+
+def check_route_destinations(draft: Draft) -> Iterator[SettingProblem]:
+    """Report networks without a prefix length, which are routes to a single address."""
+    for path, route in _iterate_routes(draft):
+        fault = find_destination_fault(draft.get_text(*path, "to"))
+        if fault and fault.is_useless:
+            hint = f'write `to: "{fault.meant}"`, or replace the route with `gateway: {route.via}`'
+            yield create_seed_error((*path, "to"), fault.what, hint)
+        elif fault:
+            hint = (
+                f'add the prefix length, as in `to: "{fault.meant}"`; for this one address, write '
+                f"{route.to}"
+            )
+            yield create_warning((*path, "to"), fault.what, hint)
+
+
 def check_routes(draft: Draft) -> Iterator[SettingProblem]:
     """Check that a route and its router have the same IP version."""
-    shapes = (("network", "routes", int), ("members", int, "nics", int, "routes", int))
-    for path, route in (item for shape in shapes for item in draft.iterate(Route, *shape)):
+    for path, route in _iterate_routes(draft):
         if route.to.version != route.via.version:
             yield SettingProblem(
                 (*path, "via"),
@@ -138,7 +158,7 @@ def check_duplicate_routes(draft: Draft) -> Iterator[SettingProblem]:
     for member_path, _, path, nic in _iterate_nics(draft):
         routes = [((*path, "routes", n), route) for n, route in enumerate(nic.routes)]
         if nic.gateway:
-            everywhere = ip_network("::/0" if nic.gateway.version == 6 else "0.0.0.0/0")
+            everywhere = ALL_ADDRESSES[nic.gateway.version]
             routes.insert(0, ((*path, "gateway"), Route(to=everywhere, via=nic.gateway)))
         for route_path, route in routes:
             first = routers.setdefault((member_path, route.to, route.metric), route.via)
@@ -292,7 +312,7 @@ def _find_faults(draft: Draft, member: MemberPlan) -> Iterator[SettingProblem]:
             affects_others = fault.renderers and images[0] not in fault.renderers
             if severity is not Severity.ERROR and affects_others:
                 continue  # not a problem in cloud images, which use another renderer
-            yield SettingProblem(fault.path, fault.what, fault.hint, severity)
+            yield SettingProblem(fault.path, fault.what, fault.hint, severity, fault.blocks_seeds)
 
 
 def check_network_config(draft: Draft) -> Iterator[SettingProblem]:

@@ -27,6 +27,8 @@ _SERVERS = (
     ("extra_user_data", "ntp"),
     ("extra_user_data", "resolv_conf"),
 )
+#: Keys of a route in network-config, in which 0.0.0.0 is not the address of a server.
+_DESTINATIONS = ("to", "network", "destination", "netmask")
 
 
 def check_loopback_addresses(draft: Draft) -> Iterator[SettingProblem]:
@@ -40,7 +42,8 @@ def check_loopback_addresses(draft: Draft) -> Iterator[SettingProblem]:
         (path, _get_host(str(value)))
         for shape in shapes
         for path, setting in draft.iterate(object, *shape)
-        for _, value in iterate_values(setting)
+        for key, value in iterate_values(setting)
+        if key not in _DESTINATIONS
     )
     for path, host in filter(lambda item: _is_local(item[1]), hosts):
         yield create_warning(

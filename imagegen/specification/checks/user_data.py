@@ -1,4 +1,7 @@
-"""Check the operator's own cloud-config."""
+"""Check the operator's own cloud-config.
+
+Modules of ``cloud_config`` are imported only if needed, because most specs do not need them.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,15 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from imagegen.base.problems import Severity
-from imagegen.specification.distributions import SYSTEM_USERS
-from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.distributions import (
+    GROUPS,
+    SYSTEM_USERS,
+    UBUNTU_GROUPS,
+    list_default_users,
+)
+from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.first_boot import FirstBoot
-from imagegen.specification.model import APPENDED, Apt, Ntp, User
+from imagegen.specification.model import APPENDED, Apt, DataDisk, EtcdPlan, Ntp, User
 from imagegen.specification.yaml_nodes import Path, format_path
 
 #: Keys of cloud-config that only imagegen may set, with a hint.
@@ -93,6 +101,35 @@ def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
                 yield SettingProblem(path, "must be one word of a command", _UNQUOTED)
 
 
+def check_shell_syntax(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about commands that the shell cannot parse."""
+    for key in ("bootcmd", "runcmd"):
+        path = ("extra_user_data", key)
+        if not (commands := draft.get(list, *path)):
+            continue
+        from imagegen.specification.cloud_config import commands as shell
+
+        if fault := shell.find_command_fault(commands):
+            yield create_warning((*path, fault.entry), fault.what, fault.hint)
+        for index, command in enumerate(commands):
+            match command:
+                case ["sh" | "/bin/sh", "-c" | "-ec", str(script), *_]:
+                    if message := shell.find_script_fault(script):
+                        hint = "correct its quotes, brackets and keywords, or run it with bash"
+                        yield create_warning((*path, index, 2), message, hint)
+
+
+def check_formatted_disks(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that cloud-init does not format etcd's disk a second time."""
+    extra, plan = draft.get(dict, "extra_user_data") or {}, draft.get(EtcdPlan, "etcd")
+    if extra.keys() & {"fs_setup", "disk_setup"}:
+        from imagegen.specification.cloud_config.disks import check_erased_disks
+
+        plan, disk = plan or EtcdPlan(), draft.get(DataDisk, "data_disk")
+        directories = list(filter(None, (plan.get_data_directory(disk), plan.wal_directory)))
+        yield from check_erased_disks(extra, disk, directories)
+
+
 def check_extra_files(draft: Draft) -> Iterator[SettingProblem]:
     """Check that cloud-init can write all files, because it stops at the first error."""
     for path, file in draft.iterate(object, "extra_user_data", "write_files", int):
@@ -118,8 +155,10 @@ def check_extra_files(draft: Draft) -> Iterator[SettingProblem]:
         node = draft.places.get((*path, "permissions"))
         # YAML reads 0600 as octal, as intended, but 600 as decimal.
         if not isinstance(mode, str | None) and not str(node and node.value).startswith("0"):
-            message, hint = "is not an octal mode", 'write it in quotes, such as "0600"'
-            yield create_warning((*path, "permissions"), message, hint)
+            from imagegen.specification.cloud_config.file_modes import suggest_mode
+
+            hint = suggest_mode(draft.get_text(*path, "permissions"))
+            yield create_warning((*path, "permissions"), "is not an octal mode", hint)
 
 
 def check_logins(draft: Draft) -> Iterator[SettingProblem]:
@@ -158,3 +197,44 @@ def check_extra_users(draft: Draft) -> Iterator[SettingProblem]:
                 "later users"
             )
             yield SettingProblem((*path, "sudo"), message, 'for example "ALL=(ALL) NOPASSWD:ALL"')
+
+
+def check_group_names(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that no group has the name of a user that cloud-init creates later."""
+    users = draft.get(tuple, "users") or ()
+    extra = draft.get(dict, "extra_user_data") or {}
+    distribution = draft.get(str, "distribution")
+    default_names = list_default_users(distribution)
+    names_default = any(group in default_names for user in users for group in user.groups)
+    if not (names_default or extra.keys() & {"user", "users", "groups", "system_info"}):
+        return
+    from imagegen.specification.cloud_config.accounts import find_group_conflicts
+
+    # The users of the spec come first, and do not get a group if one with their name is known.
+    known = GROUPS.union(*(user.groups for user in users))
+    entries: list[Any] = [
+        {"name": user.name, "groups": list(user.groups), "no_user_group": user.name in known}
+        for user in users
+    ]
+    entries += draft.get(list, "extra_user_data", "users") or ()
+    needs_default = extra.keys() & {"ssh_authorized_keys", "ssh_import_id", "password"}
+    if users or needs_default or "users" not in extra or draft.get(tuple, "ssh_authorized_keys"):
+        entries.append("default")
+    image_groups = GROUPS - SYSTEM_USERS - {"root"}
+    image_groups -= set() if default_names == ("ubuntu",) else UBUNTU_GROUPS
+
+    def locate(path: Path) -> Path:
+        if path[0] != "users":
+            return ("extra_user_data", *path)
+        index = int(path[1]) - len(users)
+        return path if index < 0 else ("extra_user_data", "users", index, *path[2:])
+
+    for conflict in find_group_conflicts(extra | {"users": entries}, default_names, image_groups):
+        path, hint = locate(conflict.group or conflict.user or ("user",)), conflict.hint
+        if conflict.user and locate(conflict.user)[0] == "users":
+            hint = f"remove {conflict.name} here: the user {conflict.name} gets this group anyway"
+        elif not (conflict.user or conflict.group):
+            hint = f"add `primary_group: {conflict.name}` to the default user"
+        # An image that the operator made may already have the default user.
+        is_sure = conflict.user or draft.get(str, "install", "mode") != "preinstalled"
+        yield (create_seed_error if is_sure else create_warning)(path, conflict.what, hint)

@@ -10,7 +10,7 @@ from ipaddress import ip_address, ip_network
 from typing import Any
 
 from imagegen.specification.network_renderers import Renderer
-from imagegen.specification.nics import iterate_values
+from imagegen.specification.nics import find_destination_fault, iterate_values
 from imagegen.specification.yaml_nodes import Path
 
 #: Renderers for which cloud-init itself converts version 2, instead of passing it on.
@@ -32,6 +32,8 @@ class Fault:
     is_uncertain: bool = False
     #: Whether only this device does not work, although the image accepts the document.
     breaks_device: bool = False
+    #: Whether the image accepts the document, but a member would not work with it.
+    blocks_seeds: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +108,18 @@ def check_destination(to: DocumentNode, renderers: frozenset[Renderer] = ALL) ->
     if not is_network(to.value):
         hint = f"write {to.name}: 10.1.0.0/16"
         to.report("the route does not have a valid destination", hint, renderers)
+
+
+def check_prefix_length(to: DocumentNode, mask: object = None) -> None:
+    """Report the destination of a route if its prefix length, which may be ``mask``, is wrong."""
+    has_mask = mask is not None and "/" not in str(to.value)
+    if fault := find_destination_fault(f"{to.value}/{mask}" if has_mask else str(to.value)):
+        hint = f'`{to.name}: "{fault.meant}"`'
+        hint = f"write {hint}" if fault.is_useless else f"add the prefix length, as in {hint}"
+        hint += ", without a netmask or prefix" if has_mask else ""
+        to.faults.append(
+            Fault(to.path, fault.what, hint, frozenset(), blocks_seeds=fault.is_useless)
+        )
 
 
 def explain_unknown_key(

@@ -6,7 +6,7 @@ The keys and values are from netplan's reference (netplan.readthedocs.io, netpla
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from ipaddress import ip_address, ip_interface
 from typing import Any, TypeAlias
 
@@ -19,6 +19,7 @@ from imagegen.specification.network_config.document_faults import (
     is_address,
     normalize_mac,
 )
+from imagegen.specification.setting_types import ALL_ADDRESSES
 
 #: A description of valid values, and a function that recognizes them.
 _Value: TypeAlias = tuple[str, Callable[[Any], bool]]
@@ -282,17 +283,55 @@ def check_value(node: DocumentNode, rule: Rule) -> None:
             check_value(entry, rule[0])
     else:
         for key, value in node.items() if node.has_type(dict, NETPLAN) else ():
-            if key in rule or "*" in rule:
+            if key in ("gateway4", "gateway6") and key in rule:
+                _check_gateway(value, node)
+            elif key in rule or "*" in rule:
                 check_value(value, rule.get(key) or rule["*"])
             elif key in _UNSUPPORTED_IN_DEBIAN_12:
                 message = "netplan 0.106 (Debian 12) does not support this key"
                 value.report(message, "remove it for older images", NETPLAN, is_uncertain=True)
             else:
-                name, similar = identify_key(key, node.value, rule)
-                hint = f"use {similar or ', '.join(rule)}"
-                if not similar and len(rule) > 12:
-                    hint = "use a key from netplan's reference"
-                _reject(value, f"netplan does not know {name}", hint)
+                name, _ = identify_key(key, node.value, rule)
+                _reject(value, f"netplan does not know {name}", _suggest_key(node, key, rule))
+
+
+def _check_gateway(gateway: DocumentNode, device: DocumentNode) -> None:
+    description, is_valid = _IPV4 if gateway.name == "gateway4" else _IPV6
+    if not is_valid(gateway.value):
+        hint = suggest_default_route(gateway.value, device.value) or f"write {description}"
+        _reject(gateway, f"{gateway.name} is not {description}", hint)
+
+
+def suggest_default_route(gateway: object, device: Container[str] = ()) -> str:
+    """Return a hint that replaces a gateway with a route; an empty text if it is not an address."""
+    address = str(gateway).partition("/")[0]
+    if not is_address(address):
+        return ""
+    # Unlike `to: default`, this notation also works in images without netplan.
+    route = f'{{to: "{ALL_ADDRESSES[ip_address(address).version]}", via: "{address}"}}'
+    written = f"`{route}` in its routes" if "routes" in device else f"`routes: [{route}]`"
+    return f"replace it with a default route: {written}"
+
+
+def _suggest_key(mapping: DocumentNode, key: Any, rules: dict[str, Rule]) -> str:
+    """Return a hint for an unknown key. Suggest another key only with a value that fits it."""
+    value = mapping.value[key]
+    is_gateway = re.search("(?i)gateway|gw|router|next.?hop", str(key))
+    if is_gateway and "routes" in rules and (hint := suggest_default_route(value, mapping.value)):
+        return hint
+    if is_gateway and "via" in rules and "via" not in mapping.value:
+        return "use via"
+    # Of two keys that are equally similar, the one for IPv4 is more likely.
+    _, similar = identify_key(f"{key}4" if f"{key}4" in rules else key, mapping.value, rules)
+    if not similar:
+        return (
+            f"use {', '.join(rules)}" if len(rules) <= 12 else "use a key from netplan's reference"
+        )
+    if similar == "nameservers" and not isinstance(value, dict):
+        return "use nameservers, and list the servers below it as `addresses: [...]`"
+    if isinstance(rules[similar], list) and not isinstance(value, list):
+        return f"use {similar}, and put its value in [brackets]"
+    return f"use {similar}"
 
 
 def _check_device(kind: str, device: DocumentNode) -> None:

@@ -9,6 +9,7 @@ from imagegen.specification.network_config.document_faults import (
     NETPLAN,
     DocumentNode,
     check_destination,
+    check_prefix_length,
     check_references,
     explain_mac,
     explain_unknown_key,
@@ -189,7 +190,9 @@ def _check_static(subnet: DocumentNode) -> None:
 
 
 def _check_route(route: DocumentNode) -> None:
-    check_destination(route.get("destination" if route.value.get("destination") else "network"))
+    to = route.get("destination" if route.value.get("destination") else "network")
+    check_destination(to)
+    check_prefix_length(to, route.value.get("prefix", route.value.get("netmask")))
     if not route.value.get("gateway"):
         route.report("a route requires a gateway", "add gateway: 10.0.0.1", IFUPDOWN | NETPLAN)
     check_families(route, ("network", "gateway"))

@@ -14,12 +14,17 @@ from imagegen.specification.network_config.document_faults import (
     IFUPDOWN,
     DocumentNode,
     check_destination,
+    check_prefix_length,
     explain_mac,
     is_address,
     is_network,
     normalize_mac,
 )
-from imagegen.specification.network_config.netplan import RULES, check_netplan
+from imagegen.specification.network_config.netplan import (
+    RULES,
+    check_netplan,
+    suggest_default_route,
+)
 from imagegen.specification.network_renderers import Renderer
 
 _KINDS = ("ethernets", "bonds", "bridges", "vlans", "wifis")
@@ -74,7 +79,7 @@ def _check_device(kind: str, name: str, device: DocumentNode) -> None:
         device.get(key, {}).has_type(dict, CONVERTED)
     for key in ("gateway4", "gateway6"):
         if key in device.value:
-            hint = "use a route, or network-config version 1"
+            hint = suggest_default_route(device.value[key], device.value) or "use a route"
             device.get(key).report(f"netplan has deprecated {key}", hint, frozenset())
     addresses, routes = device.get("addresses", []), device.get("routes", [])
     for address in addresses if addresses.has_type(list, CONVERTED) else ():
@@ -113,6 +118,7 @@ def _check_route(route: DocumentNode, *, has_subnets: bool) -> None:
         to.report(message, "use network-config version 1", CONVERTED, is_uncertain=True)
     else:
         check_destination(to, CONVERTED)
+        check_prefix_length(to)
     if not via.value and has_subnets:
         route.report("the route does not have `via`", "add via: 10.0.0.1", IFUPDOWN)
 

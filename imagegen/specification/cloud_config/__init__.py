@@ -1,0 +1,1 @@
+"""What sh, useradd and mkfs do with a cloud-config that cloud-init itself accepts."""

@@ -1,0 +1,111 @@
+"""A check that is newer than a spec stops new seeds, but not the care of a running cluster."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+import imagegen
+from imagegen.base.problems import Severity
+from imagegen.output.previous_options import read_previous_member_options
+from tests.conftest import NOW
+from tests.helpers.command import Run, spec_of, tree
+
+KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f"
+ROUTE = "network: {prefix: 24, routes: [{to: %s, via: 10.0.0.254}]}"
+#: Settings that earlier releases accepted, a word of the message, and whether they block seeds.
+ACCEPTED_BEFORE = {
+    "default route": (ROUTE % "0.0.0.0", "not a default route", True),
+    "group": (
+        f"users: [{{name: o, groups: [debian], ssh_authorized_keys: [{KEY}]}}]",
+        "useradd",
+        True,
+    ),
+    "disk": (
+        "data_disk: {device: /dev/vdb}\n"
+        "extra_user_data: {fs_setup: [{device: /dev/vdb, filesystem: ext4, overwrite: true}]}",
+        "formats etcd's disk",
+        True,
+    ),
+    "network route": (ROUTE % "10.1.0.0", "prefix length", False),
+    "command": ("extra_user_data: {runcmd: [echo it's ready]}", "sh cannot parse", False),
+    "mode": ("extra_user_data: {write_files: [{path: /a, permissions: 755}]}", "octal", False),
+}
+BLOCKING = [name for name, (*_, blocks) in ACCEPTED_BEFORE.items() if blocks]
+
+
+@pytest.fixture(scope="module")
+def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("built")
+    (folder / "c.yaml").write_text(spec_of("c"))
+    options = imagegen.Options(now=NOW, output=folder / "out", pki=folder / "pki")
+    imagegen.build_cluster(imagegen.load_spec(folder / "c.yaml", now=NOW), options)
+    return folder
+
+
+def copy_with(built: Path, folder: Path, name: str) -> str:
+    """Copy the cluster, add a setting to its spec, and return a word of the message about it."""
+    shutil.copytree(built, folder, symlinks=True, dirs_exist_ok=True)
+    setting, word, _ = ACCEPTED_BEFORE[name]
+    (folder / "c.yaml").write_text(f"{spec_of('c')}{setting}\n")
+    return word
+
+
+@pytest.mark.parametrize("name", ACCEPTED_BEFORE)
+def test_the_python_api_warns_and_continues(name: str, built: Path, tmp_path: Path) -> None:
+    word = copy_with(built, tmp_path, name)
+    loaded = imagegen.load_spec(tmp_path / "c.yaml", now=NOW)
+    options = imagegen.Options(now=NOW, output=tmp_path / "out", pki=tmp_path / "pki")
+    plan = imagegen.plan_renewal(loaded, options, imagegen.RenewalRequest())
+    assert [p.severity for p in plan.problems if word in p.what] == [Severity.WARNING]
+    problems = imagegen.check_path(tmp_path / "c.yaml", now=NOW)
+    expected = Severity.ERROR if name in BLOCKING else Severity.WARNING
+    assert {p.severity for p in problems if word in p.what} == {expected}
+
+
+@pytest.mark.parametrize("name", BLOCKING)
+def test_a_build_is_refused_and_changes_nothing(name: str, built: Path, tmp_path: Path) -> None:
+    word = copy_with(built, tmp_path, name)
+    before = tree(tmp_path)
+    loaded = imagegen.load_spec(tmp_path / "c.yaml", now=NOW)
+    options = imagegen.Options(now=NOW, output=tmp_path / "out", pki=tmp_path / "pki", force=True)
+    for create in (imagegen.build_cluster, imagegen.prepare):
+        with pytest.raises(imagegen.ImagegenError, match=f"error: .*{word}"):
+            create(loaded, options)
+    assert tree(tmp_path) == before
+
+
+def test_the_seed_that_replaces_a_member_is_built(built: Path, tmp_path: Path) -> None:
+    word = copy_with(built, tmp_path, "group")
+    loaded = imagegen.load_spec(tmp_path / "c.yaml", now=NOW)
+    options = imagegen.Options(now=NOW, output=tmp_path / "out", pki=tmp_path / "pki", force=True)
+    result = imagegen.build_cluster(
+        loaded, read_previous_member_options(loaded.spec, options, "c-1")
+    )
+    assert any(word in problem.what for problem in result.warnings)
+
+
+@pytest.mark.parametrize("name", BLOCKING)
+def test_commands_for_a_running_cluster_warn_once(name: str, built: Path, tmp_path: Path) -> None:
+    word = copy_with(built, tmp_path, name)
+    # The members do not run, so two of the commands get only as far as asking them.
+    for *command, sign in (
+        ("certs", "renew", "c.yaml", "--now", NOW.isoformat(), ""),
+        ("status", "c.yaml", "c-1"),
+        ("snapshot", "save", "c.yaml", "c.db", "c-1"),
+    ):
+        run = Run(*command, cwd=tmp_path)
+        [line] = (line for line in run.err.splitlines() if word in line)
+        assert line.startswith("warning: ")
+        assert sign in run.out + run.err if sign else run.status == 0, run.err
+
+
+def test_commands_that_write_seeds_refuse(built: Path, tmp_path: Path) -> None:
+    word = copy_with(built, tmp_path, "default route")
+    for command in (("build", "c.yaml", "--force"), ("render", "c.yaml", "--member", "c-1")):
+        run = Run(*command, "--now", NOW.isoformat(), cwd=tmp_path)
+        assert run.status == 1
+        assert any(line.startswith("error") and word in line for line in run.err.splitlines())
+        assert "#cloud-config" not in run.out
