@@ -41,14 +41,16 @@ def inspect(
 ) -> None:
     """Show what is on a seed, and whether cloud-init would accept it.
 
-    The effects of the seed's commands, packages and URLs are not checked. Exit status 1 means
-    that cloud-init would reject the seed.
+    The seed may be for NoCloud, or a config drive. The syntax of its commands is checked, but not
+    the effects of commands, packages and URLs. Exit status 1 means that cloud-init would reject
+    the seed, or could not start one of its scripts.
     """
     from imagegen.inspection.seed.inspect import inspect_source, read_seed_file
-    from imagegen.inspection.seed.source import LARGEST_IMAGE, parse_source, read_source
+    from imagegen.inspection.seed.source import parse_source, read_source, read_stream
 
+    name = "standard input"
     source = (
-        parse_source(sys.stdin.buffer.read(LARGEST_IMAGE), source="standard input")
+        parse_source(read_stream(sys.stdin.buffer, source=name), source=name)
         if str(seed) == "-"
         else read_source(seed)
     )

@@ -13,6 +13,7 @@ from typing import Any
 
 from imagegen.inspection.seed.findings import PROBLEM_LIMIT, Findings, Mark
 from imagegen.inspection.seed.limited_yaml import YamlDocument, get_items
+from imagegen.inspection.seed.placeholders import check_placeholders
 from imagegen.specification.network_config.document_faults import explain_unknown_key
 from imagegen.specification.yaml_nodes import format_path
 
@@ -90,10 +91,11 @@ _Warning = tuple[str, str, tuple[str | int, ...]]
 
 
 def check_keys(document: YamlDocument, findings: Findings) -> None:
-    """Report keys without effect, and values of the wrong type."""
+    """Report keys without effect, values of the wrong type, and placeholders."""
     # A malicious document may have thousands of unknown keys, each slow to compare with all others.
     for message, hint, mark in islice(_find_problems(document), PROBLEM_LIMIT):
         findings.add_warning(message, hint, mark)
+    check_placeholders(document, findings)
 
 
 def _find_problems(document: YamlDocument) -> Iterator[tuple[str, str, Mark]]:

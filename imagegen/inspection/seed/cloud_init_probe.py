@@ -109,7 +109,7 @@ class CloudInitProbe:
         self.walk = handlers.walker_callback
         handlers.walker_callback = self._handle_part
         handlers.walker_handle_handler = self._count_use(lambda *_: None)
-        subp.subp = self._count_use(lambda *_, **__: ("", ""))
+        subp.subp = self._count_boot_hook
         user_data.read_file_or_url = self._skip_include
         processor = user_data.UserDataProcessor
         processor._explode_archive = self._report_unused_archive(processor._explode_archive)
@@ -120,7 +120,7 @@ class CloudInitProbe:
             shell_script.ShellScriptPartHandler,
             shell_script_by_frequency.ShellScriptByFreqPartHandler,
         ):
-            scripts.handle_part = self._count_use(scripts.handle_part)
+            scripts.handle_part = self._count_script(scripts.handle_part)
 
     def _refuse_remote_seed(self, *_: Any, **__: Any) -> None:
         raise RemoteSeedError
@@ -147,6 +147,21 @@ class CloudInitProbe:
             return result
 
         return call
+
+    def _count_script(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap a handler of scripts: count the part as used if the kernel could start it."""
+
+        def call(handler: Any, data: Any, kind: str, name: str, payload: Any, *more: Any) -> None:
+            function(handler, data, kind, name, payload, *more)
+            self.uses += can_start(payload or "")
+
+        return call
+
+    def _count_boot_hook(self, command: Any = (), *_: Any, **__: Any) -> tuple[str, str]:
+        """Skip a command. If it is a boot hook that the kernel could start, count it as used."""
+        if command and "boothooks" in command[0]:
+            self.uses += can_start(Path(command[0]).read_text())
+        return "", ""
 
     def _count_merged_part(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap the merge of a part: count it only if its merge rules keep some of its keys."""
@@ -274,6 +289,11 @@ class CloudInitProbe:
             return UNKNOWN
         is_used = any(interface["type"] != "loopback" for interface in state.iter_interfaces())
         return USED if is_used else DROPPED
+
+
+def can_start(script: str) -> bool:
+    """Tell whether a script begins with #! and the path of a program."""
+    return bool(re.match(r"#![ \t]*[^\s/]*/", script))
 
 
 def has_content(payload: str | bytes | None) -> bool:

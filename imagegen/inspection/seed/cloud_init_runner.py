@@ -56,20 +56,21 @@ def ask_cloud_init(seed_source: SeedSource) -> CloudInitVerdict:
     """Process a seed, or one of its documents, with the cloud-init on this machine.
 
     cloud-init runs in a scratch directory and does not change the machine. The image is not
-    mounted: blkid, which cloud-init uses as well, tells whether cloud-init would find it.
+    mounted: blkid, which cloud-init uses as well, tells whether cloud-init would find it. Of a
+    config drive, it gets only user-data, so its verdict on the whole drive is "not known".
     """
     files = dict(seed_source.documents)
-    if seed_source.volume and seed_source.path and not _is_detected_by_blkid(seed_source.path):
-        files = {}
-    elif seed_source.single_document:
+    if seed_source.single_document or seed_source.drive_folder:
         files = {"user-data": b"", "meta-data": b"instance-id: i\n"} | files
+    elif seed_source.volume and seed_source.path and not _is_detected_by_blkid(seed_source.path):
+        files = {}
     folder = _SHARED_MEMORY if _SHARED_MEMORY.is_dir() else None
     with tempfile.TemporaryDirectory(prefix="imagegen-", dir=folder) as scratch:
         output = run_cloud_init(find_interpreter(), [files], Path(scratch), seconds=60, schema=True)
     [verdict] = output["verdicts"]
     return CloudInitVerdict(
         version=output["version"],
-        outcome=SeedOutcome(verdict["seed"]),
+        outcome=SeedOutcome.UNKNOWN if seed_source.drive_folder else SeedOutcome(verdict["seed"]),
         documents={
             name: combine_outcomes({SeedOutcome(outcome) for _, outcome in parts})
             for name, parts in verdict["documents"].items()

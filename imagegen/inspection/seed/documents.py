@@ -17,6 +17,7 @@ from imagegen.inspection.seed.limited_yaml import (
     YamlDocument,
     parse_untrusted_yaml,
 )
+from imagegen.inspection.seed.placeholders import check_placeholders
 from imagegen.specification.copied_text import find_lookalike, replace_lookalikes
 from imagegen.specification.network_config.document_faults import ALL
 from imagegen.specification.network_config.validate import (
@@ -52,6 +53,7 @@ def read_meta_data(files: Mapping[str, bytes], findings: Findings) -> Mapping[An
         findings.add_warning(message, hint)
     for add, key, what, hint in _check_meta_data(values, findings):
         add(what, hint, document.find_mark(key))
+    check_placeholders(document, findings)
     return values
 
 
@@ -99,6 +101,7 @@ def read_network_config(files: Mapping[str, bytes], findings: Findings) -> dict[
     """Check network-config. Return the outcome for each renderer, if it describes a network."""
     findings = findings.at("network-config")
     document = _read_mapping(files, "cloud-init falls back to DHCP", findings)
+    check_placeholders(document, findings)
     if not describes_network(document.value):
         return {}
     faults = find_faults(document.value)

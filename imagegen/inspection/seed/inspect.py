@@ -15,17 +15,20 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from imagegen.base.problems import ImagegenError, Problem
+from imagegen.inspection.seed import config_drive
 from imagegen.inspection.seed.documents import read_meta_data, read_network_config
 from imagegen.inspection.seed.findings import Findings, SeedOutcome, sanitize_text
 from imagegen.inspection.seed.limited_yaml import format_scalar, get_items
 from imagegen.inspection.seed.mime_parts import CloudInitStageError
 from imagegen.inspection.seed.report import DOCUMENT, FOLDER, SeedFileReport, SeedReport
+from imagegen.inspection.seed.scripts import check_commands, check_scripts
 from imagegen.inspection.seed.source import SeedSource, parse_source
 from imagegen.inspection.seed.user_data import UserDataReader, parse_number
 from imagegen.inspection.seed.volume import check_required, check_volume
 from imagegen.inspection.seed.write_files import PRIVATE_KEY, decode_content
 from imagegen.media.nocloud import LABELS
 from imagegen.media.seed_files import SeedVolume
+from imagegen.specification.cloud_config.accounts import find_group_conflicts
 
 
 def inspect_seed(data: bytes, *, source: str) -> SeedReport:
@@ -40,11 +43,19 @@ def inspect_seed(data: bytes, *, source: str) -> SeedReport:
 def inspect_source(seed_source: SeedSource) -> SeedReport:
     """Inspect a seed that was read from an image, a directory or a document."""
     findings = Findings(seed_source.source, document=seed_source.single_document or "")
-    if seed_source.volume:
+    drive_outcomes: dict[str, SeedOutcome] = {}
+    drive_meta_data: dict[str, Any] = {}
+    if folder := seed_source.drive_folder:
+        if seed_source.volume:
+            config_drive.check_label(seed_source.volume.label, findings)
+        contents = {file.name: file.content for file in seed_source.files or ()}
+        drive_meta_data, drive_outcomes = config_drive.read_drive(contents, folder, findings)
+    elif seed_source.volume:
         check_volume(seed_source.volume, findings)
     elif seed_source.files is not None:
         check_required(seed_source.documents, [file.name for file in seed_source.files], findings)
     meta_data, renderers, readers = _read_documents(seed_source.documents, findings)
+    meta_data = drive_meta_data or meta_data
     volume = seed_source.volume or SeedVolume(label="", plain=())
     return SeedReport(
         source=seed_source.source,
@@ -56,7 +67,7 @@ def inspect_source(seed_source: SeedSource) -> SeedReport:
         joliet=volume.joliet is not None,
         instance_id=sanitize_text(meta_data.get("instance-id") or ""),
         local_hostname=sanitize_text(meta_data.get("local-hostname") or ""),
-        files=tuple(_report_files(seed_source, readers, findings)),
+        files=tuple(_report_files(seed_source, readers, drive_outcomes, findings)),
         renderers=renderers,
         user_data=readers["user-data"].summarize()
         if "user-data" in seed_source.documents
@@ -68,7 +79,7 @@ def inspect_source(seed_source: SeedSource) -> SeedReport:
 def read_seed_file(seed_source: SeedSource, path: str) -> bytes:
     """Return a file on the seed by name, or a file that cloud-init would write by its path."""
     files = dict(seed_source.documents)
-    if seed_source.volume:
+    if seed_source.volume and not seed_source.drive_folder:
         files |= {file.name: file.content for file in seed_source.volume.files}
     _, _, readers = _read_documents(seed_source.documents, Findings(seed_source.source))
     keys = readers[path].private_keys if path in readers else 0
@@ -127,6 +138,7 @@ def _read_documents(
                 "remove seedfrom, or leave this document empty",
             )
             continue
+        check_scripts(files[name], reader.findings)
         try:
             reader.read(files[name])
         except CloudInitStageError as error:
@@ -137,7 +149,15 @@ def _read_documents(
             for unused in readers.values():
                 unused.outcomes = {SeedOutcome.DROPPED}
             break
+        _check_effects(reader.config, reader.findings)
     return meta_data, renderers, readers
+
+
+def _check_effects(config: Mapping[Any, Any], findings: Findings) -> None:
+    """Warn about what sh and useradd would reject in the merged cloud-config."""
+    check_commands(config, findings)
+    for conflict in find_group_conflicts(config, default_names=()):
+        findings.add_warning(sanitize_text(conflict.what), sanitize_text(conflict.hint))
 
 
 def _describe_form(seed_source: SeedSource) -> str:
@@ -153,17 +173,27 @@ def _describe_form(seed_source: SeedSource) -> str:
 
 
 def _report_files(
-    seed_source: SeedSource, readers: Mapping[str, UserDataReader], findings: Findings
+    seed_source: SeedSource,
+    readers: Mapping[str, UserDataReader],
+    drive_outcomes: Mapping[str, SeedOutcome],
+    findings: Findings,
 ) -> Iterator[SeedFileReport]:
     """Yield a report for each file. In a directory, include only files that cloud-init reads."""
     results: dict[str, tuple[str, SeedOutcome | None]] = {
         name: ("YAML", findings.at(name).outcome) for name in ("meta-data", "network-config")
     }
     results |= {name: (reader.kind, reader.outcome) for name, reader in readers.items()}
+    results |= {name: ("JSON", outcome) for name, outcome in drive_outcomes.items()}
     if findings.outcome is SeedOutcome.DROPPED:
         results = {name: (kind, SeedOutcome.DROPPED) for name, (kind, _) in results.items()}
     contents = {name: (name, content) for name, content in seed_source.documents.items()}
-    if seed_source.volume:
+    if seed_source.drive_folder:
+        names = {name: name for name in drive_outcomes}
+        names[f"{seed_source.drive_folder}/{config_drive.USER_DATA}"] = "user-data"
+        contents = {
+            file.name: (names.get(file.name, ""), file.content) for file in seed_source.files or ()
+        }
+    elif seed_source.volume:
         # On some volumes, the name of a document may be in upper case.
         document_names = {id(seed_source.volume.find(name)): name for name in seed_source.documents}
         contents = {

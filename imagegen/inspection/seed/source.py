@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
+import io
+import os
 import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Mapping
 from dataclasses import field, fields, replace
 from difflib import get_close_matches
 from pathlib import Path, PurePath
+from typing import BinaryIO
 
 from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.base.values import frozen
+from imagegen.inspection.seed import config_drive
 from imagegen.inspection.seed.cloud_config_keys import KEYS
 from imagegen.inspection.seed.mime_parts import detect_content_type
 from imagegen.media.encodings import decompress
 from imagegen.media.fat_reader import find_fat_volumes, read_fat
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.nocloud import LABELS, NOCLOUD
-from imagegen.media.seed_files import ImageFile, SeedError, SeedVolume
+from imagegen.media.seed_files import SIZE_LIMIT, ImageFile, SeedError, SeedVolume
 from imagegen.pki.pem import KEY_ENDING
 from imagegen.specification.model import Spec
 
@@ -35,8 +39,6 @@ _DOCUMENT_KEYS = {
 _DOCUMENT_NAMES = {name.replace("-", ""): name for name in NOCLOUD} | {"cloudconfig": "user-data"}
 #: Top-level keys that identify an imagegen spec.
 _SPEC_KEYS = {field.name for field in fields(Spec)} - {"network", *KEYS}
-#: The path of user-data on an image for the ConfigDrive datasource (target config-drive).
-_CONFIG_DRIVE = "openstack/latest/user_data"
 _EDGE = re.compile(rb"^[\"']?([A-Za-z_-]{2,40})[\"']?[ \t]*:", re.MULTILINE)
 _SEARCHED_BYTES = 64 * 1024
 
@@ -53,6 +55,8 @@ class SeedSource:
     volume: SeedVolume | None = None
     #: The path of the image, if it was read from a file.
     path: Path | None = None
+    #: The folder with the documents, if the seed is a config drive instead of a NoCloud seed.
+    drive_folder: str = ""
 
     @property
     def single_document(self) -> str | None:
@@ -63,12 +67,25 @@ class SeedSource:
 def read_image(path: Path) -> bytes:
     """Read a file with an image or a document."""
     with explain_os_errors(path), path.open("rb") as file:
-        data = file.read(LARGEST_IMAGE + 1)
-    if len(data) > LARGEST_IMAGE:
-        raise ImagegenError(
-            "is too large for a seed", where=str(path), hint="pass a file of at most 256 MiB"
-        )
-    return data
+        return read_stream(file, source=str(path))
+
+
+def read_stream(file: BinaryIO, *, source: str) -> bytes:
+    """Read an image or a document. Refuse a large one as early as its size is known."""
+    start = file.read(_SEARCHED_BYTES)
+    # Only a disk image may be mostly empty.
+    limit = SIZE_LIMIT if start.startswith(*_ISO_MARK) else LARGEST_IMAGE
+    size = 0
+    if file.seekable():
+        position, size = file.tell(), file.seek(0, os.SEEK_END)
+        file.seek(position)
+    data = io.BytesIO(start)
+    data.seek(0, os.SEEK_END)
+    while max(size, data.tell()) <= limit:
+        if not data.write(file.read(1024 * 1024)):
+            return data.getvalue()
+    hint = f"pass the seed itself, of at most {limit >> 20} MiB, not an installation or disk image"
+    raise ImagegenError("is too large for a seed", where=source, hint=hint)
 
 
 def read_source(path: Path) -> SeedSource:
@@ -91,10 +108,8 @@ def parse_source(data: bytes, *, source: str) -> SeedSource:
             message, hint = "this is an imagegen spec, not a seed", f"use imagegen check {source}"
             raise SeedError(message, hint=hint, where=source)
     volume = _read_volume(data, source)
-    if config_drive := volume.find(_CONFIG_DRIVE):  # this is a config drive: use only its user-data
-        return SeedSource(
-            source=f"{source}: {config_drive.name}", documents={"user-data": config_drive.content}
-        )
+    if _is_config_drive(volume):
+        return replace(_create_drive_source(source, volume.files), volume=volume)
     if volume.files and all(file.name.endswith(KEY_ENDING) for file in volume.files):
         raise SeedError(
             "this is the key ISO of a member, not a seed",
@@ -104,6 +119,21 @@ def parse_source(data: bytes, *, source: str) -> SeedSource:
     files = {name: volume.find(name) for name in NOCLOUD}
     documents = {name: file.content for name, file in files.items() if file}
     return SeedSource(source=source, documents=documents, files=volume.files, volume=volume)
+
+
+def _is_config_drive(volume: SeedVolume) -> bool:
+    has_folder = any(file.name.lower().startswith("openstack/") for file in volume.files)
+    if any(map(volume.find, NOCLOUD)):
+        return has_folder and volume.label not in LABELS
+    return has_folder or volume.label in config_drive.LABELS
+
+
+def _create_drive_source(source: str, files: tuple[ImageFile, ...]) -> SeedSource:
+    folder = config_drive.choose_folder(file.name for file in files)
+    name = f"{folder}/{config_drive.USER_DATA}"
+    contents = {file.name: file.content for file in files}
+    documents = {"user-data": contents[name]} if name in contents else {}
+    return SeedSource(source=source, documents=documents, files=files, drive_folder=folder)
 
 
 def is_spec(data: bytes, *, source: str) -> bool:
@@ -116,7 +146,11 @@ def is_spec(data: bytes, *, source: str) -> bool:
 
 def has_documents(folder: Path) -> bool:
     """Tell whether a directory contains a document of a seed, even under a similar name."""
-    return any(guess_document(entry.name) for entry in folder.iterdir())
+    return _has_drive(folder) or any(guess_document(entry.name) for entry in folder.iterdir())
+
+
+def _has_drive(folder: Path) -> bool:
+    return any(folder.glob("openstack/*/*")) and not (folder / "user-data").exists()
 
 
 def guess_document(file_name: str) -> str:
@@ -158,6 +192,11 @@ def _find_keys(text: bytes) -> set[str]:
 def _read_folder(path: Path) -> SeedSource:
     files = []
     with explain_os_errors(path):
+        if _has_drive(path):
+            for entry in sorted(filter(Path.is_file, path.glob("openstack/*/*"))):
+                name = entry.relative_to(path).as_posix()
+                files.append(ImageFile(name=name, modified=None, content=read_image(entry)))
+            return _create_drive_source(str(path), tuple(files))
         for entry in sorted(filter(Path.is_file, path.iterdir())):
             # Only the names of other files matter.
             content = read_image(entry) if entry.name in NOCLOUD else b""

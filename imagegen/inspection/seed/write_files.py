@@ -16,6 +16,7 @@ from imagegen.inspection.seed.limited_yaml import YamlDocument, format_scalar, g
 from imagegen.inspection.seed.report import CertificateReport, WrittenFile
 from imagegen.media.encodings import GZIP, WRITE_FILES, decompress
 from imagegen.pki.pem import get_extension
+from imagegen.specification.cloud_config.file_modes import suggest_mode
 
 #: The header of any private key in PEM.
 PRIVATE_KEY = re.compile(rb"-----BEGIN (?:[A-Z0-9]+ )*PRIVATE KEY-----")
@@ -148,12 +149,12 @@ def _parse_mode(permissions: Any, node: yaml.Node | None, warn: _Warn) -> int:
         mode = -1
     if mode not in range(0o10000):
         message = f"not an octal mode: cloud-init uses {_DEFAULT_MODE:04o}"
-        warn("permissions", message, "quote an octal mode: '0600'")
+        warn("permissions", message, suggest_mode(format_scalar(permissions)))
         return _DEFAULT_MODE
     # YAML reads 0600 as octal, as intended, but 600 as decimal.
     if number and isinstance(node, yaml.ScalarNode) and not node.value.startswith("0"):
         message = f"{permissions} without quotes is a decimal number, mode {mode:04o}"
-        warn("permissions", message, "quote it: '0600'")
+        warn("permissions", message, suggest_mode(node.value))
     return mode
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import io
 import os
 import shlex
 import subprocess
@@ -13,7 +14,7 @@ import pytest
 from imagegen.base.problems import ImagegenError
 from imagegen.inspection.path_check import check_path
 from imagegen.inspection.seed.inspect import inspect_source
-from imagegen.inspection.seed.source import detect_document, parse_source, read_source
+from imagegen.inspection.seed.source import detect_document, parse_source, read_source, read_stream
 from imagegen.media.iso_writer import build_image
 from imagegen.media.nocloud import build_seed
 from tests.conftest import EXAMPLES, NOW, require_program
@@ -178,8 +179,35 @@ def test_other_images_of_imagegen_are_recognized() -> None:
     """For a config drive, user-data is checked. For a key ISO, the error explains its purpose."""
     config_drive = build_image({"openstack/latest/user_data": CLEAN}, when=NOW, label="config-2")
     seed_source = parse_source(config_drive, source="drive.iso")
-    assert seed_source.single_document == "user-data"
-    assert not inspect_source(seed_source).problems
+    assert seed_source.drive_folder == "openstack/latest"
+    assert seed_source.documents == {"user-data": CLEAN}
     key_iso = build_image({"server-key.pem": b"", "peer-key.pem": b""}, when=NOW, label="keys-1")
     with pytest.raises(ImagegenError, match="key ISO"):
         parse_source(key_iso, source="keys.iso")
+
+
+class _CountedFile(io.BytesIO):
+    """A file that claims a size, and counts the bytes that are read."""
+
+    def __init__(self, start: bytes, size: int) -> None:
+        super().__init__(start)
+        self.size, self.bytes_read = size, 0
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        return self.size if whence == os.SEEK_END else super().seek(offset, whence)
+
+    def read(self, size: int | None = -1) -> bytes:
+        self.bytes_read += size or 0
+        return super().read(size)
+
+
+@pytest.mark.parametrize(
+    ("start", "mib"),
+    [(bytes(32769) + b"CD001", 300), (bytes(32769) + b"CD001", 65), (b"QFI", 257)],
+    ids=["iso", "smaller iso", "disk"],
+)  # fmt: skip
+def test_a_large_image_is_refused_by_its_size(start: bytes, mib: int) -> None:
+    file = _CountedFile(start, mib << 20)
+    with pytest.raises(ImagegenError, match="too large"):
+        read_stream(file, source="image")
+    assert 0 < file.bytes_read < 1 << 20
