@@ -6,7 +6,7 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.inputs import check_ssh_options, load_spec_and_options
-from imagegen.cli.output import print_problems
+from imagegen.cli.output import DRY_RUN, print_problems
 from imagegen.cli.parameters import OUT, PKI, format_rebuild
 from imagegen.documents.output_names import SCRIPT
 
@@ -16,6 +16,7 @@ def apply(
     member: parameters.Members = None,
     ssh: parameters.Ssh = False,
     yes: parameters.Yes = False,
+    dry_run: parameters.DryRun = False,
     as_json: parameters.JsonEvents = False,
     restart: Annotated[
         bool, typer.Option("--restart", help="With --ssh: restart etcd on every member.")
@@ -33,15 +34,26 @@ def apply(
     """
     from imagegen.day2.apply import apply_settings, record_apply
 
-    check_ssh_options(ssh, yes, as_json)
+    check_ssh_options(ssh, yes or dry_run, as_json)
     if restart and not ssh:
         raise typer.BadParameter("--restart requires --ssh")
     members = tuple(dict.fromkeys(member or ()))
     loaded, options = load_spec_and_options(
-        spec, now, pki=pki, output=output, templates=templates, members=members
+        spec, now, pki=pki, output=output, templates=templates, members=members, dry_run=dry_run
     )
     delivery = apply_settings(loaded, options, directory=directory, record=not ssh)
     print_problems(delivery.problems)
+    if dry_run:
+        for name in delivery.members:
+            changed = [change.what for change in delivery.changes if change.member == name]
+            effect = (
+                "would restart etcd"
+                if changed or restart
+                else "would restart etcd only if its files differ"
+            )
+            print(f"{name}: {effect}" + (f", for {', '.join(changed)}" if changed else ""))
+        print(DRY_RUN)
+        return
     for name in delivery.members:
         print(f"wrote {delivery.directory / name / SCRIPT}")
     if ssh:

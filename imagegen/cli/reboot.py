@@ -8,6 +8,7 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.inputs import check_ssh_options, choose_caller, load_spec_and_options
+from imagegen.cli.output import DRY_RUN
 from imagegen.cli.parameters import PKI
 
 
@@ -19,13 +20,17 @@ def reboot(
     member: parameters.Members = None,
     if_required: Annotated[
         bool,
-        typer.Option("--if-required", help="Skip machines without /run/reboot-required."),
+        typer.Option(
+            "--if-required",
+            help="Skip machines that have neither a newer kernel nor /run/reboot-required.",
+        ),
     ] = False,
     defrag: Annotated[
         bool,
         typer.Option("--defrag", help="Let etcd defragment its database before it starts again."),
     ] = False,
     yes: parameters.Yes = False,
+    dry_run: parameters.DryRun = False,
     as_json: parameters.JsonEvents = False,
     pki: parameters.Pki = PKI,
     user: parameters.User = None,
@@ -34,22 +39,30 @@ def reboot(
     """Reboot the members' machines, one after another, such as for a new kernel.
 
     Before each reboot, all members must be healthy, dpkg must have finished, and another member
-    becomes the leader. The next reboot waits until the member is healthy again. If authentication
+    becomes the leader. The next reboot waits until the member is healthy again. After an
+    interruption, run it again: it continues with the other machines. If authentication
     is enabled in etcd, this requires a --user with the root role.
     """
     from imagegen.cli.rollout import open_rollout
-    from imagegen.day2.reboot import reboot_member
+    from imagegen.day2.reboot import NEEDS_REBOOT, reboot_member
 
     if not ssh:
         raise typer.BadParameter("imagegen can reboot machines only with --ssh")
-    check_ssh_options(ssh, yes, as_json)
+    check_ssh_options(ssh, yes or dry_run, as_json)
     loaded, options = load_spec_and_options(spec, None, pki=pki, members=tuple(member or ()))
     caller = choose_caller(user, password_file)
     with open_rollout(loaded, options, caller, yes=yes, as_json=as_json) as rollout:
         members = [m.name for m in rollout.expected.cluster.members]
         names = [name for name in members if name in (options.members or members)]
+        if dry_run:
+            rollout.show_order(names)
+            for name in rollout.connect(names) if if_required else ():
+                is_needed = rollout.hosts[name].run(NEEDS_REBOOT) == 0
+                rollout.report(name, "would reboot" if is_needed else "does not need a reboot")
+            print(DRY_RUN)
+            return
         clock = partial(datetime.now, UTC)
         reboot_one = partial(
             reboot_member, rollout, if_required=if_required, defragment=defrag, clock=clock
         )
-        rollout.change_members(names, reboot_one)
+        rollout.change_once(names, reboot_one, "reboot", lambda name: rollout.hosts[name].boot_id)

@@ -26,6 +26,7 @@ from imagegen.documents.templates import Templates
 from imagegen.etcd.variable_combinations import find_renamed_variables
 from imagegen.etcd.variables import SETTINGS
 from imagegen.output import changes
+from imagegen.output.changes import Change
 from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
 from imagegen.output.prepare import prepare_without_signing
@@ -39,6 +40,8 @@ class SettingsDelivery(ResultWithProblems):
 
     directory: Path
     members: tuple[str, ...]
+    #: The settings that differ from the last build, and that restart a member.
+    changes: tuple[Change, ...] = ()
 
 
 def apply_settings(
@@ -76,13 +79,17 @@ def apply_settings(
                 )
             )
         target = directory or build_directory / APPLY
-        scripts.write_scripts(updates, target)
+        if not options.dry_run:
+            scripts.write_scripts(updates, target)
     names = tuple(update.sources.member.name for update in updates)
-    if record:
+    if record and not options.dry_run:
         record_apply(loaded, options, names)
     problems = (*check_templates(templates), *changes.find_unchangeable_settings(differences))
     return SettingsDelivery(
-        directory=target, members=names, problems=(*prepared.problems, *problems)
+        directory=target,
+        members=names,
+        changes=tuple(item for item in differences if item.effect is changes.ChangeEffect.RESTART),
+        problems=(*prepared.problems, *problems),
     )
 
 

@@ -34,7 +34,16 @@ while True:
 _REBOOTING = "rebooting"
 _REBOOT = f"""\
 print("{_REBOOTING}", flush=True)
-subprocess.run(["systemctl", "reboot"], check=True)
+raise SystemExit(subprocess.run(["systemctl", "reboot"]).returncode)
+"""
+#: Debian creates /run/reboot-required only with unattended-upgrades. So also look for a newer
+#: kernel of the same flavour, such as cloud-amd64.
+NEEDS_REBOOT = """\
+[ ! -e /run/reboot-required ] || exit 0
+running=$(uname -r)
+flavour=$(echo "$running" | sed 's/.*[0-9]-\\([a-z]\\)/\\1/')
+installed=$(ls /boot | sed -n "s/^vmlinuz-\\(.*[0-9]-$flavour\\)\\$/\\1/p")
+[ "$(printf '%s\\n' "$running" $installed | sort -V | tail -n 1)" != "$running" ]
 """
 
 _DROPIN = "/etc/systemd/system/etcd.service.d/90-imagegen-defrag.conf"
@@ -71,7 +80,7 @@ def reboot_member(
         return status
 
     run(_make_command(_WAIT_FOR_DPKG))
-    if if_required and run("test -e /run/reboot-required") == 1:
+    if if_required and run(NEEDS_REBOOT) == 1:
         say("does not need a reboot")
         return True
     report = _wait_for_cluster(rollout, clock)
@@ -123,7 +132,9 @@ def _reboot(rollout: Rollout, name: str, say: Callable[[str], object]) -> None:
     boot_id = host.boot_id
     status = host.run(_make_command(_WAIT_FOR_DPKG + _REBOOT), say=output.append)
     if status not in (0, LOST):
-        raise ImagegenError(f"cannot reboot: {output[-1]}", where=name)
+        reason = " ".join(output).rpartition(_REBOOTING)[2].strip()
+        hint = "`systemd-inhibit --list` on the member shows programs that block a reboot"
+        raise ImagegenError(f"cannot reboot: {reason}", where=name, hint=hint)
     if _REBOOTING not in output:
         raise _make_lost_error(name)
     say(_REBOOTING)

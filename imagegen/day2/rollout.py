@@ -82,11 +82,14 @@ class Rollout:
         leader = view.get_name(view.leader)
         return sorted(names, key=lambda name: name == leader)
 
-    def run(self, names: Sequence[str], change: Callable[[str], bool]) -> None:
+    def run(
+        self, names: Sequence[str], change: Callable[[str], bool], *, healthy_within: float = 0
+    ) -> None:
         """Call ``change`` for each member that ``connect`` returned, one after another.
 
         If it returns False, call it again after the other members. Stop if a member cannot be
-        changed, or is unhealthy afterwards.
+        changed, or is unhealthy afterwards. With ``healthy_within``, members need to be healthy
+        only this many seconds after the last one has changed.
         """
         remaining, attempts = list(names), dict.fromkeys(names, 0)
         previous_leader = None
@@ -103,7 +106,8 @@ class Rollout:
             attempts[name] += 1
             try:
                 if change(name):
-                    self.wait_until_healthy(name, HEALTH_TIMEOUT)
+                    if not healthy_within:
+                        self.wait_until_healthy(name, HEALTH_TIMEOUT)
                     remaining.remove(name)
                     self.report(name, "done", Progress.DONE)
                 elif attempts[name] == ATTEMPTS:
@@ -111,6 +115,8 @@ class Rollout:
             except ImagegenError as error:
                 self.report(name, error.problems[0].what, Progress.FAILED)
                 raise
+        for name in names if healthy_within else ():
+            self.wait_until_healthy(name, healthy_within)
         if self._unreachable:
             raise ProblemsError(error.problems[0] for error in self._unreachable)
 
@@ -121,6 +127,7 @@ class Rollout:
         """
         errors: dict[str, SshError] = {}
         for member in self.expected.cluster.members:
+            self.report(member.name, "connecting")
             try:
                 self.hosts[member.name].connect(partial(self.report, member.name))
             except SshError as failure:
@@ -132,6 +139,14 @@ class Rollout:
                 raise error
         self._unreachable = [error for name, error in errors.items() if name in names]
         return [name for name in names if name not in errors]
+
+    def read_etcd_start(self, name: str) -> str:
+        """Return a text that changes whenever a member's etcd starts."""
+        lines = [""]
+        self.hosts[name].run(
+            "systemctl show --value --property=InvocationID etcd", say=lines.append
+        )
+        return lines[-1]
 
     def wait_until_healthy(self, name: str, seconds: float) -> None:
         """Wait until a member serves reads. Before that, it catches up with the others."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import io
 import os
+import re
 import shlex
 import socket
 import subprocess
@@ -17,14 +18,16 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from threading import Thread
-from typing import Self
+from threading import Thread, Timer
+from typing import IO, Self
 from urllib.parse import urlsplit
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.day2.ssh_errors import suggest_remedy
 from imagegen.documents.output_names import SCRIPT
 from imagegen.live.client import CallerFactory
 
@@ -33,14 +36,20 @@ LOST = 255
 #: The operator's machine sends a byte at this interval, in seconds. A member that has received none
 #: for ALIVE_TIMEOUT unlocks itself, because the operator may have lost the network.
 ALIVE_INTERVAL, ALIVE_TIMEOUT = 15, 60
+#: Seconds for a login, including the time to type a password.
+LOGIN_TIMEOUT = 60
 _READY, _BUSY = "imagegen-ready ", "imagegen-busy "
 _WAITING = "waiting for the script of an interrupted run"
+_LOGGED_IN = "imagegen-logged-in"
+#: Who holds a lock: the user and the machine, and the process there.
+_OWNER = re.compile(r"(\S+) \(process (\d+)\)")
 
 _AS_ROOT = 'if [ "$(id -u)" = 0 ]; then exec sh -c "$0"; else exec sudo -n sh -c "$0"; fi'
 _LOCK = f"""\
+echo {_LOGGED_IN}
 umask 077
 exec 8>>/run/imagegen-script.lock 9>>/run/imagegen.lock
-flock --wait 5 9 || {{ echo "{_BUSY}$(cat /run/imagegen.lock)"; exit 1; }}
+flock --wait PATIENCE 9 || {{ echo "{_BUSY}$(cat /run/imagegen.lock)"; exit 1; }}
 echo OWNER >/run/imagegen.lock
 flock --nonblock 8 || {{ echo "{_WAITING}"; flock 8; }}
 flock --unlock 8
@@ -64,14 +73,8 @@ tail --lines=+1 --follow --pid=$! log || :
 wait $!
 """
 
-#: Messages of ssh and sudo, and what to do about them.
-_HINTS = {
-    "HOST IDENTIFICATION HAS CHANGED": "If this machine was replaced, remove its old key with "
-    "`ssh-keygen -R {known_host}`, then log in with `{login}` and compare the new one",
-    "Host key verification failed": "Log in once with `{login}`, and compare the host key",
-    "sudo:": "Allow this user to run sudo without a password, or set another ssh.user in the spec",
-}
-
+#: Use only the shared connection. If it is lost, ssh would open one that does not lock the member.
+_SHARED = ("-oControlMaster=no", "-oProxyCommand=false")
 _CONNECTION_OPTIONS = (
     *("-oControlMaster=yes", "-oControlPersist=no", "-oClearAllForwardings=yes"),
     *("-oConnectTimeout=30", "-oServerAliveInterval=5", "-oServerAliveCountMax=3"),
@@ -101,7 +104,8 @@ class SshHost:
     def connect(self, say: Callable[[str], object] = id) -> None:
         """Connect and lock the member, unless this is already done.
 
-        If the script of an interrupted run has not ended, tell ``say`` and wait for it.
+        If an interrupted run of this user still has the lock, or its script has not ended, tell
+        ``say`` and wait.
 
         Raises:
             LockedError: another run is changing the member.
@@ -109,21 +113,49 @@ class SshHost:
         """
         if self._process and self._process.poll() is None:
             return
+        try:
+            self._lock(say, patience=5)
+        except LockedError as error:
+            if not _is_abandoned(error.problems[0].what, self._owner):
+                raise
+            say(f"waiting for the lock of your interrupted run, at most {ALIVE_TIMEOUT} s")
+            self._lock(say, patience=ALIVE_TIMEOUT + ALIVE_INTERVAL)
+
+    def _lock(self, say: Callable[[str], object], *, patience: int) -> None:
+        """Open the shared connection, and wait this many seconds for the member's lock."""
         self.close()
-        program = _LOCK.replace("OWNER", shlex.quote(self._owner))
-        self._process = self._start((*_CONNECTION_OPTIONS, *self._options), program)
+        program = _LOCK.replace("PATIENCE", str(patience)).replace(
+            "OWNER", shlex.quote(self._owner)
+        )
+        process = self._process = self._start((*_CONNECTION_OPTIONS, *self._options), program)
         output = []
-        for line in _read_lines(self._process):
-            if line.startswith(_READY):
-                self.boot_id = line.removeprefix(_READY)
-                Thread(target=_send_signs_of_life, args=(self._process,), daemon=True).start()
-                for address in tuple(self.forwarded):
-                    self.forward(*address)
-                return
-            output.append(line)
-            if line == _WAITING:
-                say(line)
+
+        def give_up() -> None:
+            output.append(f"the login has not finished within {LOGIN_TIMEOUT} s")
+            process.kill()
+
+        timer = Timer(LOGIN_TIMEOUT, give_up)
+        timer.start()
+        try:
+            for line in _read_lines(process):
+                if line.startswith(_READY):
+                    self._keep_open(process, line.removeprefix(_READY))
+                    return
+                if line.endswith(_LOGGED_IN):
+                    timer.cancel()
+                    continue
+                output.append(line)
+                if line == _WAITING:
+                    say(line)
+        finally:
+            timer.cancel()
         raise self._explain(output)
+
+    def _keep_open(self, process: subprocess.Popen[bytes], boot_id: str) -> None:
+        self.boot_id = boot_id
+        Thread(target=_send_signs_of_life, args=(process,), daemon=True).start()
+        for address in tuple(self.forwarded):
+            self.forward(*address)
 
     def _explain(self, output: Sequence[str]) -> SshError:
         """Return the error for a connection that ended with this output."""
@@ -132,22 +164,19 @@ class SshHost:
             message = f"is locked by {text.partition(_BUSY)[2]}"
             hint = "Wait until that run has finished, then run this command again"
             return LockedError(message, where=name, hint=hint)
-        options = [option for option in self._options if not option.startswith("-o")]
-        login = shlex.join(("ssh", *options, self._address))
-        port = options[options.index("-p") + 1] if "-p" in options else "22"
-        host = self._address if port == "22" else shlex.quote(f"[{self._address}]:{port}")
-        hint = next((_HINTS[part] for part in _HINTS if part in text), "Check that `{login}` works")
-        reason = output[-1] if output else "ssh has ended"
-        message = f"cannot run programs as root over SSH: {reason}"
-        return SshError(message, where=name, hint=hint.format(known_host=host, login=login))
+        message = (
+            f"cannot run programs as root over SSH: {output[-1] if output else 'ssh has ended'}"
+        )
+        return SshError(
+            message, where=name, hint=suggest_remedy(text, self._options, self._address)
+        )
 
     def run(self, program: str, data: bytes = b"", say: Callable[[str], object] = id) -> int:
         """Run a shell program as root, and pass each line of its output to ``say``.
 
         Return its exit status, or LOST if the connection is lost.
         """
-        # If the shared connection is lost, ssh would open one that does not lock the member.
-        process = self._start(("-oControlMaster=no", "-oProxyCommand=false"), program)
+        process = self._start(_SHARED, program)
         assert process.stdin  # tells mypy that this is a pipe
         with process:
             with suppress(BrokenPipeError), process.stdin:
@@ -172,6 +201,18 @@ class SshHost:
         program = _RUN_SCRIPT.replace("COMMAND", shlex.join(command))
         return self.run(program, archive.getvalue(), say)
 
+    def upload(self, file: Path, path: str) -> None:
+        """Copy a file of any size to a path on the member, where only root can read it."""
+        target = shlex.quote(path)
+        program = f'mkdir -p "$(dirname {target})" && umask 077 && cat >{target}'
+        with explain_os_errors(file), file.open("rb") as source:
+            process = self._start(_SHARED, program, source)
+        with process:
+            reason = " ".join(_read_lines(process)) or "the SSH connection was lost"
+        if process.returncode:
+            hint = "Fix this, then run this command again"
+            raise SshError(f"cannot write {path}: {reason}", where=self.member.name, hint=hint)
+
     def forward(self, host: str, port: int) -> None:
         """Use this connection for requests to a port of the member."""
         path = self.forwarded[host, port] = Path(f"{self._control}-{port}")
@@ -182,14 +223,16 @@ class SshHost:
         command = ("ssh", f"-S{self._control}", "-Oforward", forwarding, "--", self._address)
         subprocess.run(command, capture_output=True, check=False)
 
-    def _start(self, options: Sequence[str], program: str) -> subprocess.Popen[bytes]:
+    def _start(
+        self, options: Sequence[str], program: str, source: IO[bytes] | None = None
+    ) -> subprocess.Popen[bytes]:
         remote_command = shlex.join(("sh", "-c", _AS_ROOT, program))
         return subprocess.Popen(
             (
                 *("ssh", f"-S{self._control}", "-T", "-oLogLevel=ERROR", "-oRemoteCommand=none"),
                 *(*options, "--", self._address, remote_command),
             ),
-            stdin=subprocess.PIPE,
+            stdin=source or subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
         )
@@ -231,7 +274,7 @@ class SshHosts(dict[str, SshHost]):
             host.close()
         self._folder.cleanup()
 
-    def forward_ports(self) -> None:
+    def forward_ports(self, say: Callable[[str], object] = id) -> None:
         """Forward the ports of each member whose client port is unreachable from this machine."""
         for host in self.values():
             member, address = host.member, urlsplit(host.member.client_url)
@@ -239,6 +282,7 @@ class SshHosts(dict[str, SshHost]):
                 socket.create_connection((str(address.hostname), address.port or 0), 2).close()
                 continue
             with suppress(SshError):  # the machine may be down
+                say(f"{member.name}: connecting over SSH, because its client port is unreachable")
                 host.connect()
                 http_url = self._cluster.http_url(member) or member.client_url
                 for url in map(urlsplit, {member.client_url, member.peer_url, http_url}):
@@ -257,6 +301,25 @@ class SshHosts(dict[str, SshHost]):
             return socket.create_connection(address, timeout)
 
         return lambda store: replace(who(store), dial=dial)
+
+
+def describe_owner(user: str, now: datetime) -> str:
+    """Return how other runs see this one while it locks a member."""
+    return f"{user}@{socket.gethostname()} (process {os.getpid()}) since {now:%Y-%m-%d %H:%M:%SZ}"
+
+
+def _is_abandoned(message: str, owner: str) -> bool:
+    """Tell whether a lock belongs to this user on this machine, and to no other running process."""
+    theirs, own = _OWNER.search(message), _OWNER.search(owner)
+    if not theirs or not own or theirs[1] != own[1]:
+        return False
+    try:
+        os.kill(int(theirs[2]), 0)
+    except ProcessLookupError:
+        return True
+    except (OSError, OverflowError):
+        return False
+    return theirs[2] == own[2]  # this run has lost its own connection
 
 
 def _read_lines(process: subprocess.Popen[bytes]) -> Iterator[str]:

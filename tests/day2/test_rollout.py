@@ -9,11 +9,12 @@ from typing import Any
 import pytest
 
 from imagegen.base.problems import ImagegenError, ProblemsError
-from imagegen.day2.reboot import reboot_member
+from imagegen.day2.reboot import NEEDS_REBOOT, reboot_member
 from imagegen.day2.rollout import Event, Progress, Rollout
 from imagegen.day2.ssh import LOST, SshError
 from imagegen.live.expected import ExpectedCluster
 from tests.conftest import NOW
+from tests.helpers.guest_root import GuestRoot
 from tests.live.built import BuiltCluster
 
 
@@ -198,3 +199,22 @@ def test_a_lost_connection_does_not_cause_a_reboot(site: Site, program: str) -> 
     with pytest.raises(ImagegenError, match="connection was lost"):
         reboot(site, if_required=True)
     assert not any(host.boots for host in site.hosts.values())
+
+
+@pytest.mark.parametrize(
+    ("running", "installed", "needed"),
+    [
+        ("6.1.0-9-cloud-amd64", "6.1.0-10-cloud-amd64", True),
+        ("6.12.9+deb13-amd64", "6.12.43+deb13-amd64", True),
+        ("6.1.0-10-amd64", "6.1.0-9-amd64 6.1.0-11-cloud-amd64", False),
+        ("6.8.0-31-generic", "", False),
+    ],
+)
+def test_a_newer_kernel_of_the_same_flavour_needs_a_reboot(tmp_path, running, installed, needed):
+    root = GuestRoot(tmp_path)
+    root.add_program("uname", f"echo {running}")
+    for version in (running, *installed.split()):
+        root.write(f"/boot/vmlinuz-{version}", "")
+    assert (root.run(NEEDS_REBOOT).returncode == 0) is needed
+    root.write("/run/reboot-required", "")
+    assert root.run(NEEDS_REBOOT).returncode == 0

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import shutil
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from imagegen.day2.ssh import LOST, SshError, SshHosts
+from imagegen.day2.ssh_errors import suggest_remedy
 from imagegen.live.client import create_caller
 from tests.conftest import make_cluster, require_program
 from tests.real_etcd.lab import Machine, eventually
@@ -156,12 +158,47 @@ def test_a_wrong_host_key_is_rejected(server, client, tmp_path):
     assert f"ssh-keygen -R {ADDRESS}" in caught.value.problems[0].hint
 
 
-def test_a_host_key_at_another_port_is_removed_by_its_name_in_known_hosts():
-    with SshHosts(
-        make_cluster(f"{SPEC}ssh: {{port: 2222}}\n"), owner="", interactive=True
-    ) as hosts:
-        error = hosts["a"]._explain(["REMOTE HOST IDENTIFICATION HAS CHANGED!"])
-    assert f"ssh-keygen -R '[{ADDRESS}]:2222'" in error.problems[0].hint
+@pytest.mark.parametrize(
+    ("setting", "name"), [("Port 2222", f"'[{ADDRESS}]:2222'"), ("HostKeyAlias etcd-a", "etcd-a")]
+)
+def test_a_host_key_is_removed_by_its_name_in_known_hosts(client, setting, name):
+    client.write_text(f"{client.read_text()}{setting}\n")
+    assert f"ssh-keygen -R {name}`" in suggest_remedy(
+        "HOST IDENTIFICATION HAS CHANGED", (), ADDRESS
+    )
+
+
+def test_an_error_names_the_jump_host(client):
+    client.write_text(f"{client.read_text()}Host {ADDRESS}\nProxyJump u@127.0.0.1:9\n")
+    with open_hosts() as hosts, pytest.raises(SshError) as caught:
+        hosts["a"].connect()
+    assert "jump host u@" in caught.value.problems[0].hint
+
+
+def test_a_login_that_hangs_has_a_time_limit(server, client, monkeypatch):
+    monkeypatch.setattr("imagegen.day2.ssh.LOGIN_TIMEOUT", 3)
+    hook = server.folder / "etc/ssh/sshrc"
+    hook.write_text("while [ -e /etc/ssh/sshrc ]; do sleep 0.2; done\n")
+    try:
+        with open_hosts() as hosts, pytest.raises(SshError, match="has not finished within 3 s"):
+            hosts["a"].connect()
+    finally:
+        hook.unlink()
+
+
+def test_the_lock_of_an_own_run_that_has_ended_is_awaited(client):
+    """The member holds the lock for a while if the operator's machine has lost its network."""
+    ended = subprocess.Popen(["true"])
+    ended.wait()
+    cluster, messages = make_cluster(f"{SPEC}ssh: {{user: root}}\n"), []
+    lost, again = (
+        SshHosts(cluster, owner=f"me@laptop (process {pid}) since now", interactive=False)
+        for pid in (ended.pid, os.getpid())
+    )
+    with lost, again:
+        lost["a"].connect()
+        again["a"].connect(lambda message: (messages.append(message), lost["a"].close()))
+    assert "your interrupted run" in messages[0]
 
 
 def test_sudo_that_asks_for_a_password(server, client):

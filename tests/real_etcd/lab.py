@@ -102,7 +102,7 @@ class Machine:
             mkdir /mnt/kept /mnt/new /mnt/work
             mount --bind "$1" /mnt/kept
             mount -t overlay -o lowerdir=/tmp,upperdir=/mnt/new,workdir=/mnt/work overlay /tmp
-            mount --move /mnt/kept "$1"
+            mount --no-mtab --move /mnt/kept "$1"
         """ + "".join(f'mount --bind "$0/{name}" /{name}; ' for name in own)
         # unshare first makes all mounts private, so that they do not affect the host.
         self._keeper = _spawn(

@@ -84,14 +84,14 @@ class Ssh:
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         )  # fmt: skip
 
-    def start_imagegen(self, *arguments: str, cwd: Path) -> subprocess.Popen[str]:
+    def start_imagegen(self, *arguments: str, cwd: Path, yes: bool = True) -> subprocess.Popen[str]:
         """Start imagegen with --ssh."""
-        command = (sys.executable, "-m", "imagegen", *arguments, "--ssh", "--yes")
+        command = (sys.executable, "-m", "imagegen", *arguments, "--ssh", *["--yes"] * yes)
         return self.start("setpriv", f"--regid={GROUP}", "--clear-groups", *command, cwd=cwd)
 
-    def imagegen(self, *arguments: str, cwd: Path, status: int = 0) -> str:
+    def imagegen(self, *arguments: str, cwd: Path, status: int = 0, yes: bool = True) -> str:
         """Run imagegen, which must end with this exit status, and return its output."""
-        with self.start_imagegen(*arguments, cwd=cwd) as process:
+        with self.start_imagegen(*arguments, cwd=cwd, yes=yes) as process:
             output, _ = process.communicate(timeout=600)
         assert process.returncode == status, output
         return output

@@ -162,6 +162,26 @@ def test_lost_connections(site: Site) -> None:
     assert not list(site.folder.glob("out/small/renew/*/*-key.pem"))
 
 
+def test_an_interrupted_restart_continues(site: Site) -> None:
+    """Ctrl-C says what is still running, and warnings are repeated at the end."""
+    for member in site.members:
+        with (member.folder / "etc/default/etcd").open("a") as settings:
+            settings.write("ETCD_MAX_WALS=7\n")
+    command = ("apply", "cluster.yaml", "--restart")
+    with site.restarting_in_turn():
+        assert "would restart etcd" in site.run(*command, "--dry-run")
+        assert "one member at a time" in site.run("reboot", "cluster.yaml", "--dry-run")
+        with site.ssh.start_imagegen(*command, cwd=site.folder) as process:
+            assert process.stdout
+            [_, second] = islice((line for line in process.stdout if "restarting etcd" in line), 2)
+            process.send_signal(signal.SIGINT)
+            output = process.communicate(timeout=600)[0]
+        assert f"has started on {second.partition(':')[0]} continues" in output
+        output = site.run(*command)
+    assert output.count("in the interrupted run") == 2
+    assert len(re.findall(r"^warning: small-\d: .*ETCD_MAX_WALS", output, re.MULTILINE)) == 3
+
+
 def test_member_without_power(site: Site) -> None:
     """Install certificates on the others, and refuse a restart, while a member is down."""
     down = next(member for member in site.members if member.name != site.leader())
@@ -234,6 +254,11 @@ def test_reboot(site: Site) -> None:
         assert member.run("sh", "-c", script).returncode == 0
         if member is not site.members[1]:
             assert member.run("touch", "/run/reboot-required").returncode == 0
+    blocked = site.members[0].folder / "usr/local/sbin/systemctl"
+    blocked.write_text("#!/bin/sh\necho 'Operation inhibited by \"backup\".' >&2; exit 1\n")
+    output = site.run("reboot", "cluster.yaml", "--member", site.members[0].name, status=1)
+    assert 'cannot reboot: Operation inhibited by "backup".' in output
+    blocked.write_text(REBOOT)
     before = len(site.list_restarts())
     with site.lab.written_to() as writer:
         output = site.run("reboot", "cluster.yaml", "--if-required", "--defrag")

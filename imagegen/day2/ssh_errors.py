@@ -1,0 +1,40 @@
+"""Explain why ssh could not connect to a member, with the settings that ssh really uses."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from collections.abc import Sequence
+
+#: Messages of ssh and sudo, and what to do about them.
+_HINTS = {
+    "HOST IDENTIFICATION HAS CHANGED": "If this machine was replaced, remove its old key with "
+    "`ssh-keygen -R {known_host}`, then log in with `{login}` and compare the new one",
+    "Host key verification failed": "Log in once with `{login}`, and compare the host key",
+    "sudo:": "Allow this user to run sudo without a password, or set another ssh.user in the spec",
+}
+_JUMP_HINT = (
+    ". The connection goes through the jump host {jump}, to which imagegen's options do not apply: "
+    "without a terminal, it must not ask for a password"
+)
+
+
+def suggest_remedy(output: str, options: Sequence[str], address: str) -> str:
+    """Return the hint for a connection with these options that has ended with this output."""
+    settings = read_settings(options, address)
+    login = shlex.join(("ssh", *(word for word in options if not word.startswith("-o")), address))
+    host, port = settings.get("hostname", address), settings.get("port", "22")
+    known_host = settings.get("hostkeyalias") or (host if port == "22" else f"[{host}]:{port}")
+    jump = settings.get("proxyjump")
+    default = "Check that `{login}` works" + (_JUMP_HINT if jump else "")
+    hint = next((_HINTS[part] for part in _HINTS if part in output), default)
+    return hint.format(known_host=shlex.quote(known_host), login=login, jump=jump)
+
+
+def read_settings(options: Sequence[str], address: str) -> dict[str, str]:
+    """Return ssh's settings for an address, including those of its configuration files."""
+    command = ("ssh", "-G", *options, "--", address)
+    done = subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+    )
+    return dict(line.partition(" ")[::2] for line in done.stdout.splitlines())
