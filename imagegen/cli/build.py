@@ -91,14 +91,7 @@ def build(
         Path | None,
         typer.Option(help="With --new-cluster: start every member with the data of this snapshot."),
     ] = None,
-    bump_revision: Annotated[
-        int,
-        typer.Option(
-            help="Raise the revision by this much when restoring the snapshot, and mark older "
-            "revisions compacted (needs etcdutl).",
-            min=0,
-        ),
-    ] = 0,
+    bump_revision: parameters.BumpRevision = None,
     now: parameters.Now = None,
     jobs: parameters.Jobs = 1,
     ca_passphrase_file: parameters.PassphraseFile = None,
@@ -218,22 +211,16 @@ def _announce_requests(urls: Iterable[str]) -> None:
 
 
 def _read_start(
-    loaded: "list[LoadedSpec]", options: "Options", path: Path | None, bump: int
+    loaded: "list[LoadedSpec]", options: "Options", path: Path | None, bump: int | None
 ) -> "Start":
-    from imagegen.output.options import Start
-    from imagegen.output.snapshot import read_snapshot
+    from imagegen.output.start import read_start
 
     if path is None:
         raise ImagegenError("--bump-revision requires --from-snapshot")
     if not options.new_cluster or options.members or len(loaded) != 1:
         hint = "pass one spec and --new-cluster, without --member"
         raise ImagegenError("--from-snapshot can only create one complete new cluster", hint=hint)
-    if bump and loaded[0].spec.etcd_version.minor < 5:
-        raise ImagegenError(
-            "--bump-revision: etcd 3.4 cannot raise the revision of a snapshot",
-            hint="if members run a newer etcd, set `distribution` or `etcd.version` in the spec",
-        )
-    return Start(snapshot=read_snapshot(path), bump_revision=bump)
+    return read_start(loaded[0].spec, options, path, bump)
 
 
 def _check_seed_url(url: str | None) -> str | None:

@@ -28,6 +28,8 @@ class Command(NamedTuple):
     example: str = ""
     #: Whether everything after the first argument is passed to another program, options included.
     passes_options: bool = False
+    #: The module, if it is not named after the first word.
+    module: str = ""
 
 
 class Group(NamedTuple):
@@ -81,7 +83,7 @@ def _load_command(command: Command | Group, *words: str) -> Any:
         return get_group(app)
     # Functions cannot be called `list`, because annotations use Python's list.
     name = "list_" if words[-1] == "list" else words[-1].replace("-", "_")
-    function = getattr(import_module(f"imagegen.cli.{words[0]}"), name)
+    function = getattr(import_module(f"imagegen.cli.{command.module or words[0]}"), name)
     app = typer.Typer(add_completion=False, rich_markup_mode=None)
     settings = {"allow_interspersed_args": not command.passes_options}
     example = " ".join(("Example: imagegen", *words, command.example)).rstrip()

@@ -184,6 +184,14 @@ Jobs = Annotated[int, typer.Option(help="Number of clusters to process in parall
 Now = Annotated[
     str | None, typer.Option("--now", help="Use this time as the current time (RFC 3339).")
 ]
+BumpRevision = Annotated[
+    int | None,
+    typer.Option(
+        help="Raise the revision by this much when restoring the snapshot, and mark older "
+        "revisions compacted (needs etcdutl). Default: 1000000000 for Kubernetes, otherwise 0.",
+        min=0,
+    ),
+]
 DryRun = Annotated[
     bool, typer.Option("--dry-run", help="Show what would be done, but change nothing.")
 ]

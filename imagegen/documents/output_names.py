@@ -44,11 +44,12 @@ SNAPSHOT_DISC = "snapshot.iso"
 
 APPLY = "apply"
 RENEW = "renew"
+RESTORE = "restore"
 REVOKE = "revoke"
 ROTATE_CA = "rotate-ca"
 UPGRADE = "upgrade"
 #: Folders with scripts for running members, which are written by other commands than a build.
-ROLLOUTS = (APPLY, RENEW, REVOKE, ROTATE_CA, UPGRADE)
+ROLLOUTS = (APPLY, RENEW, RESTORE, REVOKE, ROTATE_CA, UPGRADE)
 #: The script that the operator runs on a member, in a folder with the member's name.
 SCRIPT = "apply.sh"
 

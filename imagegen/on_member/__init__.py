@@ -7,6 +7,7 @@ Each command has one module as its entry point:
     renewal     in seeds with `renewal`
     apply       in the scripts of `imagegen apply` and `imagegen certs`
     upgrade     in the scripts of `imagegen upgrade`
+    restore     in the scripts of `imagegen snapshot restore`
 
 `imagegen.documents.program` joins an entry point and the modules that it imports into one file.
 This has three consequences, which tests check:

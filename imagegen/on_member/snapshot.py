@@ -38,25 +38,30 @@ def take_snapshot(config: dict[str, Any], progress: Progress) -> None:
 
 
 def restore(config: dict[str, Any], progress: Progress) -> None:
-    """Create the data directory from the snapshot; the WAL comes last and makes it valid."""
-    snapshot, data = config["snapshot"], Path(config["data_dir"])
-    file, restored = Path(snapshot["file"]), Path(data, "restored")
-    tool = shutil.which("etcdutl") or shutil.which("etcdctl")
-    if not tool:
-        raise FailedError(
-            "cannot restore the snapshot: neither etcdutl nor etcdctl is installed",
-            "use an image with one of them, or add its package to install.packages",
-        )
+    """Create the data directory from the snapshot."""
+    snapshot = config["snapshot"]
+    file = Path(snapshot["file"])
     if not file.exists() or hash_file(file) != snapshot["sha256"]:
         raise FailedError(
             f"{file} does not have SHA-256 {snapshot['sha256']}",
             "to get the right file, run: systemctl start imagegen-firstboot",
         )
     progress.report("starting", f"restoring {file}")
-    for leftover in (restored, Path(data, "member")):
-        if leftover.is_symlink():  # etcd's user could have created it
-            leftover.unlink()
-        shutil.rmtree(leftover, ignore_errors=True)
+    unpack_snapshot(config, file)
+    activate_snapshot(config)
+    file.unlink()
+
+
+def unpack_snapshot(config: dict[str, Any], file: Path) -> None:
+    """Create this member's new data in the folder `restored` of the data directory."""
+    snapshot, restored = config["snapshot"], Path(config["data_dir"], "restored")
+    tool = shutil.which("etcdutl") or shutil.which("etcdctl")
+    if not tool:
+        raise FailedError(
+            "cannot restore the snapshot: neither etcdutl nor etcdctl is installed",
+            "use an image with one of them, or add its package to install.packages",
+        )
+    remove_leftover(restored)
     flags = {
         "name": config["member"],
         "initial-cluster": snapshot["initial_cluster"],
@@ -70,6 +75,13 @@ def restore(config: dict[str, Any], progress: Progress) -> None:
     status, output = run_program(tool, "snapshot", "restore", str(file), *options)
     if status:
         raise FailedError(f"{Path(tool).name} snapshot restore: {get_last_line(output)}")
+
+
+def activate_snapshot(config: dict[str, Any]) -> None:
+    """Move the new data to its place. The WAL comes last, and makes it valid."""
+    data = Path(config["data_dir"])
+    restored = data / "restored"
+    remove_leftover(data / "member")
     owner = data.stat().st_uid, data.stat().st_gid
     give_directory(restored, *owner)
     # The WAL directory may be on another disk.
@@ -83,4 +95,10 @@ def restore(config: dict[str, Any], progress: Progress) -> None:
         with part.open("rb") as source, open_new_file(wal / part.name, 0o600, owner) as copy:
             shutil.copyfileobj(source, copy)
     shutil.rmtree(restored)
-    file.unlink()
+
+
+def remove_leftover(path: Path) -> None:
+    """Remove what an interrupted restore has left, or a link that etcd's user has put there."""
+    if path.is_symlink():
+        path.unlink()
+    shutil.rmtree(path, ignore_errors=True)
