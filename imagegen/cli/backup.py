@@ -1,4 +1,4 @@
-"""``imagegen backup``: list and restore the backups that the members make."""
+"""``imagegen backup``: request, list and restore the backups that the members make."""
 
 import os
 from datetime import UTC, datetime
@@ -11,6 +11,7 @@ from imagegen.cli import parameters
 from imagegen.cli.inputs import load_spec_and_options
 from imagegen.cli.output import print_table
 from imagegen.cli.parameters import PKI, format_command
+from imagegen.documents.guest import BACKUP_PROGRAM
 
 COLUMNS = ("ID", "CREATED (UTC)", "CLUSTER ID", "MEMBER", "REVISION", "SIZE", "RESTORED AS A TEST")
 
@@ -41,6 +42,31 @@ def list_(spec: parameters.Spec) -> None:
     )
 
 
+def now(
+    spec: parameters.Spec,
+    ssh: Annotated[bool, typer.Option("--ssh", help="Required: ask a member over SSH.")] = False,
+    start_over: Annotated[
+        bool,
+        typer.Option(
+            "--start-over",
+            help="Accept that the earlier backups are gone; create the repository if necessary.",
+        ),
+    ] = False,
+    pki: parameters.Pki = PKI,
+) -> None:
+    """Let a member make a backup now, even if a recent one exists."""
+    from imagegen.cli.rollout import open_rollout
+    from imagegen.day2.backup_request import request_backup
+
+    if not ssh:
+        raise typer.BadParameter(
+            f"pass --ssh, or run this on a member as root: {BACKUP_PROGRAM} now"
+        )
+    loaded, options = load_spec_and_options(spec, None, pki=pki)
+    with open_rollout(loaded, options, yes=True, as_json=False) as rollout:
+        request_backup(rollout, start_over=start_over)
+
+
 def restore(
     spec: parameters.Spec,
     file: Annotated[Path, typer.Argument(metavar="FILE", help="Snapshot file to write.")],
@@ -50,7 +76,7 @@ def restore(
     ] = None,
     pki: parameters.Pki = PKI,
 ) -> None:
-    """Write a backup to a file, from which `imagegen build` can start a new cluster.
+    """Write a backup to a file, which `imagegen snapshot restore` can put onto the machines.
 
     This uses the restic on this machine, and does not change the running cluster.
     """
@@ -69,5 +95,7 @@ def restore(
     print(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
     print(f"  backup {backup.id} of {backup.created:%Y-%m-%d %H:%M %Z}, from {backup.member}")
     options = ("--from-snapshot", file, "--new-cluster", "--force")
-    print("To start a new cluster with this data, stop etcd on all members, then run:")
+    print("To put this data onto the running machines:")
+    print(f"  {format_command('snapshot', 'restore', spec, file, '--ssh', pki=pki)}")
+    print("To start a new cluster with it on new machines, stop etcd on all members, then run:")
     print(f"  {format_command('build', spec, *options, pki=pki)}")

@@ -98,11 +98,17 @@ COMMANDS: dict[str, Command | Group] = {
         "Save snapshots of a running cluster.",
         {
             "save": Command("Save all data of the cluster to a file.", "cluster.yaml icc-etcd.db"),
+            "restore": Command(
+                "Replace the data of the running machines with a snapshot.",
+                "cluster.yaml icc-etcd.db --ssh",
+                module="snapshot_restore",
+            ),
         },
     ),
     "backup": Group(
-        "List and restore the backups that the members make.",
+        "Request, list and restore the backups that the members make.",
         {
+            "now": Command("Let a member make a backup now.", "cluster.yaml --ssh"),
             "list": Command("List the backups in the repository.", "cluster.yaml"),
             "restore": Command("Write a backup to a file.", "cluster.yaml icc-etcd.db"),
         },

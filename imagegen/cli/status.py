@@ -2,6 +2,7 @@
 
 import json
 import math
+import os
 import sys
 import time
 from collections.abc import Iterator
@@ -74,9 +75,12 @@ def status(
     cluster. imagegen compares hashes of their data if the database is small, or with
     --compare-data. With --wait, it compares once at the end.
 
+    If the spec has `backup`, the restic on this machine reads the age of the newest proven backup.
+
     The highest revision, the raft index and the member list are saved in the store's
     cluster.json, for comparison with the next check.
     """
+    from imagegen.day2.backup import add_backup_ages
     from imagegen.day2.status import compare_data
     from imagegen.live.hash_check import HASHED_SIZE
 
@@ -88,6 +92,7 @@ def status(
             report = _create_report(spec, pki, caller, end, accept=accept)
             size = math.inf if compare else HASHED_SIZE
             report = compare_data(report, who=caller, hashed_size=size)
+            report = add_backup_ages(report, spec, os.environ)
         except ImagegenError as error:
             print_problems(error.problems)
             unknown.append(str(spec))

@@ -6,25 +6,34 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
+import signal
 import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
+from threading import Timer
 from typing import IO
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.documents.backup_files import compose_sftp_command
 from imagegen.documents.env_file import parse_env
-from imagegen.output.load import LoadedSpec
+from imagegen.etcd.ids import format_id
+from imagegen.live.findings.backups import BackupAges
+from imagegen.live.report import StatusReport
+from imagegen.output.load import LoadedSpec, load_spec
 from imagegen.output.snapshot import Snapshot, write_snapshot
 
 #: Variables that would replace the spec's repository or password, or conflict with them.
 _OTHER_SETTINGS = ("RESTIC_REPOSITORY_FILE", "RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND")
-CLOCK_TOLERANCE = timedelta(minutes=5)  # the same value as in the members' backup.py
+CLOCK_TOLERANCE = timedelta(minutes=5)  # the same value as on the members
+#: Seconds that `imagegen status` waits for the repository.
+STATUS_TIMEOUT = 15
 
 
 @frozen
@@ -41,10 +50,12 @@ class Backup:
     keys: int | None
 
 
-def list_backups(loaded: LoadedSpec, environment: Mapping[str, str]) -> list[Backup]:
+def list_backups(
+    loaded: LoadedSpec, environment: Mapping[str, str], *, timeout: float | None = None
+) -> list[Backup]:
     """Return the backups of all clusters with this name, the newest one last."""
     arguments = ("snapshots", "--json", f"--host={loaded.spec.cluster}")
-    with _run_restic(loaded, environment, *arguments) as output:
+    with _run_restic(loaded, environment, *arguments, timeout=timeout) as output:
         snapshots = json.load(output) or []
     for snapshot in snapshots:
         snapshot["tags"] = dict(tag.partition("=")[::2] for tag in snapshot.get("tags") or ())
@@ -68,6 +79,25 @@ def list_backups(loaded: LoadedSpec, environment: Mapping[str, str]) -> list[Bac
         if "revisions" in (tags := snapshot["tags"])
     ]
     return sorted(backups, key=lambda backup: backup.created)
+
+
+def add_backup_ages(
+    report: StatusReport, spec: Path, environment: Mapping[str, str]
+) -> StatusReport:
+    """Return a status report with the ages of the newest backups, or why they are unknown."""
+    if not report.known.cluster.spec.backup:
+        return report
+    try:
+        backups = list_backups(load_spec(spec, now=report.at), environment, timeout=STATUS_TIMEOUT)
+    except ImagegenError as error:
+        return replace(report, backups=BackupAges(unknown=" ".join(error.problems[0].what.split())))
+    cluster_id, latest = format_id(report.known.record.cluster_id), report.at + CLOCK_TOLERANCE
+    own = [item for item in backups if item.cluster_id == cluster_id and item.created <= latest]
+    ages = BackupAges(
+        newest=max((backup.created for backup in own), default=None),
+        proven=max((backup.created for backup in own if backup.keys is not None), default=None),
+    )
+    return replace(report, backups=ages)
 
 
 def choose_backup(
@@ -108,7 +138,10 @@ def restore_backup(
 
 @contextmanager
 def _run_restic(
-    loaded: LoadedSpec, environment: Mapping[str, str], *arguments: str
+    loaded: LoadedSpec,
+    environment: Mapping[str, str],
+    *arguments: str,
+    timeout: float | None = None,
 ) -> Iterator[IO[bytes]]:
     """Run restic with the spec's repository, and yield its output."""
     plan = loaded.spec.backup
@@ -131,9 +164,16 @@ def _run_restic(
         **dict.fromkeys(_OTHER_SETTINGS, ""),
         **parse_env(loaded.backup_secrets.get("environment_file", "")),
     }
-    with subprocess.Popen(  # noqa: S603 - with values from the spec
-        command, env=settings, stdout=subprocess.PIPE, stderr=subprocess.PIPE
-    ) as process:
+    with (
+        subprocess.Popen(  # noqa: S603 - with values from the spec
+            command,
+            env=settings,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=bool(timeout),
+        ) as process,
+        _limit_time(process, timeout),
+    ):
         assert process.stdout  # tells mypy that this is a pipe
         assert process.stderr
         failure = None
@@ -148,5 +188,25 @@ def _run_restic(
             message = "\n".join((*lines[:-1], json.loads(lines[-1])["message"]))
         if process.wait() > 0:
             raise ImagegenError(f"restic failed: {message}", where=plan.repository) from None
+        if timeout and process.returncode == -signal.SIGKILL:
+            message = f"restic has not answered within {timeout:.0f} s"
+            raise ImagegenError(message, where=plan.repository) from None
         if failure:
             raise failure
+
+
+@contextmanager
+def _limit_time(process: subprocess.Popen[bytes], seconds: float | None) -> Iterator[None]:
+    """Kill a process with its own session after this time, and the ssh that it has started."""
+
+    def kill() -> None:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+
+    timer = Timer(seconds or 0, kill)
+    if seconds:
+        timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()

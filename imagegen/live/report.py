@@ -24,6 +24,7 @@ from imagegen.live.findings import (
     performance,
     versions,
 )
+from imagegen.live.findings.backups import BackupAges, find_backup_problems
 from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.handshake import Chain
 from imagegen.live.messages import Status
@@ -48,12 +49,18 @@ class StatusReport(FindingContext):
 
     #: Problems with revocation lists. Finding them requires further connections to the members.
     lists: tuple[Problem, ...] = ()
+    #: What the repository of the backups shows, if it was read.
+    backups: BackupAges | None = None
 
     @cached_property
     def _all_findings(self) -> tuple[Finding, ...]:
         """Return each finding once, even if several members report it."""
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
         findings += [Finding.from_problem(item, kind="revocation-list") for item in self.lists]
+        if self.backups and (plan := self.known.cluster.spec.backup):
+            findings += find_backup_problems(
+                self.known.cluster.name, self.backups, plan.interval, self.at
+            )
         return tuple(dict.fromkeys(findings))
 
     @property

@@ -194,7 +194,9 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
         )
     previous = read_manifest(directory)
     check_store_matches(previous, store, options)
-    prepared = prepare_with_store(loaded, replace(options, reissue=True), stored)
+    prepared = prepare_with_store(
+        loaded, replace(options, reissue=True, for_running_cluster=True), stored
+    )
     cluster, templates = prepared.cluster, Templates(options.templates)
     member_options = read_previous_options(cluster.spec, directory, previous, options)
     packaged = package_members(prepared, options, templates, member_options)

@@ -34,6 +34,7 @@ from imagegen.documents.path_conflicts import (
 from imagegen.etcd.advisories import check_release
 from imagegen.etcd.variable_combinations import check_settings
 from imagegen.media.encodings import get_file_text
+from imagegen.output.backup_secrets import read_backup_secrets
 from imagegen.output.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.pinned_files import check_bundle
 from imagegen.pki.imported_certificates import read_imports
@@ -45,14 +46,6 @@ from imagegen.specification.read import read_spec
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.yaml_nodes import format_path
 from imagegen.targets.target import Exposure, choose_secrets_by_target, load_target
-
-#: The hint for a missing or empty file of secrets for backups.
-_BACKUP_HINTS = {
-    "password_file": "create it, for example with `openssl rand -hex 32`",
-    "environment_file": "write lines such as AWS_ACCESS_KEY_ID=...",
-    "ca_file": "save the certificate of the server's CA in this file",
-    "ssh_key_file": "create a key without a passphrase: ssh-keygen -t ed25519 -N '' -f FILE",
-}
 
 #: Maximum size of a spec in bytes, ten times the size of a spec with 1,000 members.
 MAX_SPEC_SIZE = 2 * 1024 * 1024
@@ -154,7 +147,7 @@ def load_spec(
     """
     spec, reader = read_spec(read_spec_text(path, data), source=str(path))
     imported, problems = read_imports(spec, path.parent, now=now, passphrase=passphrase)
-    backup_secrets, backup_problems = _read_backup_secrets(spec, path.parent)
+    backup_secrets, backup_problems = read_backup_secrets(spec, path.parent)
     # These checks do not depend on the cluster's identity, so they use a placeholder.
     identity = Identity(store_id="", token=spec.token or "token", created=datetime.min)
     cluster = Cluster(spec=spec, identity=identity)
@@ -178,26 +171,6 @@ def load_spec(
         problems=tuple(reader.problems),
         seed_errors=judge_for_seeds(problem for problem in reader.problems if problem.blocks_seeds),
     )
-
-
-def _read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], list[Problem]]:
-    """Return the contents of the files by the names of their settings, and all problems.
-
-    File names are relative to ``folder``, the directory of the spec.
-    """
-    contents: dict[str, str] = {}
-    problems = []
-    for setting, hint in _BACKUP_HINTS.items():
-        if name := getattr(spec.backup, setting, None):
-            try:
-                contents[setting] = (folder / name).read_text(encoding="utf-8").strip() + "\n"
-                message = f"{name} is empty" if contents[setting] == "\n" else ""
-            except (OSError, ValueError) as error:
-                reason = getattr(error, "strerror", "it is not a text file")
-                message = f"cannot read {name}: {reason}"
-            if message:
-                problems.append(Problem(where=f"backup.{setting}", what=message, hint=hint))
-    return contents, problems
 
 
 def _check_targets(spec: Spec) -> Iterator[Problem]:

@@ -55,6 +55,21 @@ CASES: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         {"EtcdBackupOld"},
     ),
+    "backups that have never worked": (
+        {
+            BACKUP.format('due_since_timestamp_seconds{cluster="c"}'): "0x300",
+            BACKUP.format('proof_due_since_timestamp_seconds{cluster="c"}'): f"{-6 * DAY}x300",
+            BACKUP.format('interval_seconds{cluster="c"}'): "3600x300",
+        },
+        {"EtcdBackupOld", "EtcdBackupUnproven"},
+    ),
+    "a new member that has not seen the backups yet": (
+        {
+            BACKUP.format('proven_timestamp_seconds{cluster="c",instance="a"}'): "0x300",
+            BACKUP.format('proof_due_since_timestamp_seconds{cluster="c"}'): f"{-9 * DAY}x300",
+        },
+        set(),
+    ),
 }
 
 

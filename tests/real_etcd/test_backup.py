@@ -202,7 +202,11 @@ def test_faults_are_in_the_metrics_and_harm_nothing(tmp_path: Path) -> None:
             assert found["last_success_timestamp_seconds"] == good["last_success_timestamp_seconds"]
 
         def restic(*arguments: str) -> tuple[str, ...]:
-            login = ("RESTIC_PASSWORD=correct horse", f"RESTIC_REPOSITORY={SERVER}", "HOME=/root")
+            login = (
+                "RESTIC_PASSWORD=correct horse",
+                f"RESTIC_REPOSITORY={SERVER}",
+                f"HOME={tmp_path}",
+            )
             return ("env", *login, require_program("restic-0.14"), *arguments)
 
         password = config / "backup-password"
@@ -275,8 +279,8 @@ def test_running_members_get_and_lose_backups(tmp_path: Path) -> None:
             assert back_up(first)["reason"] == ""
         listing = first.run(*restic, "snapshots", "--json", "--no-lock").stdout
         tags = [snapshot["tags"][0] for snapshot in json.loads(listing)]
-        # Its own older backup was removed; what remains is the newest one, and its proof.
-        assert (tags.count("cluster-id=f"), len(tags)) == (1, 3)
+        # What remains is the newest backup, and the proven one with its proof.
+        assert (tags.count("cluster-id=f"), len(tags)) == (1, 4)
 
         spec.write_text(before)
         imagegen(lab, "apply", "cluster.yaml")

@@ -1,0 +1,49 @@
+"""Findings about the backups that the members make."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from imagegen.base.values import frozen
+from imagegen.live.findings.context import Finding, note, warning
+
+#: Members test a backup every week, so an older proof means that at least one test has failed.
+PROVEN_LIMIT = timedelta(days=14)
+_HINT = "Run `journalctl -u imagegen-backup` on the members, or `imagegen backup now SPEC --ssh`."
+
+
+@frozen
+class BackupAges:
+    """When the newest backups of a cluster were made, or why this is unknown."""
+
+    newest: datetime | None = None
+    proven: datetime | None = None
+    unknown: str = ""
+
+
+def find_backup_problems(
+    name: str, ages: BackupAges, interval: int, at: datetime
+) -> Iterator[Finding]:
+    """Report the age of the newest proven backup; warn if it, or the newest backup, is too old."""
+    if ages.unknown:
+        yield note("backup", name, f"the age of the newest backup is unknown: {ages.unknown}", "")
+        return
+    if ages.newest and at - ages.newest > timedelta(seconds=2 * interval):
+        yield warning(
+            "backup", name, f"the newest backup is {_format_age(at - ages.newest)} old", _HINT
+        )
+    if not ages.proven:
+        yield warning("backup", name, "the repository does not have a proven backup", _HINT)
+        return
+    message = f"the newest proven backup is {_format_age(at - ages.proven)} old"
+    is_old = at - ages.proven > max(PROVEN_LIMIT, timedelta(seconds=2 * interval))
+    yield warning("backup", name, message, _HINT) if is_old else note("backup", name, message, "")
+
+
+def _format_age(age: timedelta) -> str:
+    minutes = max(0, int(age.total_seconds() / 60))
+    for unit, size in (("days", 24 * 60), ("hours", 60)):
+        if minutes >= 2 * size:
+            return f"{minutes // size} {unit}"
+    return "1 minute" if minutes == 1 else f"{minutes} minutes"

@@ -1,0 +1,89 @@
+"""Read the secret files that the section `backup` of a spec names."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from imagegen.base.problems import Problem, Severity
+from imagegen.specification.model import Spec
+
+#: How to get each file, by its setting.
+_HINTS = {
+    "password_file": "create it, for example with `openssl rand -hex 32`",
+    "environment_file": "write lines such as AWS_ACCESS_KEY_ID=...",
+    "ca_file": "save the certificate of the server's CA in this file",
+    "ssh_key_file": "create a key without a passphrase: ssh-keygen -t ed25519 -N '' -f FILE",
+}
+_NAME = r"[A-Za-z_][A-Za-z0-9_]*"
+#: What a shell accepts in such a file, and systemd would read in another way. The group stays.
+_SHELL_ONLY = (
+    re.compile(rf"^[ \t]*export[ \t]+({_NAME}=)", re.MULTILINE),
+    re.compile(rf"""^([ \t]*{_NAME}=(?:"[^"\\\n]*"|'[^'\n]*'))[ \t]+#.*""", re.MULTILINE),
+)
+#: An assignment as systemd reads it, with the part of its value that is not in quotes.
+_ASSIGNMENT = re.compile(
+    rf"""[ \t]*({_NAME})[ \t]*=[ \t]*(?:'[^']*'|"(?:[^"\\]|\\.)*")*((?:[^\\\n]|\\.)*)""", re.DOTALL
+)
+_LINE = re.compile(rf"{_ASSIGNMENT.pattern}|[ \t]*(?:[#;][^\n]*)?(?=\n)|([^\n]+)", re.DOTALL)
+
+
+def read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], list[Problem]]:
+    """Return the contents of the files by the names of their settings, and all problems.
+
+    File names are relative to ``folder``, the directory of the spec.
+    """
+    contents: dict[str, str] = {}
+    problems = []
+    for setting, hint in _HINTS.items():
+        if name := getattr(spec.backup, setting, None):
+            try:
+                contents[setting] = (folder / name).read_text(encoding="utf-8").strip() + "\n"
+                message = f"{name} is empty" if contents[setting] == "\n" else ""
+            except (OSError, ValueError) as error:
+                reason = getattr(error, "strerror", "it is not a text file")
+                message = f"cannot read {name}: {reason}"
+            if message:
+                problems.append(Problem(where=f"backup.{setting}", what=message, hint=hint))
+    if text := contents.get("environment_file"):
+        contents["environment_file"] = correct_environment(text)
+        problems += check_environment(contents["environment_file"])
+    if (ca := contents.get("ca_file")) and "-----BEGIN CERTIFICATE-----" not in ca:
+        hint = "convert it: openssl x509 -inform DER -in FILE"
+        problems.append(
+            Problem(where="backup.ca_file", what="is not a certificate in PEM", hint=hint)
+        )
+    return contents, problems
+
+
+def correct_environment(text: str) -> str:
+    """Remove a byte order mark, `export`, and comments after quoted values."""
+    text = text.removeprefix("\ufeff")
+    for pattern in _SHELL_ONLY:
+        text = pattern.sub(r"\1", text)
+    return text
+
+
+def check_environment(text: str) -> Iterator[Problem]:
+    """Yield a problem for each line that a shell and systemd read differently. Show no value."""
+    for line in _LINE.finditer(text):
+        name, unquoted, other = line.groups()
+        if other:
+            message = "has a line that is not NAME=VALUE, which systemd ignores"
+            hint = "correct the line, or begin it with #"
+        elif name and re.search(r"[ \t]#", unquoted):
+            message = f"systemd reads the text after # as a part of the value of {name}"
+            hint = "move the comment to a line of its own, or put the whole value in single quotes"
+        elif name and re.search(r"\$[({A-Z]|`", unquoted):
+            message = f"systemd does not expand $ or ` in the value of {name}"
+            hint = "write the result instead, in single quotes"
+        else:
+            continue
+        yield Problem(
+            where="backup.environment_file",
+            what=message,
+            hint=hint,
+            severity=Severity.WARNING,
+            blocks_seeds=True,
+        )

@@ -1,0 +1,34 @@
+"""Test imagegen.live.findings.backups."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+
+from imagegen.live.findings.backups import BackupAges, find_backup_problems
+from tests.conftest import NOW
+
+
+@pytest.mark.parametrize(
+    ("newest", "proven", "expected"),
+    [
+        (1, 70, ["note: the newest proven backup is 2 days old"]),
+        (
+            13,
+            13,
+            [
+                "warning: the newest backup is 13 hours old",
+                "note: the newest proven backup is 13 hours old",
+            ],
+        ),
+        (1, 15 * 24, ["warning: the newest proven backup is 15 days old"]),
+        (1, None, ["warning: the repository does not have a proven backup"]),
+        (None, None, ["warning: the repository does not have a proven backup"]),
+    ],
+)
+def test_old_backups_cause_warnings(newest, proven, expected):
+    times = (hours and NOW - timedelta(hours=hours) for hours in (newest, proven))
+    ages = BackupAges(**dict(zip(("newest", "proven"), times, strict=True)))
+    findings = find_backup_problems("c", ages, 6 * 3600, NOW)
+    assert [f"{finding.severity}: {finding.what}" for finding in findings] == expected
