@@ -25,6 +25,7 @@ COMMANDS: dict[str, Command | Group] = {
     "reboot": Command(
         "Reboot the members' machines, one after another.", "cluster.yaml --ssh --if-required"
     ),
+    "reclaim": Command("Compact and defragment the members' databases.", "cluster.yaml"),
     "schema": Command(
         "Print the JSON Schema of the spec or of --json output.", "> cluster.schema.json"
     ),
@@ -95,13 +96,17 @@ COMMANDS: dict[str, Command | Group] = {
         },
     ),
     "snapshot": Group(
-        "Save snapshots of a running cluster.",
+        "Save snapshots of a cluster's data.",
         {
             "save": Command("Save all data of the cluster to a file.", "cluster.yaml icc-etcd.db"),
             "restore": Command(
                 "Replace the data of the running machines with a snapshot.",
                 "cluster.yaml icc-etcd.db --ssh",
                 module="snapshot_restore",
+            ),
+            "rescue": Command(
+                "Save the data on the disk of a member that does not answer.",
+                "cluster.yaml icc-etcd.db --from icc-etcd-3 --ssh",
             ),
         },
     ),

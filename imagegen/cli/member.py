@@ -1,5 +1,6 @@
 """``imagegen member``: replace, add or remove members of a running cluster."""
 
+import sys
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -174,10 +175,11 @@ def remove(
         print(DRY_RUN)
         return
     announce = partial(_print_plan, "remove")
-    remove_member(loaded, options, name, who=caller, say=print, announce=announce)
+    plan = remove_member(loaded, options, name, who=caller, say=print, announce=announce)
+    condition = " once its data is saved" if plan.warnings else ""
     print(
-        f"{name} was removed from the cluster. You can delete its machine; also remove it from "
-        f"{spec}."
+        f"{name} was removed from the cluster. You can delete its machine{condition}; also remove "
+        f"it from {spec}."
     )
 
 
@@ -189,6 +191,7 @@ def _print_plan(verb: str, plan: "MembershipPlan") -> None:
     last = ["remove it from the store's record, if it is there"] if verb == "remove" else []
     for number, line in enumerate([*_format_steps(plan), *last], 1):
         print(f"  {number}. {line}")
+    print_problems(plan.warnings, file=sys.stdout)
     running = [m.name for m in view.voters if m.member_id in view.serving]
     remaining = [m for m in view.voters if not subject.matches(m)]
     needed = len(remaining) // 2 + 1

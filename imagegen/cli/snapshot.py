@@ -1,25 +1,32 @@
-"""``imagegen snapshot save``: save all data of a running cluster to a file."""
+"""``imagegen snapshot``: save all data of a cluster to a file."""
 
+import os
+import shlex
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
-from imagegen.cli.inputs import choose_caller, load_spec_and_options
-from imagegen.cli.parameters import PKI
+from imagegen.cli.inputs import choose_caller, load_spec_and_options, read_spec
+from imagegen.cli.parameters import OUT, PKI
+
+SnapshotFile = Annotated[Path, typer.Argument(metavar="FILE", help="File to write.")]
 
 
 def save(
     spec: parameters.Spec,
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="File to write.")],
+    file: SnapshotFile,
     source: Annotated[
         str | None,
         typer.Option(
             "--from",
             metavar="NAME",
-            help="Save the data of this member; this works even without a quorum.",
+            help="Save the data of this member, or of the former member with this address. It "
+            "must answer, but does not need a quorum.",
         ),
     ] = None,
     pki: parameters.Pki = PKI,
@@ -54,3 +61,43 @@ def save(
     elif not (data.is_known or saved.source.as_recorded or is_alone):
         print(f"  the data of the members was not compared: {data.why}")
     print(f"  revision {status.revision} or later; members: {names}")
+
+
+def rescue(
+    spec: parameters.Spec,
+    file: SnapshotFile,
+    source: Annotated[
+        str, typer.Option("--from", metavar="NAME", help="Save the data of this member.")
+    ],
+    ssh: Annotated[
+        bool, typer.Option("--ssh", help="Run the script over SSH, and fetch the snapshot.")
+    ] = False,
+    output: parameters.Output = OUT,
+    pki: parameters.Pki = PKI,
+) -> None:
+    """Save the data on the disk of a member whose etcd is stopped or does not answer.
+
+    This writes a script that makes a snapshot from a copy of the member's data directory. The
+    snapshot has every write on that disk, including those that are only in the WAL. The script
+    does not change the member's data, and needs neither a quorum nor the store.
+    """
+    from imagegen.day2.rescue import fetch_rescued_snapshot, write_rescue_script
+    from imagegen.day2.ssh import describe_owner
+
+    if file.exists():
+        raise ImagegenError("already exists", where=str(file), hint="choose another file")
+    script = write_rescue_script(read_spec(spec), source, output=output, pki=pki)
+    if ssh:
+        owner = describe_owner(os.environ.get("USER", str(os.getuid())), datetime.now(UTC))
+        snapshot = fetch_rescued_snapshot(
+            script, file, owner=owner, interactive=sys.stdin.isatty(), say=print
+        )
+        print(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
+        return
+    print(f"""wrote {script.path}; the data is not saved yet
+
+Next, or run this command again with --ssh:
+  1. Copy the script to the machine of {source}.
+  2. Run it there: sudo sh {script.path.name}
+     It prints the path and the revision of the snapshot.
+  3. Copy that file to {shlex.quote(str(file))} on this machine, then delete it on the member.""")

@@ -77,6 +77,9 @@ def status(
 
     If the spec has `backup`, the restic on this machine reads the age of the newest proven backup.
 
+    imagegen also asks the addresses that members had earlier, because their machines can
+    return and form a second cluster.
+
     The highest revision, the raft index and the member list are saved in the store's
     cluster.json, for comparison with the next check.
     """
@@ -122,14 +125,14 @@ def _create_report(
     spec: Path, pki: Path, caller: "CallerFactory", end: float | None, *, accept: bool
 ) -> "StatusReport":
     """Check the cluster of a spec, once or until it is healthy or the time is ``end``."""
-    from imagegen.day2.status import check_status
+    from imagegen.day2.status import check_status, load_expected
     from imagegen.live.expected import ExpectedCluster
     from imagegen.live.report import accept_loss, save_observation
 
     get_time = partial(datetime.now, UTC)
     check = partial(check_status, clock=get_time, who=caller)
     parsed = read_spec(spec)  # load_spec fails if an imported certificate has expired
-    expected = ExpectedCluster.load(parsed, pki)
+    expected = load_expected(parsed, pki)
     print_problems(expected.stored.warnings)
     if accept:
         if expected.data_loss is None:  # only `imagegen status` records a loss of data

@@ -6,16 +6,14 @@ would keep serving clients under the old IDs, and no seed built later would matc
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from datetime import UTC, datetime
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from cryptography import x509
 
-from imagegen.base.problems import ImagegenError, Problem, create_note, raise_errors
-from imagegen.cluster.cluster import Cluster
-from imagegen.cluster.identity import Identity
+from imagegen.base.problems import ImagegenError, Problem, create_note, create_warning, raise_errors
+from imagegen.etcd.destructive_advice import suggest_rescue_of_all
 from imagegen.live.client import Caller
 from imagegen.live.handshake import fetch_all_certificates
 from imagegen.live.probe import parse_peer_response
@@ -24,12 +22,13 @@ from imagegen.pki.chain import is_issued_by
 from imagegen.pki.model import Pki, Role
 from imagegen.specification.model import Spec
 from imagegen.store.generation import name_member_pair
+from imagegen.store.identity import create_unbuilt_cluster
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
 
 STOP_FIRST = (
-    "Stop etcd on the old members first. To leave the old cluster running, as in a lab, build with "
-    "--offline"
+    "Stop etcd on the old members first. Keep their disks: they may have writes that the new "
+    "cluster lacks. To leave the old cluster running, as in a lab, build with --offline"
 )
 
 
@@ -68,14 +67,12 @@ def check_old_cluster_stopped(
             else:
                 message = f"is still running at {url}; a new cluster would not include it"
                 problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
-        else:
-            extension = pem.get_extension(certificates[0], x509.SubjectAlternativeName)
-            if {str(san.value) for san in extension or ()} & {name, urlsplit(url).hostname}:
-                message = (
-                    f"a server at {url} has a certificate for this member from another CA: an old "
-                    "cluster may still be running there"
-                )
-                problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
+        elif _is_for_member(certificates[0], name, url):
+            message = (
+                f"a server at {url} has a certificate for this member from another CA: an old "
+                "cluster may still be running there"
+            )
+            problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
     raise_errors(problems)
     notes = []
     if without_data:
@@ -94,7 +91,46 @@ def check_old_cluster_stopped(
                 "cluster.",
             )
         )
+    if (stored or has_run) and unreachable:
+        notes.append(_warn_of_old_disks(unreachable))
     return notes
+
+
+def _warn_of_old_disks(names: Sequence[str]) -> Problem:
+    """Return how to save what the old members have acknowledged since the snapshot."""
+    message = "the old disks could not be checked, and may have writes that the new cluster lacks"
+    hint = (
+        "Keep the disks, unless the snapshot was saved after the last write. Before you empty or "
+        f"delete them, {suggest_rescue_of_all(names)}."
+    )
+    return create_warning(", ".join(names), message, hint)
+
+
+def check_not_running(spec: Spec, store: Store) -> None:
+    """Raise an error if the members of a spec are running, although its store is missing."""
+    urls = list(_list_urls(spec, None))
+    served = fetch_all_certificates(url for _, url in urls)
+    running = {
+        name: certificates[0]
+        for name, url in urls
+        if (certificates := served[url]) and _is_for_member(certificates[0], name, url)
+    }
+    if running:
+        issuer = next(iter(running.values())).issuer.rfc4514_string()
+        raise ImagegenError(
+            f"no store found in this directory, but etcd is running on {', '.join(running)}, with "
+            f"certificates from {issuer!r}",
+            where=str(store.path),
+            hint="Do not build it again: the members would reject the new CAs. If `cluster` has "
+            "changed in the spec, restore the old name. Otherwise pass the directory that contains "
+            'its store with --pki, or see "The store is lost" in docs/recovery.md',
+        )
+
+
+def _is_for_member(certificate: x509.Certificate, name: str, url: str) -> bool:
+    """Tell whether a certificate has a member's name, or the host of its URL."""
+    extension = pem.get_extension(certificate, x509.SubjectAlternativeName)
+    return bool({str(san.value) for san in extension or ()} & {name, urlsplit(url).hostname})
 
 
 def _is_waiting(pki: Pki, store: Path, name: str, url: str) -> bool:
@@ -113,9 +149,7 @@ def _is_waiting(pki: Pki, store: Path, name: str, url: str) -> bool:
 
 def _list_urls(spec: Spec, record: ClusterRecord | None) -> Iterator[tuple[str, str]]:
     """Yield the name and URL of each port that a member of the old cluster may serve."""
-    # URLs do not depend on the identity of the cluster.
-    identity = Identity(store_id="", token="", created=datetime.fromtimestamp(0, UTC))
-    members = Cluster(spec=spec, identity=identity).members
+    members = create_unbuilt_cluster(spec).members
     client_urls = {member.peer_url: member.client_url for member in members}
     peer_urls = {member.name: member.peer_url for member in members}
     if record:

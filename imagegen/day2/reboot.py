@@ -93,10 +93,8 @@ def reboot_member(
         prefix = "ETCD_EXPERIMENTAL" if version.minor == 5 else "ETCD"
         variable = f"{prefix}_BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES"
         run(_DEFRAGMENT.replace("VARIABLE", variable))
-    voters = {member.member_id for member in report.view.voters} & report.view.serving
-    if report.view.leader == status.member_id and (others := voters - {status.member_id}):
-        executor = MembershipExecutor(rollout.expected.store_path, rollout.who, say)
-        executor.move_leader(report.view, min(others))
+    executor = MembershipExecutor(rollout.expected.store_path, rollout.who, say)
+    executor.relieve_leader(report.view, status.member_id)
     _reboot(rollout, name, say)
     say("the machine is up; waiting for etcd")
     rollout.wait_until_healthy(name, START_TIMEOUT)

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.day2.member.agreement import wait_for_agreement
+from imagegen.etcd.destructive_advice import RESCUE
 from imagegen.etcd.ids import format_id
 from imagegen.live.client import CallerFactory, create_caller
-from imagegen.live.cluster_state import ClusterState
+from imagegen.live.cluster_state import ClusterState, describe_error
+from imagegen.live.errors import DeniedError
 from imagegen.live.evidence import Fact
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.data import describe_data
+from imagegen.live.former_members import find_former_members
 from imagegen.live.hash_check import hash_members
 from imagegen.live.messages import Status
 from imagegen.live.probe import probe_members
@@ -51,10 +55,11 @@ def choose_source(
     """Choose the member to take a snapshot from: the member called ``name``, or a follower.
 
     A named member does not need a quorum. A member whose data differs from that of the majority, or
-    that has a CORRUPT alarm, is used only if it is named. ``pki`` is the directory that contains
-    the stores.
+    that has a CORRUPT alarm, is used only if it is named. ``name`` can also be the address of a
+    former member. ``pki`` is the directory that contains the stores.
     """
     expected = ExpectedCluster.load(spec, pki)
+    is_current = name in expected.record.current_members
     if name is None:
         caller = who(expected.store_path)
         view = hash_members(wait_for_agreement(expected, caller), caller)
@@ -64,13 +69,16 @@ def choose_source(
         members = [member.name or format_id(member.member_id) for member in view.members]
     else:
         view, member_id = _probe_member(expected, name, who)
-        members = list(expected.record.current_members)
+        if is_current:
+            members = list(expected.record.current_members)
+        else:
+            members = [member.name for member in view.members]
     return SnapshotSource(
         name=name or view.get_name(member_id),
         url=view.urls[member_id],
         status=view.statuses[member_id],
         members=tuple(sorted(members)),
-        as_recorded=name is not None,
+        as_recorded=is_current,
         alarms=view.facts.alarms,
         data=describe_data(view),
     )
@@ -99,6 +107,9 @@ def _probe_member(
     record = expected.record
     names = [m.name for m in expected.cluster.members if m.name in record.current_members]
     if name not in names:
+        for probe in find_former_members(expected, who(expected.store_path)):
+            if probe.status and name == urlsplit(probe.client_url).hostname:
+                return ClusterState(cluster_id=probe.cluster_id, probes=(probe,)), probe.member_id
         raise ImagegenError(
             f"--from: {name} is not a member", hint=f"Name one of {', '.join(sorted(names))}"
         )
@@ -109,11 +120,19 @@ def _probe_member(
     probes = [probe for probe in view.probes if probe.name == name]
     probe = next((probe for probe in probes if probe.status), probes[0])
     if probe.status is None:
-        raise probe.error or ImagegenError("does not answer", where=probe.client_url)
+        if isinstance(probe.error, DeniedError):
+            raise probe.error
+        message = f"does not answer at {probe.client_url}: {describe_error(probe.error)}"
+        hint = (
+            "After a start without a quorum, etcd does not serve clients. Save the data from the "
+            f"member's disk instead: {RESCUE.format(name=name)}"
+        )
+        raise ImagegenError(message, where=name, hint=hint)
     if view.is_foreign(probe):
         raise ImagegenError(
             f"belongs to cluster {format_id(probe.cluster_id)}, not {format_id(record.cluster_id)}",
             where=probe.client_url,
+            hint=f"To save that data anyway: {RESCUE.format(name=name)}",
         )
     return view, probe.status.member_id
 

@@ -213,6 +213,14 @@ class SshHost:
             hint = "Fix this, then run this command again"
             raise SshError(f"cannot write {path}: {reason}", where=self.member.name, hint=hint)
 
+    def read_file(self, path: str) -> Iterator[bytes]:
+        """Yield the content of a file on the member in pieces. An error leaves it incomplete."""
+        program = f"exec cat -- {shlex.quote(path)}"
+        with self._start(_SHARED, program, stderr=subprocess.DEVNULL) as process:
+            assert process.stdout  # tells mypy that this is a pipe
+            while piece := process.stdout.read(2**20):
+                yield piece
+
     def forward(self, host: str, port: int) -> None:
         """Use this connection for requests to a port of the member."""
         path = self.forwarded[host, port] = Path(f"{self._control}-{port}")
@@ -224,7 +232,12 @@ class SshHost:
         subprocess.run(command, capture_output=True, check=False)
 
     def _start(
-        self, options: Sequence[str], program: str, source: IO[bytes] | None = None
+        self,
+        options: Sequence[str],
+        program: str,
+        source: IO[bytes] | None = None,
+        *,
+        stderr: int = subprocess.STDOUT,
     ) -> subprocess.Popen[bytes]:
         remote_command = shlex.join(("sh", "-c", _AS_ROOT, program))
         return subprocess.Popen(
@@ -234,7 +247,7 @@ class SshHost:
             ),
             stdin=source or subprocess.PIPE,
             stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
+            stderr=stderr,
         )
 
     def close(self) -> None:

@@ -7,13 +7,18 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
+from imagegen.day2.old_cluster_check import check_not_running
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.former_members import find_former_members
 from imagegen.live.hash_check import HASHED_SIZE, hash_members
+from imagegen.live.link_check import check_links
 from imagegen.live.probe import LOOK_AGAIN, probe_members
 from imagegen.live.report import StatusReport, create_report
 from imagegen.live.revocation_check import check_revocation_lists
 from imagegen.specification.model import Spec
+from imagegen.store.renamed import check_not_renamed
+from imagegen.store.store import Store
 
 
 def status(
@@ -31,8 +36,17 @@ def status(
     ``hashed_size`` bytes. To save the result for the next comparison, pass it to
     :func:`imagegen.live.report.save_observation`.
     """
-    report = check_status(ExpectedCluster.load(spec, pki), clock=clock, who=who)
+    report = check_status(load_expected(spec, pki), clock=clock, who=who)
     return compare_data(report, who=who, hashed_size=hashed_size)
+
+
+def load_expected(spec: Spec, pki: Path) -> ExpectedCluster:
+    """Load a cluster's store. If there is none, find out whether its members are running."""
+    store = Store(pki, spec.cluster)
+    if store.is_empty:
+        check_not_renamed(spec, store)
+        check_not_running(spec, store)
+    return ExpectedCluster.load(spec, pki)
 
 
 def check_status(
@@ -43,14 +57,19 @@ def check_status(
     The members' data is not hashed: see :func:`compare_data`.
     """
     report = create_report(expected, probe_members(expected, clock=clock, who=who), at=clock())
-    if report.view.may_be_transient or report.view.data.is_different:
+    view = report.view
+    if view.may_be_transient or view.data.is_different or view.broken_links:
         who(expected.store_path).clock.sleep(LOOK_AGAIN)
         report = create_report(expected, probe_members(expected, clock=clock, who=who), at=clock())
     # If a member rejects imagegen's own certificate, its CRL cannot be tested.
     urls = {probe.name: probe.client_url for probe in report.view.own_probes}
     pki = expected.stored.pki
     crl_checks = check_revocation_lists(expected.store_path, pki, urls, now=report.at)
-    return replace(report, lists=tuple(crl_checks))
+    caller = who(expected.store_path)
+    view = check_links(report.view, expected, caller)
+    probed_urls = {probe.client_url for probe in view.probes}
+    former_probes = find_former_members(expected, caller, skipped=probed_urls)
+    return replace(report, view=view, lists=tuple(crl_checks), former_probes=former_probes)
 
 
 def compare_data(

@@ -7,7 +7,7 @@
         client/          files for the clients of the cluster
         monitoring/      files for Prometheus and Grafana
         bundle.iso, snapshot.iso
-        renew/, revoke/, rotate-ca/, upgrade/    scripts for running members
+        renew/, rescue/, revoke/, rotate-ca/, upgrade/    scripts for running members
 
 This module comes before the targets, because they write some of these files and mention others.
 """
@@ -44,12 +44,13 @@ SNAPSHOT_DISC = "snapshot.iso"
 
 APPLY = "apply"
 RENEW = "renew"
+RESCUE = "rescue"
 RESTORE = "restore"
 REVOKE = "revoke"
 ROTATE_CA = "rotate-ca"
 UPGRADE = "upgrade"
 #: Folders with scripts for running members, which are written by other commands than a build.
-ROLLOUTS = (APPLY, RENEW, RESTORE, REVOKE, ROTATE_CA, UPGRADE)
+ROLLOUTS = (APPLY, RENEW, RESCUE, RESTORE, REVOKE, ROTATE_CA, UPGRADE)
 #: The script that the operator runs on a member, in a folder with the member's name.
 SCRIPT = "apply.sh"
 

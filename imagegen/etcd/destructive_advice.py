@@ -2,6 +2,9 @@
 
 Every destructive hint is defined here and nowhere else. It is given only if there is evidence
 for it, and it lists that evidence. Without the evidence, the caller gives a harmless hint.
+
+A hint that discards a member's disk first says how to save its data, unless there is evidence
+that the other members have all of it. They may have been restored from older backups.
 """
 
 from __future__ import annotations
@@ -25,7 +28,8 @@ class Evidence(StrEnum):
     MOST_EMPTY = "too many members have lost their data: the others cannot form a quorum"
     GONE = "neither imagegen nor the other members can reach etcd on this member"
     STUCK = "this member is connected to the others but has not joined them"
-    ALONE = "etcd on this member waits for the others, and some of them are down"
+    ALONE = "etcd on this member waits for the others, which do not keep a leader"
+    NO_LEADER = "etcd runs on the members, but they do not keep a leader"
     APART = "this member has formed a separate cluster with its own quorum"
     LEARNER = "this member is a learner and has no vote"
     NEVER_STARTED = "this member has never started"
@@ -37,13 +41,22 @@ class Evidence(StrEnum):
     SAME_CA = "the cluster uses a CA from this store"
     GOOD_PAIR = "the store has a valid certificate and key for this member"
     IN_PLACE = "the other members are connected to it, or it has a certificate from this store"
+    NOTHING_NEWER = "the other members have all data of this member"
+    ANSWERS = "this member can send a snapshot of its data"
 
 
 _E = Evidence
 
+#: The commands that save a member's data: from its etcd, and from its disk.
+SAVE = "imagegen snapshot save SPEC FILE --from {name}"
+RESCUE = "imagegen snapshot rescue SPEC FILE --from {name}"
+
 
 class Advice(Enum):
-    """Destructive steps: the hint, its evidence, and reasons of which it needs at least one."""
+    """Destructive steps: the hint, its evidence, and reasons of which it needs at least one.
+
+    ``{save}`` in a hint stands for the step that saves the member's data, if it is needed.
+    """
 
     def __init__(
         self, text: str, needs: Collection[Evidence], reasons: Collection[Evidence] = ()
@@ -52,15 +65,17 @@ class Advice(Enum):
 
     #: Destroys everything that was written after the snapshot.
     RESTORE = (
-        "stop etcd on all members, then start a new cluster from the last snapshot taken before "
-        "the data loss: imagegen build SPEC --from-snapshot FILE --new-cluster --force",
+        "stop all clients, and keep what was written since the loss: `imagegen snapshot save SPEC "
+        "since-loss.db`. Then stop etcd on all members, and start a new cluster from the last "
+        "snapshot taken before the loss: imagegen build SPEC --from-snapshot FILE --new-cluster "
+        "--force",
         {_E.DATA_WENT_BACK},
     )
     #: Destroys data that only the other members had.
     INHERIT = (
-        "recover the disks of the other members if you can. Otherwise start a new cluster with "
-        "the data of {name}: run `imagegen snapshot save SPEC FILE --from {name}`, stop its etcd, "
-        "then run imagegen build SPEC --from-snapshot FILE --new-cluster --force",
+        "if you cannot recover the disks of the other members, start a new cluster: "
+        "{survivors}. Stop etcd on all members, then run imagegen build SPEC --from-snapshot FILE "
+        "--new-cluster --force",
         {_E.MOST_EMPTY},
     )
     #: Destroys the running cluster, if there is one.
@@ -70,7 +85,7 @@ class Advice(Enum):
     )
     #: Destroys the member's data, and removes its vote.
     REPLACE = (
-        "imagegen member replace SPEC {name}",
+        "{save}run imagegen member replace SPEC {name}",
         {_E.OTHERS_SERVE},
         {_E.OTHER_CLUSTER, _E.EMPTY, _E.GONE},
     )
@@ -78,7 +93,7 @@ class Advice(Enum):
     #: only with the leader (corrupt.go).
     REPLACE_CORRUPT = (
         "compare the members' data first: `imagegen status SPEC --compare-data`. If {name} is the "
-        "one that differs, replace it: imagegen member replace SPEC {name} --id {id}",
+        "one that differs, {save}run imagegen member replace SPEC {name} --id {id}",
         {_E.OTHERS_SERVE},
         {_E.CORRUPT, _E.SOME_CORRUPT},
     )
@@ -91,17 +106,25 @@ class Advice(Enum):
     )
     REPLACE_STUCK = (
         "Wait a few minutes if etcd has just started there. If the member was restored from a "
-        "backup, its log does not match that of the others. Replace it: imagegen member replace "
-        "SPEC {name} --id {id}",
+        "backup, its log does not match that of the others: stop its etcd, and {save}run imagegen "
+        "member replace SPEC {name} --id {id}",
         {_E.OTHERS_SERVE, _E.STUCK},
     )
     #: Destroys writes that only this member has. From etcd 3.6 on, each leader panics when a member
     #: with a newer log answers.
     STOP_NEWER = (
         "If etcd stops again with `need non-empty snapshot` in its log, the members were restored "
-        "from different backups, and that of {name} is newer. Stop etcd on {name}, wait until the "
-        "others have a quorum, then run `imagegen member replace SPEC {name}`",
+        "from different backups, and that of {name} is newer. Stop etcd on {name}, and {save}wait "
+        "until the others have a quorum, and run `imagegen member replace SPEC {name}`",
         {_E.ALONE},
+    )
+    #: The same, if it is unknown which member has the newer log.
+    STOP_NEWEST = (
+        "If `journalctl --unit=etcd` shows `need non-empty snapshot` on some members, they were "
+        "restored from different backups. The member without this line has the newest. Stop etcd "
+        "on that member, and {save}wait until the others have a quorum, and run `imagegen member "
+        "replace SPEC {name}`",
+        {_E.NO_LEADER},
     )
     #: Destroys writes that only the other members have.
     CHOOSE_DATA = (
@@ -118,21 +141,32 @@ class Advice(Enum):
         {_E.OTHERS_SERVE, _E.APART},
     )
     REPLACE_RUNNING = (
-        "to replace this member anyway and discard its data, add --id {id}",
+        "to replace this member anyway and discard its data, {save}add --id {id}",
         {_E.OTHERS_SERVE, _E.CHOSEN},
     )
+    #: A learner has only copies of what the voting members have.
     REPLACE_LEARNER = (
-        "if its disk is lost, replace the member: imagegen member replace SPEC NAME --id {id}",
-        {_E.LEARNER, _E.GONE},
+        "imagegen member replace SPEC {name} --id {id}",
+        {_E.LEARNER},
+        {_E.GONE, _E.EMPTY},
     )
     #: Destroys the member's data, which the new machine copies from the other members.
     MOVE = (
-        'move one member at a time, as "New addresses" in docs/recovery.md describes: imagegen '
+        'follow "Move one member" in docs/recovery.md: imagegen '
         "member replace SPEC {name} --reissue",
         {_E.MOVED},
     )
-    REJOIN = ("imagegen member replace SPEC {name}", {_E.UNLISTED})
-    REMOVE = ("imagegen member remove SPEC {name}", {_E.NOT_IN_SPEC, _E.OTHERS_SERVE, _E.GONE})
+    #: Destroys the old cluster. Its data is saved after the last write.
+    MOVE_ALL = (
+        'follow "New addresses" in docs/recovery.md: stop etcd on all members, and {survivors}. '
+        "Then run imagegen build SPEC --from-snapshot FILE --new-cluster --reissue --force",
+        {_E.MOVED},
+    )
+    REJOIN = ("{save}run imagegen member replace SPEC {name}", {_E.UNLISTED})
+    REMOVE = (
+        "{save}run imagegen member remove SPEC {id}",
+        {_E.NOT_IN_SPEC, _E.OTHERS_SERVE, _E.GONE},
+    )
     TAKE_BACK = ("imagegen member remove SPEC {name}", (), {_E.LEARNER, _E.NEVER_STARTED})
     REMOVE_STRANGER = (
         "imagegen member remove SPEC {id}",
@@ -161,4 +195,40 @@ def give_advice(
     if not step.needs <= known or (step.reasons and not step.reasons & known):
         return otherwise
     reasons = "; ".join(item for item in Evidence if item in relevant & known)
-    return f"{step.text.format(**words)} ({reasons})"
+    saving = _suggest_saving(words.get("name", "NAME"), known)
+    text = step.text.format(save=f"first {saving}. Then " if saving else "", **words)
+    return f"{text} ({reasons})"
+
+
+def _suggest_saving(name: str, evidence: Collection[Evidence]) -> str:
+    """Return how to save a member's data; an empty text if the other members have all of it."""
+    if Evidence.NOTHING_NEWER in evidence:
+        return ""
+    reason = "because it may have writes that the others lack"
+    if Evidence.ANSWERS in evidence:
+        return f"save the data of {name}, {reason}: `{SAVE.format(name=name)}`"
+    command = RESCUE.format(name=name)
+    return f"save the data of {name} if its disk is readable, {reason}: `{command}`"
+
+
+def suggest_rescue_of_all(names: Collection[str]) -> str:
+    """Return how to find the newest data on the disks of these members."""
+    if len(names) == 1:
+        return f"save the data of {min(names)} from its disk: `{RESCUE.format(name=min(names))}`"
+    return (
+        f"save the data of each of {', '.join(sorted(names))} whose disk is readable: "
+        f"`{RESCUE.format(name='NAME')}`. Use the file with the highest revision"
+    )
+
+
+def suggest_move(names: Collection[str], members: Collection[str]) -> str:
+    """Return how to give these of all ``members`` the new addresses that they have in the spec."""
+    if len(names) == 1 and len(members) > 1:
+        move = give_advice(Advice.MOVE, {Evidence.MOVED}, name=min(names))
+        return f"Restore the old address in the spec, or {move}"
+    # `member replace` refuses while a second member has another address in the spec.
+    move = give_advice(Advice.MOVE_ALL, {Evidence.MOVED}, survivors=suggest_rescue_of_all(members))
+    return (
+        f"To move the members, {move}. Otherwise restore the old addresses in the spec: a running "
+        "cluster can move only one member at a time"
+    )

@@ -282,6 +282,21 @@ class MemberClient(AbstractContextManager["MemberClient"]):
         """Transfer leadership to another member; this one must be the leader."""
         self.call(messages.MOVE_LEADER, messages.MemberRequest(member_id=member_id))
 
+    def compact(self, revision: int) -> None:
+        """Delete the history before a revision on all members, and wait for this member."""
+        self.call(messages.COMPACT, messages.CompactionRequest(revision=revision, physical=True))
+
+    def defragment(self) -> None:
+        """Rewrite this member's database without its free pages. It serves no clients meanwhile."""
+        self.call(messages.DEFRAGMENT, messages.EmptyMessage())
+
+    def disarm_nospace(self, member_id: int) -> None:
+        """Disarm the alarm NOSPACE that a member has raised."""
+        action, alarm = messages.DISARM, messages.NOSPACE
+        self.call(
+            messages.ALARM, messages.AlarmRequest(action=action, member_id=member_id, alarm=alarm)
+        )
+
     def stream_snapshot(self) -> Iterator[bytes]:
         """Return the member's database in chunks. The last 32 bytes are its SHA-256 digest."""
         return (chunk.blob for chunk in self.stream(messages.SNAPSHOT, messages.EmptyMessage()))

@@ -10,7 +10,7 @@ from functools import cached_property
 
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.values import frozen, renamed
-from imagegen.etcd.destructive_advice import Evidence
+from imagegen.etcd.destructive_advice import RESCUE, SAVE, Evidence, suggest_rescue_of_all
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.versions import Version
 from imagegen.live.data_comparison import DataComparison, KeyHash
@@ -73,6 +73,8 @@ class ClusterState:
     #: :func:`imagegen.live.hash_check.hash_members` fetches them.
     hashes: Mapping[int, KeyHash] = field(default_factory=dict)
     hash_problem: Problem | None = None
+    #: Pairs of member IDs. Only :func:`imagegen.live.link_check.check_links` finds them.
+    failing_links: frozenset[tuple[int, int]] = frozenset()
 
     def without_member(self, member_id: int) -> ClusterState:
         """Return the state after the removal of a member."""
@@ -181,6 +183,19 @@ class ClusterState:
         return any(p.quorum_read.is_bad or self.is_split_off(p) for p in self.own_probes)
 
     @cached_property
+    def broken_links(self) -> tuple[tuple[int, int], ...]:
+        """Return the pairs of running members of which the first does not reach the second."""
+        running = self.statuses.keys() & {member.member_id for member in self.members}
+        return tuple(
+            (probe.member_id, other)
+            for probe in self.own_probes
+            if probe.member_id in running and not self.is_split_off(probe)
+            for other in sorted(running - {probe.member_id})
+            if probe.metrics.reaches(other) is False
+            or (probe.member_id, other) in self.failing_links
+        )
+
+    @cached_property
     def voters(self) -> tuple[ListedMember, ...]:
         """Return the members that have a vote."""
         return tuple(member for member in self.members if not member.is_learner)
@@ -277,6 +292,8 @@ class ClusterState:
             Evidence.DIFFERENT: member.member_id in self.different_ids,
             Evidence.LEARNER: member.is_learner,
             Evidence.NEVER_STARTED: not member.client_urls,
+            Evidence.NOTHING_NEWER: not self.explain_unique_data(member),
+            Evidence.ANSWERS: member.member_id in self.statuses,
         }
         if probe := self.find_probe(member):
             is_connected = self.is_connected(member.member_id) is True
@@ -287,6 +304,30 @@ class ClusterState:
                 Evidence.APART: self.is_split_off(probe),
             }
         return frozenset(evidence for evidence, is_true in facts.items() if is_true)
+
+    def explain_unique_data(self, member: ListedMember) -> str:
+        """Return why a member's disk may have writes that the others lack; "" if it cannot.
+
+        Raft gives the others every acknowledged write, but they lose some if they are restored
+        from older backups. So only a comparison with the member shows that they have all.
+        """
+        member_id, probe = member.member_id, self.find_probe(member)
+        if probe and self.is_foreign(probe):
+            return f"its data belongs to cluster {format_id(probe.cluster_id)}"
+        if member.is_learner or not member.client_urls or (probe and probe.peer.refusal_reason):
+            return ""
+        if member_id not in self.statuses:
+            return "it does not answer, so its data cannot be compared"
+        others = self.serving - {member_id}
+        is_different = any(self.data.have_same_data(member_id, other) is False for other in others)
+        if member_id in self.serving and (member_id in self.majority or not is_different):
+            return ""
+        status, lowest = self.statuses[member_id], self.lowest_counters
+        reason = "its data differs" if is_different else "it does not follow the others' leader"
+        return (
+            f"{reason}; it has revision {status.revision} at raft index {status.raft_index}, and "
+            f"the cluster {lowest['revision']} at {lowest['raft_index']}"
+        )
 
     def explain_down(self, member: ListedMember) -> str:
         """Return why a member does not count as running."""
@@ -395,10 +436,15 @@ class ClusterState:
         return probe.quorum_read.why if probe.quorum_read.is_bad else ""
 
     @property
+    def has_too_few_disks(self) -> bool:
+        """Tell whether a quorum is impossible, because too many members have lost their data."""
+        empty = [probe for probe in self.probes if probe.peer.refusal_reason]
+        return self.voter_count - len(empty) < self.quorum_size
+
+    @property
     def most_recent_survivor(self) -> MemberProbe | None:
         """Return the member with the newest data if too many others have lost theirs, else None."""
-        empty = [probe for probe in self.probes if probe.peer.refusal_reason]
-        return None if self.voter_count - len(empty) >= self.quorum_size else self.newest_member
+        return self.newest_member if self.has_too_few_disks else None
 
     @property
     def awaited_voter(self) -> ListedMember | None:
@@ -427,12 +473,34 @@ class ClusterState:
         return self.voter_count // 2 + 1
 
 
-def explain_survivor(name: str) -> str:
+def suggest_saving_survivors(view: ClusterState) -> str:
+    """Return how to save the newest data without a quorum; "" if no member can have any.
+
+    A member that does not answer may have newer data than all that do.
+    """
+    silent = {
+        probe.name
+        for probe in view.probes
+        if not (probe.status or probe.peer.waiting or view.is_foreign(probe))
+    }
+    silent -= {probe.name for probe in view.own_probes}  # it answers at its recorded address
+    newest = view.newest_member
+    if newest is None:
+        return suggest_rescue_of_all(silent) if silent else ""
+    step = f"save the data of {newest.name}: `{SAVE.format(name=newest.name)}`"
+    if silent:
+        step += (
+            f". The disk of {' or '.join(sorted(silent))} may have newer data. If it is readable, "
+            f"also run `{RESCUE.format(name='NAME')}`, and use the file with the highest revision"
+        )
+    return step
+
+
+def explain_survivors(view: ClusterState) -> str:
     """Return how to continue with the data of one member if there can be no quorum."""
-    return (
-        f"save the data of {name}: imagegen snapshot save SPEC FILE --from {name}. Then continue "
-        'with "One survivor" in docs/recovery.md.'
-    )
+    if step := suggest_saving_survivors(view):
+        return f'{step}. Then continue with "One survivor" in docs/recovery.md.'
+    return 'continue with "Restore a snapshot" in docs/recovery.md.'
 
 
 def describe_error(error: Exception | None) -> str:

@@ -20,12 +20,14 @@ from imagegen.live.client import Caller
 from imagegen.live.handshake import Chain
 from imagegen.pki import pem
 from imagegen.pki.certificate_checks import check_leaf
+from imagegen.pki.chain import is_issued_by
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
 from imagegen.specification.model import Spec
 from imagegen.store.generation import name_member_pair
 from imagegen.store.record import ClusterRecord, DataLost, MemberAdded, ObservedStatus
-from imagegen.store.store import Store, StoreContents
+from imagegen.store.renamed import check_not_renamed
+from imagegen.store.store import Store, StoreContents, parse_stored_certificate
 
 
 @renamed(highest="highest_counters", lost="data_loss", store="store_path")
@@ -41,6 +43,7 @@ class ExpectedCluster:
     def load(cls, spec: Spec, root: Path) -> ExpectedCluster:
         """Load the store of a spec. The spec may have changed since the last build."""
         store = Store(root, spec.cluster)
+        check_not_renamed(spec, store)
         return cls.from_stored(spec, store.load_existing(), store.path)
 
     @classmethod
@@ -102,6 +105,42 @@ class ExpectedCluster:
         roots = pem.parse_certificates(self.stored.pki.get_authority_of(leaf.role).certificate_pem)
         problems = check_leaf(chain, leaf, key=None, roots=roots, now=at)
         return [problem.what for problem in problems if problem.severity is Severity.ERROR]
+
+    def list_key_owners(self, chain: Chain) -> list[str]:
+        """Return the members whose key in the store belongs to the first certificate of a chain."""
+        return [name for leaf in chain[:1] for name, key in self._keys if key == leaf.public_key()]
+
+    @cached_property
+    def _keys(self) -> list[tuple[str, object]]:
+        """Return the public keys of the members, with their names."""
+        return [
+            (name, certificate.public_key())
+            for name, credentials in self.stored.pki.members.items()
+            for credential in (credentials.server, credentials.peer)
+            for certificate in parse_stored_certificate(credential.certificate_pem)
+        ]
+
+    def is_signed_by_store(self, chain: Chain, role: Role) -> bool:
+        """Tell whether the store's CA for a port signed the first certificate of a chain."""
+        pki = self.stored.pki
+        authority = pki.get_authority_of(pki.get_role_at(role))
+        issuers = [*pem.parse_certificates(authority.certificate_pem)]
+        # Imported certificates may have intermediates between them and their CA.
+        for credentials in pki.members.values():
+            with contextlib.suppress(ValueError):  # the certificate is damaged
+                text = credentials.get_credential(role).certificate_pem
+                issuers += pem.parse_certificates(text)[1:]
+        return any(is_issued_by(leaf, issuer) for leaf in chain[:1] for issuer in issuers)
+
+    @cached_property
+    def moved_names(self) -> tuple[str, ...]:
+        """Return the members that have another peer URL in the spec than in the record."""
+        recorded = self.record.current_members
+        return tuple(
+            member.name
+            for member in self.cluster.members
+            if member.name in recorded and recorded[member.name].peer_url != member.peer_url
+        )
 
     def create_peer_caller(self, member: Member, caller: Caller) -> Caller | None:
         """Return a caller for a member's peer port; None if the store has no key for it.

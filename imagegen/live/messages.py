@@ -185,6 +185,31 @@ SNAPSHOT = Call("/etcdserverpb.Maintenance/Snapshot", SnapshotChunk, ROOT)
 
 
 @frozen
+class CompactionRequest:
+    """Delete the values that were replaced before a revision; ``physical`` waits for that."""
+
+    revision: int = declare_field(1, int)
+    physical: bool = declare_field(2, bool)
+
+
+@frozen
+class AlarmRequest:
+    """Raise or disarm an alarm of a member."""
+
+    action: int = declare_field(1, int)
+    member_id: int = declare_field(2, int)
+    alarm: int = declare_field(3, int)
+
+
+#: Values of an alarm request's ``action`` and ``alarm``.
+DISARM, NOSPACE = 2, 1
+
+COMPACT = Call("/etcdserverpb.KV/Compact", EmptyMessage, ROOT)
+DEFRAGMENT = Call("/etcdserverpb.Maintenance/Defragment", EmptyMessage, ROOT)
+ALARM = Call("/etcdserverpb.Maintenance/Alarm", EmptyMessage, ROOT)
+
+
+@frozen
 class AuthenticateRequest:
     """A user name and its password, which is declared as bytes to keep it out of the repr."""
 

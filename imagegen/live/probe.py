@@ -140,21 +140,20 @@ def probe_members(
     return _drop_dead_connections(known, caller, probes)
 
 
+def assume_client_url(known: ExpectedCluster, peer_url: str) -> str:
+    """Return the client URL of a recorded member. The record has none, so use the spec's port."""
+    return f"{peer_url.rpartition(':')[0]}:{known.cluster.spec.etcd.client_port}"
+
+
 def _list_moved(
     known: ExpectedCluster, probes: Sequence[MemberProbe], names: Collection[str] | None
 ) -> list[MemberProbe]:
-    """Return empty probes at recorded addresses that the spec has changed, if no member answers.
-
-    The record has no client URLs, so this assumes the spec's client port.
-    """
+    """Return empty probes at recorded addresses that the spec has changed, if none answers."""
     if any(probe.status for probe in probes):
         return []
     current_urls = {member.peer_url for member in known.cluster.members}
     return [
-        MemberProbe(
-            name=member.name,
-            client_url=f"{member.peer_url.rpartition(':')[0]}:{known.cluster.spec.etcd.client_port}",
-        )
+        MemberProbe(name=member.name, client_url=assume_client_url(known, member.peer_url))
         for member in known.record.current_members.values()
         if member.peer_url not in current_urls and (not names or member.name in names)
     ]
@@ -206,7 +205,7 @@ def _drop_dead_connections(
     settings = known.cluster.settings(known.cluster.members[0])
     caller.clock.sleep(SILENT_TIMEOUTS * int(settings.get("ETCD_ELECTION_TIMEOUT", "1000")) / 1000)
     stale = [replace(probe, metrics=NO_METRICS) for probe in answering if probe.name in before]
-    tasks = [partial(_fetch_metrics, known, caller, None, probe) for probe in stale]
+    tasks = [partial(fetch_metrics, known, caller, None, probe) for probe in stale]
     results = caller.clock.run_concurrently(tasks, within=caller.timeout)
     after = {probe.name: probe.metrics for probe in results if probe and probe.metrics.peers}
     if leader not in after or after[leader].received == before[leader].received:
@@ -226,8 +225,8 @@ def _probe_concurrently(
 ) -> tuple[MemberProbe, ...]:
     """Query all ports of all members at the same time, for at most five timeouts."""
     requests: list[Callable[[MemberProbe], MemberProbe]] = [
-        partial(_probe_client_port, caller),
-        partial(_fetch_metrics, known, caller, clock),
+        partial(probe_client_port, caller),
+        partial(fetch_metrics, known, caller, clock),
         partial(_probe_peer_port, known, caller, clock),
     ]
     within = 5 * caller.timeout
@@ -243,13 +242,14 @@ def _probe_concurrently(
     return tuple(combined)
 
 
-def _probe_client_port(caller: Caller, probe: MemberProbe) -> MemberProbe:
+def probe_client_port(caller: Caller, probe: MemberProbe) -> MemberProbe:
+    """Return the probe with the answers of the client port, or with the error."""
     try:
         with caller.connect(probe.client_url) as etcd:
             probe = replace(probe, certificates=decode_certificates(etcd.certificate))
             return _query_etcd(etcd, caller.clock, probe)
     except ImagegenError as error:
-        certificates = _get_certificates(error, probe.client_url, caller.timeout)
+        certificates = find_certificates(error, probe.client_url, caller.timeout)
         return replace(probe, error=error, certificates=certificates)
 
 
@@ -312,9 +312,10 @@ def _check_quorum_read(etcd: MemberClient, status: Status) -> tuple[Fact, Denied
     return good("it serves reads"), None
 
 
-def _fetch_metrics(
+def fetch_metrics(
     known: ExpectedCluster, caller: Caller, clock: Clock, probe: MemberProbe
 ) -> MemberProbe:
+    """Return the probe with the member's metrics; unchanged if they are not available."""
     url = known.cluster.http_url(probe.member) if probe.member else probe.client_url
     if not url:
         return probe
@@ -322,7 +323,7 @@ def _fetch_metrics(
         response = caller.fetch(url, "/metrics")
     except ImagegenError:
         return probe
-    metrics = parse_metrics(response.body.decode(errors="replace"))
+    metrics = parse_metrics(response.body.decode(errors="replace"), response.server_time)
     return replace(probe, clock_skew=_measure_clock_skew(response, clock), metrics=metrics)
 
 
@@ -337,7 +338,7 @@ def _probe_peer_port(
         response = peer_caller.fetch(url, "/members")
         peer = parse_peer_response(response)
     except ImagegenError as error:
-        certificates = _get_certificates(error, url, caller.timeout)
+        certificates = find_certificates(error, url, caller.timeout)
         return replace(probe, peer=PeerProbe(error=error, certificates=certificates))
     skew = None if peer.waiting else _measure_clock_skew(response, clock)
     return replace(probe, peer=peer, clock_skew=skew)
@@ -376,7 +377,7 @@ def parse_peer_response(response: HttpResponse) -> PeerProbe:
         raise create_invalid_response_error(response.url, reason, response.certificate) from None
 
 
-def _get_certificates(error: ImagegenError, url: str, timeout: float) -> Chain:
+def find_certificates(error: ImagegenError, url: str, timeout: float) -> Chain:
     """Return the server's certificates after a failed request: from the error, else fetched."""
     if isinstance(error, UnreachableError):
         if error.certificate:

@@ -19,9 +19,12 @@ from imagegen.live.findings import (
     certificates,
     connectivity,
     data,
+    former_members,
     health,
+    links,
     membership,
     performance,
+    trust,
     versions,
 )
 from imagegen.live.findings.backups import BackupAges, find_backup_problems
@@ -33,7 +36,11 @@ from imagegen.store.record import DataLost, ObservedStatus
 from imagegen.store.store import Store
 
 #: The modules with the checks, in the order in which their findings are printed.
-CHECKS = (connectivity, certificates, health, data, membership, performance, versions)
+#: Causes come before their effects: an invalid certificate makes a member unreachable.
+CHECKS = (
+    *(trust, former_members, certificates, connectivity, links),
+    *(health, data, membership, performance, versions),
+)
 #: Values of a member's field ``tls`` in JSON, which is older than ``facts``.
 _TLS_FAILURES: dict[Cause | None, str] = {
     Cause.SERVER_CERTIFICATE: "server's fails",

@@ -8,6 +8,7 @@ Each command has one module as its entry point:
     apply       in the scripts of `imagegen apply` and `imagegen certs`
     upgrade     in the scripts of `imagegen upgrade`
     restore     in the scripts of `imagegen snapshot restore`
+    rescue      in the script of `imagegen snapshot rescue`
 
 `imagegen.documents.program` joins an entry point and the modules that it imports into one file.
 This has three consequences, which tests check:

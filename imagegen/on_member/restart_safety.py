@@ -34,8 +34,7 @@ def find_unsafe_alarm(url: str, tls: Any) -> str:
     alarm = "".join(re.findall("NOSPACE|CORRUPT", health.decode())) or "NOSPACE or CORRUPT"
     return (
         f"the alarm {alarm} is raised, and restarting etcd {release} now could make the members' "
-        "data differ. Run `imagegen status SPEC`, remove the cause, run `etcdctl alarm disarm`, "
-        "then run this script again"
+        "data differ. Disarm it as `imagegen status SPEC` describes, then run this script again"
     )
 
 

@@ -107,15 +107,20 @@ def list_snapshots(config: dict[str, Any]) -> set[int]:
 
 
 def read_records(path: Path) -> Iterator[tuple[int, bytes]]:
-    """Yield type and data of each record in a WAL file (etcd, server/storage/wal)."""
-    log, position = path.read_bytes(), 0
+    """Yield type and data of each record in a WAL file."""
+    for record, _ in split_records(path.read_bytes()):
+        yield record.get(1, 0), record.get(3, b"")
+
+
+def split_records(log: bytes) -> Iterator[tuple[dict[int, Any], int]]:
+    """Yield the fields of each record, and the position after it (etcd, server/storage/wal)."""
+    position = 0
     while head := int.from_bytes(log[position : position + 8], "little"):
         padding = head >> 56 & 7 if head >> 63 else 0
         end = position + 8 + (head & ((1 << 56) - 1))
         if end > len(log):
             return  # etcd is still writing this record
-        record = read_fields(log[position + 8 : end])
-        yield record.get(1, 0), record.get(3, b"")
+        yield read_fields(log[position + 8 : end]), end + padding
         position = end + padding
 
 

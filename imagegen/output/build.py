@@ -74,7 +74,7 @@ def build_cluster(loaded: LoadedSpec, options: Options) -> BuiltCluster:
     """
     spec, directory = loaded.spec, options.output / loaded.spec.cluster
     store, templates = Store(options.pki, spec.cluster), Templates(options.templates)
-    check_store_may_be_created(store, options, loaded.path)
+    check_store_may_be_created(store, options, loaded)
     # The store stays locked until the end, so that a simultaneous build waits for the result.
     with nullcontext() if options.dry_run else store.lock():
         new_store = list(_note_new_store(store, options))

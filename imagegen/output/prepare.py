@@ -46,7 +46,7 @@ class PreparedCluster(ResultWithProblems):
 def prepare(loaded: LoadedSpec, options: Options) -> PreparedCluster:
     """Load a cluster's identity and keys from its store. Create and save what is missing."""
     store = Store(options.pki, loaded.spec.cluster)
-    check_store_may_be_created(store, options, loaded.path)
+    check_store_may_be_created(store, options, loaded)
     with store.lock():
         stored = store.load()
         prepared = prepare_with_store(loaded, options, stored)

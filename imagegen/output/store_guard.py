@@ -13,6 +13,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -20,7 +23,10 @@ from typing import Any
 from imagegen.base.problems import ImagegenError
 from imagegen.cluster.identity import is_instance_id_of
 from imagegen.documents.output_names import CLIENT, MANIFEST, MEMBERS
+from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
+from imagegen.store.record import ClusterRecord
+from imagegen.store.renamed import check_not_renamed
 from imagegen.store.store import Store
 
 #: A hint that is safe in every case, because it does not delete anything.
@@ -30,7 +36,7 @@ FIND_STORE_HINT = (
 )
 
 
-def check_store_may_be_created(store: Store, options: Options, spec: Path) -> None:
+def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpec) -> None:
     """Refuse to create a store if the cluster was probably built from another store."""
     directory = options.output / store.cluster
     # Users delete and share the output, so it must not overlap with the store.
@@ -42,12 +48,14 @@ def check_store_may_be_created(store: Store, options: Options, spec: Path) -> No
     built = any((directory / name).exists() for name in (MANIFEST, MEMBERS, CLIENT))
     if not store.is_empty:
         return
+    if not options.new_cluster:
+        check_not_renamed(loaded.spec, store, partial(_is_separate, loaded.path, options.now))
     if options.existing_store:
         store.load_existing()
     if built:
         message = f"was built from a store that is missing: there is no store in {store.path}"
         raise ImagegenError(message, where=str(directory), hint=FIND_STORE_HINT)
-    beside_spec = spec.parent / options.pki
+    beside_spec = loaded.path.parent / options.pki
     if not Store(beside_spec, store.cluster).is_empty:
         message = f"no store found, but there is one beside the spec: {beside_spec / store.cluster}"
         hint = f"use that store: --pki {quote(str(beside_spec))}"
@@ -59,6 +67,22 @@ def check_store_may_be_created(store: Store, options: Options, spec: Path) -> No
             hint="build the whole cluster once, then use that store for every member. If the "
             "cluster was built elsewhere, pass the directory that contains its store: --pki DIR",
         )
+
+
+def _is_separate(spec: Path, now: datetime, other: ClusterRecord) -> bool:
+    """Tell whether a cluster with the same addresses is not this spec's under its old name.
+
+    Clusters for separate networks can share addresses. Such a cluster is built in the same run, or
+    still has a spec of its own beside this one.
+    """
+    if other.created >= now and not other.has_run:
+        return True
+    setting = re.compile(rf"^cluster: *[\"']?{re.escape(other.cluster)}(?![\w.-])", re.MULTILINE)
+    for path in spec.parent.glob("*.y*ml"):
+        with suppress(OSError):
+            if setting.search(path.read_text(encoding="utf-8", errors="replace")):
+                return True
+    return False
 
 
 def check_store_matches(manifest: Mapping[str, Any] | None, store: Store, options: Options) -> None:

@@ -12,7 +12,7 @@ from imagegen.base.problems import ImagegenError, Problem, ProblemsError
 from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
-from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
+from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, suggest_move
 from imagegen.specification.model import Spec
 from imagegen.store.record import ClusterRecord
 
@@ -60,6 +60,12 @@ def determine_identity(
     return replace(identity, planned=frozenset(planned))
 
 
+def create_unbuilt_cluster(spec: Spec) -> Cluster:
+    """Return a spec's cluster without its store. Names and URLs are right, but IDs are not."""
+    identity = Identity(store_id="", token="", created=datetime.fromtimestamp(0, UTC))
+    return Cluster(spec=spec, identity=identity)
+
+
 def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
     """Return a problem for each kind of difference between the spec and the store's record."""
     in_spec = {member.name: member.peer_url for member in cluster.members}
@@ -72,8 +78,7 @@ def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
     problems = []
     if moved:
         moves = (f"{name} has moved from {recorded[name]} to {in_spec[name]}" for name in moved)
-        command = give_advice(Advice.MOVE, {Evidence.MOVED}, name=moved[0])
-        hint = f"Restore the old address in the spec, or {command}"
+        hint = suggest_move(moved, recorded)
         problems.append(Problem(where="members", what="; ".join(moves), hint=hint))
     if removed:
         members = ", ".join(f"{name} ({recorded[name]})" for name in removed)

@@ -18,8 +18,9 @@ from tests.conftest import ROOT
 from tests.helpers.command import Run, spec_of
 
 SOURCES = [*(ROOT / "imagegen").rglob("*.py"), *(ROOT / "cloud_init_templates").glob("*.py")]
-#: A command to run follows a colon or begins its text. Other commands are only mentioned.
-COMMAND = re.compile(r"(?:^|: )imagegen ([^;:,.()`\n]+)")
+#: A command to run begins its text, or follows a colon or the step that saves data. Other
+#: commands are only mentioned.
+COMMAND = re.compile(r"(?:^|: |\{save\}run )imagegen ([^;:,.()`\"\n]+)")
 
 
 def list_texts(path: Path) -> Iterator[str]:

@@ -104,7 +104,7 @@ def test_data_is_compared_once_at_the_end_of_waiting(
     monkeypatch.setattr("imagegen.cli.status.time.sleep", start_member)
     status([built.path], pki=built.pki, wait="1m")
     assert calls.count("before hash") == 3
-    assert "; a, b and c have the same data" in capsys.readouterr().out
+    assert "; a, b and c have the same keys" in capsys.readouterr().out
 
 
 def test_a_large_database_is_compared_only_on_request(
@@ -117,7 +117,7 @@ def test_a_large_database_is_compared_only_on_request(
     assert "note[data-not-compared]: made: " in output
     assert "imagegen status SPEC --compare-data" in output
     status([built.path], pki=built.pki, compare=True)
-    assert "have the same data" in capsys.readouterr().out
+    assert "have the same keys" in capsys.readouterr().out
 
 
 def test_members_with_different_data_are_not_healthy(

@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -415,7 +416,7 @@ def test_which_etcd_version_may_join(settings, running, problem) -> None:
     """The version is checked only if the spec sets one."""
     spec, _ = parse_spec(SPEC + settings, source="spec")
     view = make_state(*list_three_members(), version=running)
-    problems = list(find_version_problems(spec, view))
+    problems = list(find_version_problems(spec, view, Path("pki/life")))
     assert bool(problems) == bool(problem)
     assert problem in "".join(map(str, problems))
 
@@ -426,8 +427,8 @@ def test_no_member_joins_during_a_downgrade() -> None:
     view = make_state(*list_three_members(), version="3.7.3")
     down = replace(view.probes[0].status, downgrade=Downgrade(enabled=True, target="3.6.0"))
     view = replace(view, probes=(replace(view.probes[0], status=down), *view.probes[1:]))
-    [problem] = find_version_problems(spec, view)
-    assert "etcdctl downgrade cancel" in problem.hint
+    [problem] = find_version_problems(spec, view, Path("pki/life"))
+    assert "etcdctl downgrade cancel --endpoints=" in problem.hint
 
 
 # --- the record and the documents -----------------------------------------------------
@@ -671,6 +672,87 @@ def test_a_moved_member_needs_new_certificates(place: Place) -> None:
     assert replace_member(loaded, options, "c", who=place.who).built
 
 
+def test_several_moved_members_do_not_name_each_other(place: Place) -> None:
+    place.cluster.stop("c")
+    place.cluster.pass_time(30)
+    loaded = place.loaded(SPEC.replace("192.0.2.1", "192.0.2.2"))
+    with pytest.raises(ImagegenError, match="New addresses") as refusal:
+        replace_member(loaded, replace(place.options, reissue=True), "c", who=place.who)
+    assert "member replace" not in str(refusal.value)
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({}, ""),
+        ({"running": False}, "it does not answer"),
+        ({"is_stuck": True}, "it does not answer"),
+        ({"missing": 2}, "its data differs; it has revision 9 at raft index"),
+        ({"connected": False}, "it does not follow the others' leader"),
+        ({"running": False, "refusal": "its data directory is empty"}, ""),
+    ],
+)
+def test_a_disk_with_unique_data_is_not_discarded(place: Place, changes: dict, reason: str) -> None:
+    place.cluster.put(10)
+    vars(place.cluster.server("c")).update(changes)
+    place.cluster.pass_time(30)
+    loaded, lost = place.loaded(SPEC), place.listed["c"]
+    plan = plan_replacement(loaded, place.options, "c", lost=lost, who=place.who)
+    assert len(plan.warnings) == bool(reason)
+    for warning in plan.warnings:
+        assert reason in warning.what
+        assert "imagegen snapshot rescue SPEC FILE --from c" in warning.hint
+
+
+@pytest.mark.parametrize("refusal", ["its data directory is empty", ""])
+def test_a_learner_whose_machine_was_created_again(place: Place, refusal: str) -> None:
+    """It is replaced if it reports its empty disk. Otherwise the error has the command for it."""
+    loaded = place.loaded(FOUR)
+    built = add_member(loaded, place.options, "d", who=place.who).built
+    assert built
+    place.cluster.boot(built.cluster.members[-1])
+    place.cluster.pass_time(30)
+    place.cluster.stop("d")
+    place.cluster.server("d").refusal, old_id = refusal, place.listed["d"]
+    command = f"imagegen member replace SPEC d --id {old_id:x}"
+    with nullcontext() if refusal else pytest.raises(ImagegenError, match=command):
+        replace_member(loaded, place.options, "d", who=place.who)
+    assert (old_id in place.listed.values()) is not bool(refusal)
+
+
+def test_a_stuck_addition_is_undone_before_a_replacement(place: Place) -> None:
+    loaded = place.loaded(FOUR)
+    add_member(loaded, place.options, "d", who=place.who)
+    place.cluster.stop("c")
+    place.cluster.pass_time(30)
+    report = status(loaded.spec, place.options.pki, clock=lambda: NOW, who=place.who)
+    [hint] = (finding.hint for finding in report.findings if finding.where == "c")
+    assert hint.index("member remove SPEC d ") < hint.index("member replace SPEC c ")
+    remove_member(loaded, place.options, "d", who=place.who)
+    assert replace_member(loaded, place.options, "c", who=place.who).built
+
+
+@pytest.mark.parametrize(("hours", "is_refused"), [(30, True), (0.5, False), (-30, False)])
+def test_certificates_must_be_valid_by_the_clocks_of_the_members(
+    place: Place, hours: float, is_refused: bool
+) -> None:
+    """This machine's clock is some hours ahead."""
+    for server in place.cluster.servers:
+        server.clock = NOW - timedelta(hours=hours)
+    with pytest.raises(ImagegenError, match="not valid yet") if is_refused else nullcontext():
+        add_member(place.loaded(FOUR), place.options, "d", who=place.who)
+    assert len(place.listed) == (3 if is_refused else 4)
+
+
+def test_a_survivor_that_has_rebooted_is_saved_from_its_disk(place: Place) -> None:
+    for name in "ab":
+        place.cluster.stop(name)
+    place.cluster.server("c").is_waiting = True
+    for name in None, "c":
+        with pytest.raises(ImagegenError, match="imagegen snapshot rescue SPEC FILE --from"):
+            choose_source(place.loaded(SPEC).spec, place.options.pki, name=name, who=place.who)
+
+
 def test_snapshot_of_a_survivor_is_suggested(place: Place) -> None:
     for name in "ab":
         place.cluster.stop(name)
@@ -778,7 +860,7 @@ def test_member_unreachable_only_from_here_does_not_block_others(
     place.cluster.server("d").reachable = False
     place.cluster.stop("e")
     place.cluster.pass_time(30)
-    monkeypatch.setattr("imagegen.live.probe.parse_metrics", lambda _: MemberMetrics())
+    monkeypatch.setattr("imagegen.live.probe.parse_metrics", lambda *_: MemberMetrics())
     lost = place.listed["e"]
     assert replace_member(place.loaded(FIVE), place.options, "e", lost=lost, who=place.who).built
 

@@ -8,7 +8,7 @@ from itertools import combinations
 
 import pytest
 
-from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
+from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, suggest_rescue_of_all
 from tests.conftest import ROOT
 
 E = Evidence
@@ -29,8 +29,10 @@ ENOUGH: dict[Advice, list[set[Evidence]]] = {
     Advice.CHOOSE_DATA: [{E.NO_MAJORITY}],
     Advice.REUNITE: [{E.OTHERS_SERVE, E.APART}],
     Advice.REPLACE_RUNNING: [{E.OTHERS_SERVE, E.CHOSEN}],
-    Advice.REPLACE_LEARNER: [{E.LEARNER, E.GONE}],
+    Advice.REPLACE_LEARNER: [{E.LEARNER, E.GONE}, {E.LEARNER, E.EMPTY}],
     Advice.MOVE: [{E.MOVED}],
+    Advice.MOVE_ALL: [{E.MOVED}],
+    Advice.STOP_NEWEST: [{E.NO_LEADER}],
     Advice.REJOIN: [{E.UNLISTED}],
     Advice.REMOVE: [{E.NOT_IN_SPEC, E.OTHERS_SERVE, E.GONE}],
     Advice.TAKE_BACK: [{E.LEARNER}, {E.NEVER_STARTED}],
@@ -47,6 +49,7 @@ WORDS = {
     "id": "8e9e05c52164694d",
     "path": "pki/c/members/etcd-1/peer.pem",
     "keys": " --new-keys",
+    "survivors": suggest_rescue_of_all(["etcd-1"]),
 }
 
 
@@ -69,12 +72,38 @@ def test_hints_need_evidence(advice: Advice) -> None:
             assert is_given is any(enough <= known for enough in ENOUGH[advice])
 
 
+#: Steps that discard a disk without data of its own, or one whose member is healthy.
+NOTHING_TO_SAVE = {
+    Advice.NEW_CLUSTER,
+    Advice.REPLACE_LEARNER,
+    Advice.TAKE_BACK,
+    Advice.MOVE,
+    Advice.REMOVE_STRANGER,
+}
+
+
+@pytest.mark.parametrize("advice", [item for item in Advice if item not in NOTHING_TO_SAVE])
+def test_data_is_saved_before_a_disk_is_discarded(advice: Advice) -> None:
+    hint = give_advice(advice, ENOUGH[advice][0], **WORDS)
+    before, *discards = re.split(r"--new-cluster|member (?:replace|remove)|add --id", hint)
+    assert not discards or re.search(r"imagegen snapshot (save|rescue) SPEC", before)
+
+
+@pytest.mark.parametrize(
+    ("evidence", "commands"),
+    [(set(), ["rescue"]), ({E.ANSWERS}, ["save"]), ({E.ANSWERS, E.NOTHING_NEWER}, [])],
+)
+def test_the_way_to_save_data_depends_on_the_member(evidence: set, commands: list) -> None:
+    hint = give_advice(Advice.REPLACE_RUNNING, {E.OTHERS_SERVE, E.CHOSEN, *evidence}, **WORDS)
+    assert re.findall(r"imagegen snapshot (\w+) SPEC FILE --from etcd-1`", hint) == commands
+
+
 #: The destructive parts of hints, which only this module may contain.
 HARM = re.compile(
     r"--new-cluster|--from-snapshot|member (replace|remove)\b|restore a snapshot|and its key;"
 )
 #: Exceptions by file: the definitions, options that the operator has set, examples in help texts,
-#: and drills, which affect only a lab.
+#: drills, which affect only a lab, and the members' program, which cannot import this module.
 ALLOWED = {
     "imagegen/etcd/destructive_advice.py": r".",
     "imagegen/cli/backup.py": r"^--(from-snapshot|new-cluster)$",
@@ -82,7 +111,12 @@ ALLOWED = {
     "imagegen/cli/commands.py": r"^member (replace|remove) cluster.yaml ",
     "imagegen/documents/render.py": r"^--from-snapshot$",
     "imagegen/lab/drills.py": r".",
+    "imagegen/on_member/rule.py": r"^run: imagegen member replace ",
+    "imagegen/on_member/start_check.py": r"^run: imagegen member replace ",
+    "imagegen/on_member/upgrade_checks.py": r"^imagegen member replace ",
+    "imagegen/output/terraform_module.py": r"^after `member replace` or --new-cluster, check",
     "imagegen/specification/first_boot.py": r"^--from-snapshot$",
+    "imagegen/specification/reference.py": r"^# Settings",
     "imagegen/store/identity.py": r"^--new-cluster needs a new token",
 }
 

@@ -99,6 +99,11 @@ def silent(name: str, cause: Cause = Cause.CLOSED, why: str = "Connection refuse
     return MemberProbe(name=name, client_url=member.client_url, member=member, error=error)
 
 
+def not_joined(name: str) -> MemberProbe:
+    """Build the probe of a member whose etcd is running, but does not serve clients yet."""
+    return replace(silent(name, Cause.SILENT, "no answer"), peer=answering(name).peer)
+
+
 def build_state(*probes: MemberProbe) -> ClusterState:
     return ClusterState(cluster_id=make_cluster(SPEC).cluster_id, probes=probes)
 

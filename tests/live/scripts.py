@@ -29,13 +29,17 @@ def install_seed(server: Server, folder: Path) -> None:
     }
 
 
-def restart(cluster: Simulated, server: Server) -> None:
-    """Restart etcd. It then connects to the others only if its peer certificate is valid."""
-    cluster.stop(server.name)
-    server.connected = is_trusted(
+def has_valid_peer_certificate(server: Server) -> bool:
+    return is_trusted(
         server.read_certificate("ETCD_PEER_CERT_FILE"),
         server.read_certificate("ETCD_PEER_TRUSTED_CA_FILE"),
     )
+
+
+def restart(cluster: Simulated, server: Server) -> None:
+    """Restart etcd. It then connects to the others only if its peer certificate is valid."""
+    cluster.stop(server.name)
+    server.connected = has_valid_peer_certificate(server)
     cluster.start(server.name)
     cluster.pass_time(10)
 
@@ -71,7 +75,10 @@ def run_script(cluster: Simulated, server: Server, script: MemberUpdate | Versio
         restart(cluster, server)
         if has_expired:
             return ""  # it waits for the other members
-    return find_failure(cluster, server)
+    elif not server.connected and has_valid_peer_certificate(server):
+        server.connected = True  # etcd reads its certificate at each handshake
+        cluster.pass_time(10)
+    return find_failure(cluster, server) if script.may_restart(new) else ""
 
 
 def find_restart_risk(cluster: Simulated, server: Server, *, is_upgrade: bool = False) -> str:
@@ -79,8 +86,8 @@ def find_restart_risk(cluster: Simulated, server: Server, *, is_upgrade: bool = 
     is_unsafe = is_upgrade or ALARMS_SKIP_CHECKS.affects(Version.parse(server.version), ())
     if cluster.state.alarms and is_unsafe:
         return (
-            "an alarm is raised. Run `imagegen status SPEC`, remove the cause, run `etcdctl alarm "
-            "disarm`, then run this script again"
+            "an alarm is raised. Disarm it as `imagegen status SPEC` describes, then run this "
+            "script again"
         )
     listed = {member.member_id for member in cluster.state.voters}
     down = listed - {server.member_id} - {other.member_id for other in cluster.voting}

@@ -97,6 +97,20 @@ class Server:
     version: str = ""
     #: Acknowledged writes that its data lacks. A new member copies the data of the leader.
     missing: int = 0
+    #: Acknowledged writes that only its disk has, as after the others were restored from backups.
+    own_writes: frozenset[str] = frozenset()
+    #: Whether it has started without a quorum, so that it serves no clients until there is one.
+    is_waiting: bool = False
+    #: Whether it is connected, but cannot join because its log does not match.
+    is_stuck: bool = False
+    #: Why the first-boot program does not let etcd start; it then answers at the peer port.
+    refusal: str = ""
+    #: The IDs of the members to which it cannot connect, although they are running.
+    blocked: frozenset[int] = frozenset()
+    #: The same, but packets are dropped, so that its connections seem to be open.
+    dropped: frozenset[int] = frozenset()
+    #: The time on its clock; None if it does not send one.
+    clock: datetime | None = None
     #: The state of its own cluster with the same ID, as after ETCD_FORCE_NEW_CLUSTER.
     apart: State | None = None
     #: Its settings and certificates by path. Without them, every handshake succeeds.
@@ -105,6 +119,16 @@ class Server:
     @property
     def settings(self) -> dict[str, str]:
         return parse_env(self.files[guest.ETCD_DEFAULTS].decode())
+
+    @property
+    def revision(self) -> int:
+        """Return the revision of the data on its disk."""
+        return self.state.revision - self.missing if self.state else 0
+
+    @property
+    def writes(self) -> frozenset[object]:
+        """Return the acknowledged writes on its disk."""
+        return frozenset(range(1, self.revision)) | self.own_writes
 
     def read_certificate(self, setting: str) -> x509.Certificate:
         """Return the first certificate in the file that a setting names."""
@@ -174,6 +198,14 @@ class Simulated:
         self.roots: set[str] | None = None
         #: Bytes that each database uses.
         self.db_size = 16384
+        #: Other clusters in the same network.
+        self.neighbours: list[Simulated] = []
+        #: Bytes that each database would use after a compaction.
+        self.compacted_size = 16384
+        #: The quota that the members report in their metrics; 0 if they do not.
+        self.quota = 0
+        #: The members that have defragmented their database, and whether they were the leader.
+        self.defragmented: list[tuple[str, bool]] = []
         #: Called with the name of each request, before and after it. May raise Killed.
         self.on_call: Callable[[str], None] = lambda _: None
         #: Called with the name of each membership change once it is committed.
@@ -185,6 +217,10 @@ class Simulated:
     def server(self, name: str) -> Server:
         """Return the newest machine of a member."""
         return next(server for server in reversed(self.servers) if server.name == name)
+
+    @property
+    def client_urls(self) -> set[str]:
+        return {server.client_url for server in self.servers}
 
     @property
     def together(self) -> list[Server]:
@@ -203,7 +239,8 @@ class Simulated:
     def voting(self) -> list[Server]:
         """Return the connected members that have a vote."""
         voters = {member.member_id for member in self.state.voters}
-        return [server for server in self.together if server.member_id in voters and server.state]
+        joined = (server for server in self.together if server.state and not server.is_stuck)
+        return [server for server in joined if server.member_id in voters]
 
     @property
     def has_quorum(self) -> bool:
@@ -240,7 +277,8 @@ class Simulated:
         for server in self.together:
             self._publish(server)
         for server in self.together:
-            if not server.behind:
+            server.is_waiting = False
+            if not server.behind and not server.is_stuck:
                 if server.state is None:
                     server.missing = self._leading.missing
                 server.state = self.state
@@ -299,6 +337,9 @@ class Simulated:
     def raise_alarm(self, member_id: int, alarm: str) -> None:
         self._commit(alarms=(*self.state.alarms, (member_id, alarm)))
         self.settle()
+
+    def disarm(self, alarm: tuple[int, str]) -> None:
+        self._commit(alarms=tuple(other for other in self.state.alarms if other != alarm))
 
     def disarm_alarms(self) -> None:
         """Disarm all alarms. Those whose cause remains are raised again."""
@@ -433,14 +474,25 @@ class SimulatedCaller(Caller):
         return self.name
 
     def connect(self, url: str) -> Any:
+        for neighbour in self.cluster.neighbours:
+            if url not in self.cluster.client_urls and url in neighbour.client_urls:
+                return replace(self, cluster=neighbour).connect(url)
         server = _find_server(self, "client_url", url)
         certificate = self._shake_hands(server, url)
-        if server.state is None and not server.foreign:
+        if (server.state is None or server.is_waiting or server.is_stuck) and not server.foreign:
             self.cluster.pass_time(self.timeout)
             _time_out(url, self.timeout)
         return SimulatedEtcd(self, server, certificate)
 
     def fetch(self, url: str, path: str) -> HttpResponse:
+        for server in self.cluster.servers:
+            if server.refusal and url == server.peer_url:
+                cluster_id = f"{self.cluster.cluster_id:x}"
+                answer = {"cluster_id": cluster_id, "waiting": True, "refused": server.refusal}
+                body = json.dumps(answer).encode()
+                return HttpResponse(
+                    url=url, body=body, cluster_id=0, server_time=None, certificate=b""
+                )
         server = _find_server(self, "peer_url" if path == "/members" else "client_url", url)
         if path == "/members":
             # etcd presents its certificate, then rejects this client's IP address.
@@ -449,8 +501,12 @@ class SimulatedCaller(Caller):
                 "cut off", where=url, cause=Cause.DISCONNECTED, certificate=certificate
             )
         self._shake_hands(server, url)
+        if server.is_waiting or server.is_stuck:
+            _time_out(url, self.timeout)
         text = self._metrics(server) if path == "/metrics" else self._version()
-        return HttpResponse(url=url, body=text, cluster_id=0, server_time=None, certificate=b"")
+        return HttpResponse(
+            url=url, body=text, cluster_id=0, server_time=server.clock, certificate=b""
+        )
 
     def _shake_hands(self, server: Server, url: str, role: str = "") -> bytes:
         """Return the server's certificate, unless it or that of this client is rejected."""
@@ -485,7 +541,10 @@ class SimulatedCaller(Caller):
             {other.member_id for other in self.cluster.together} if server.connected else set()
         )
         stopped = {other.member_id for other in self.cluster.servers if not other.running}
-        lines = []
+        lines = [
+            "process_start_time_seconds 1",
+            f"etcd_server_quota_backend_bytes {self.cluster.quota}",
+        ]
         for member in server.state.members if server.state else ():
             member_id, time = member.member_id, self.cluster.time
             if member_id == server.member_id:
@@ -493,8 +552,11 @@ class SimulatedCaller(Caller):
             labels = f'Local="{server.member_id:x}",Remote="{member_id:x}"'
             pair = Random(repr((self.cluster.seed, server.member_id, member_id)))
             has_noticed = member_id not in connected and pair.random() < 0.5
-            count = int(member_id not in stopped and not has_noticed)
+            count = int(member_id not in stopped | server.blocked and not has_noticed)
             lines.append(f"etcd_network_active_peers{{{labels}}} {count}")
+            round_trips = 2 * int(time / (5 if member_id in server.dropped else 30))
+            name = "etcd_network_peer_round_trip_time_seconds_count"
+            lines.append(f'{name}{{To="{member_id:x}"}} {round_trips}')
             sends_data = member_id in connected and self.cluster.leader in (
                 member_id,
                 server.member_id,
@@ -606,6 +668,22 @@ class SimulatedEtcd:
             self._cluster.lead(member_id)
 
         self._change("move_leader", change)
+
+    def compact(self, revision: int) -> None:
+        self._change("compact", lambda: None)
+        assert revision <= self._cluster.state.revision
+
+    def defragment(self) -> None:
+        """Shrink the databases once all members have defragmented theirs."""
+        self._get_state("defragment")
+        self._require_role("the root role")
+        cluster, server = self._cluster, self._server
+        cluster.defragmented.append((server.name, cluster.leader == server.member_id))
+        if len(cluster.defragmented) >= len(cluster.voting):
+            cluster.db_size = cluster.compacted_size
+
+    def disarm_nospace(self, member_id: int) -> None:
+        self._change("disarm", lambda: self._cluster.disarm((member_id, "NOSPACE")))
 
     def stream_snapshot(self) -> Iterator[bytes]:
         self._get_state("snapshot")

@@ -1,7 +1,7 @@
 """Follow the hints that commands print, on simulated clusters in many states.
 
-Each hint must lead to a healthy cluster, or to a procedure in docs/recovery.md, within five
-commands. No hint may remove a healthy member.
+Each hint must lead to a healthy cluster within five commands, not counting those that save data.
+No hint may remove a healthy member, or lose a write that a readable disk has.
 """
 
 from __future__ import annotations
@@ -10,10 +10,11 @@ import copy
 import hashlib
 import re
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import redirect_stderr, redirect_stdout, suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from io import StringIO
 from pathlib import Path
 from typing import Any
@@ -34,16 +35,20 @@ from imagegen.store.identity import determine_identity
 from imagegen.store.store import Store
 from tests.conftest import ROOT, make_cluster
 from tests.live.scripts import install_seed, restart, run_script
-from tests.live.simulated import Simulated, SimulatedEtcd, caller_for
+from tests.live.simulated import Server, Simulated, SimulatedEtcd, caller_for
 
 MAX_COMMANDS = 5
-DATABASE = bytes(2048)
+SNAPSHOT = bytes(2048) + hashlib.sha256(bytes(2048)).digest()
+#: What docs/recovery.md says to do with the saved data of a survivor.
+ONE_SURVIVOR = (
+    " Stop etcd on all members: imagegen build SPEC --from-snapshot FILE --new-cluster --force"
+)
 MEMBERS = {name: f"192.0.2.{11 + number}" for number, name in enumerate("abcde")}
 #: What a hint can ask for: a command, or to stop etcd on some members.
 STEP = re.compile(
-    r"(imagegen) ((?:member|build|snapshot|status|certs|apply|upgrade)\b[^`(;,:\n]*)"
-    r"|(etcdctl) (\w[^`(;,:\n]*)"
-    r"|([Ss]top|Free)(?: its)? (?:etcd|the address)( on (?:all|the old) members)?"
+    r"(imagegen) ((?:member|build|snapshot|status|certs|apply|upgrade|reclaim)\b[^`(;,:\n]*)"
+    r"|(etcdctl) (\w[^`(;,\n]*)"
+    r"|(\b[Ss]top|Free)(?: its)? (?:etcd|the address)( on (?:all|the old) members)?"
 )
 #: What follows is an alternative, or explains the step before it.
 ALTERNATIVE = re.compile(r"(?:To undo it|To continue without|Otherwise|Until)\b")
@@ -69,6 +74,8 @@ class Operator:
     cluster: Simulated
     #: Members whose machines or disks are lost.
     lost: set[str] = field(default_factory=set)
+    #: The writes in each snapshot file.
+    saved: dict[str, frozenset[object]] = field(default_factory=dict)
     log: list[str] = field(default_factory=list)
     #: The scripts of the last command, by member.
     scripts: dict[str, MemberUpdate | Version] = field(default_factory=dict)
@@ -81,14 +88,42 @@ class Operator:
         """Return an operator in the same situation, with files and a cluster of its own."""
         shutil.copytree(self.folder, folder, symlinks=True)
         cluster = copy.deepcopy(self.cluster)
-        return replace(self, folder=folder, cluster=cluster, lost={*self.lost}, log=[], scripts={})
+        copied = {"lost": {*self.lost}, "saved": {**self.saved}, "log": [], "scripts": {}}
+        return replace(self, folder=folder, cluster=cluster, **copied)
+
+    @property
+    def disks(self) -> list[Server]:
+        """Return the machines whose disks are readable."""
+        return [server for server in self.cluster.servers if server.name not in self.lost]
+
+    def list_writes(self) -> frozenset[object]:
+        """Return the acknowledged writes on all readable disks and in all snapshots."""
+        return frozenset().union(*(disk.writes for disk in self.disks), *self.saved.values())
+
+    def save(self, command: str) -> tuple[bool, str]:
+        """Run a command that saves data to a new file; for NAME, once for each readable disk."""
+        if "NAME" in command:
+            results = [self.save(command.replace("NAME", disk.name)) for disk in self.disks]
+            return min(results)
+        file = f"saved-{len(self.saved)}.db"
+        succeeded, output = self.run(re.sub(r"FILE|\S+\.db", file, command))
+        if succeeded and " rescue " in command:
+            # The operator runs the script on the member, and fetches the file.
+            for disk in self.disks:
+                if disk.name == command.split()[-1]:
+                    (self.folder / file).write_bytes(SNAPSHOT)
+                    self.saved[file] = disk.writes
+        elif succeeded:
+            [disk] = (disk for disk in self.disks if f", {disk.client_url}, " in output)
+            self.saved[file] = disk.writes
+        return succeeded, output
 
     def run(self, command: str, *, with_scripts: bool = True) -> tuple[bool, str]:
         """Run a command and the scripts that it writes; return whether all succeeded."""
+        newest = max(self.saved, key=lambda file: count_revisions(self.saved[file]), default="")
+        command = command.replace("FILE", newest)
         self.log.append(f"$ imagegen {command}")
         self.redirect()
-        if command.startswith("snapshot"):
-            (self.folder / "saved.db").unlink(missing_ok=True)
         if "--wait" in command:
             self.cluster.pass_time(30)
         before = [server for server in self.cluster.voting if server not in self.cluster.different]
@@ -105,8 +140,11 @@ class Operator:
             assert self.cluster.state.lists(server.member_id), f"removed {server.name}: {self}"
         if "--new-cluster" in command and succeeded:
             self.start_new_cluster()
+            self.cluster.put(count_revisions(self.saved.get(newest, ())))
             self.install_seeds()
         if match := re.search(r"^wrote .*/members/(\w+) ", output.getvalue(), re.MULTILINE):
+            for rescue in re.findall(r"hint: If the disk is .* `imagegen (.*)`", output.getvalue()):
+                assert self.save(fill_in(rescue))[0], self
             self.boot(match[1])
         return succeeded, output.getvalue()
 
@@ -134,7 +172,7 @@ class Operator:
         # `status --wait` then checks only once: this machine's clock does not matter here.
         self.monkeypatch.setattr("imagegen.cli.status.CHECK_INTERVAL", 3600)
         caller = caller_for(self.cluster)
-        for module in ("member", "snapshot", "status", "upgrade"):
+        for module in ("member", "reclaim", "snapshot", "status", "upgrade"):
             self.monkeypatch.setattr(f"imagegen.cli.{module}.choose_caller", lambda *_: caller)
         self.monkeypatch.setattr("imagegen.day2.scripts.write_scripts", write)
         self.monkeypatch.setattr("imagegen.day2.upgrade.render_upgrade_script", render)
@@ -182,15 +220,22 @@ class Operator:
 
     def follow(self, hint: str) -> None:
         """Follow a hint, and those that come after it, until the cluster is healthy."""
+        writes = self.list_writes()
+        revision = max(disk.revision for disk in self.disks)
+        self.recover(hint)
+        lost_writes = writes - self.list_writes()
+        assert not lost_writes, f"{len(lost_writes)} of {len(writes)} writes are lost: {self}"
+        assert self.cluster.state.revision >= revision, f"continues with older data: {self}"
+
+    def recover(self, hint: str) -> None:
         commands = 0
         tried: set[str] = set()
         while commands < MAX_COMMANDS and hint not in tried:
             tried.add(hint)
             if procedure := PROCEDURE.search(hint):
                 assert f"## {procedure[1]}\n" in (ROOT / "docs/recovery.md").read_text()
-                for command in re.findall(r"imagegen (snapshot [^`(;,:.]*)", hint):
-                    assert self.run(fill_in(command))[0], self
-                return
+                if procedure[1] == "One survivor":
+                    hint = hint[hint.index("save the data") :] + ONE_SURVIVOR
             succeeded, output, count = self.do(hint)
             commands += count
             if count and succeeded:
@@ -232,6 +277,8 @@ class Operator:
         """Take a step; return whether it succeeded, its output, and the number of commands."""
         if step[1]:
             command = fill_in(step[2])
+            if command.startswith("snapshot"):
+                return *self.save(command), 0
             succeeded, output = self.run(command)
             if "run the same command again" in output:
                 return *self.run(command), 2
@@ -249,16 +296,17 @@ class Operator:
 
     def run_etcdctl(self, words: list[str]) -> None:
         self.log.append(f"$ etcdctl {' '.join(words)}")
+        options = dict(word.split("=") for word in words if "=" in word)
+        assert options["--endpoints"] in self.cluster.client_urls
+        assert all(
+            (self.folder / options[name]).exists() for name in ("--cacert", "--cert", "--key")
+        )
         match words:
-            case ["member", "promote", number]:
+            case ["member", "promote", number, *_]:
                 with suppress(Exception):  # it has not started
                     self.cluster.promote(int(number, 16))
-            case ["alarm", "disarm"]:
+            case ["alarm", "disarm", *_]:
                 self.cluster.disarm_alarms()
-            case ["compact", revision]:
-                assert int(revision) <= self.cluster.state.revision
-            case ["defrag", _]:
-                self.cluster.db_size = 16384
             case _:
                 raise AssertionError(f"not simulated: {self}")
         self.cluster.pass_time(30)
@@ -285,9 +333,12 @@ def find_steps(hint: str) -> list[re.Match[str]]:
 def fill_in(command: str) -> str:
     """Return the complete command without the words that follow it in a sentence."""
     command = re.split(r"\.( |$)| (?:to|for|and|or|then) ", command)[0].strip()
-    for placeholder, value in {"SPEC": "cluster.yaml", "FILE": "saved.db", "NAME": "a"}.items():
-        command = command.replace(placeholder, value)
-    return command
+    return command.replace("SPEC", "cluster.yaml")
+
+
+def count_revisions(writes: Iterable[object]) -> int:
+    """Count the writes that belong to the common history of the members."""
+    return sum(isinstance(write, int) for write in writes)
 
 
 # --- states ---------------------------------------------------------------------------
@@ -328,19 +379,82 @@ def change_data(operator: Operator, alarm: str | None = None, **missing: int) ->
     """Let members lack writes; ``alarm`` names the member for which etcd raises an alarm."""
     for name, count in missing.items():
         operator.cluster.server(name).missing = count
+        add_own_writes(operator, name)
     if alarm is not None:
         member_id = operator.cluster.server(alarm).member_id if alarm else 0
         operator.cluster.raise_alarm(member_id, "CORRUPT")
 
 
+def add_own_writes(operator: Operator, name: str) -> None:
+    operator.cluster.server(name).own_writes = frozenset(f"{name} {n}" for n in range(20))
+
+
+def restore_older_backups(operator: Operator, *, is_running: bool) -> None:
+    """Restore a and b from older backups than c, which therefore cannot join them."""
+    add_own_writes(operator, "c")
+    server = operator.cluster.server("c")
+    server.is_stuck, server.running = True, is_running
+    operator.cluster.pass_time(30)
+
+
+def reboot_survivor(operator: Operator) -> None:
+    lose(operator, "a", "b")
+    operator.cluster.server("c").is_waiting = True
+
+
+def leave_two_survivors(operator: Operator) -> None:
+    """Of five members, d answers with older data. Only e has the newest, and does not answer."""
+    cluster = operator.cluster
+    cluster.stop("d")
+    cluster.put(20)
+    lose(operator, "a", "b", "c")
+    cluster.start("d")
+    cluster.server("e").is_waiting = True
+
+
+def wipe(operator: Operator, name: str, *, answers: bool = True) -> None:
+    """Create a member's machine again from its seed. It refuses to start."""
+    lose(operator, name)
+    operator.cluster.server(name).refusal = "its data directory is empty" if answers else ""
+
+
+def wipe_two_and_reboot(operator: Operator) -> None:
+    reboot_survivor(operator)
+    for name in "ab":
+        wipe(operator, name)
+
+
+def wipe_learner(operator: Operator, *, answers: bool) -> None:
+    assert operator.run("member add cluster.yaml d")[0], operator
+    wipe(operator, "d", answers=answers)
+
+
+def lose_during_addition(operator: Operator) -> None:
+    add_by_hand(operator, "d")
+    lose(operator, "c")
+
+
+def disconnect_all(operator: Operator) -> None:
+    """Give the machines new addresses, from which the others do not accept them."""
+    for server in operator.cluster.servers:
+        server.connected = False
+    operator.cluster.pass_time(30)
+
+
+def start_other_cluster(operator: Operator) -> None:
+    add_own_writes(operator, "c")
+    operator.cluster.server("c").foreign = 1
+
+
 def split(operator: Operator) -> None:
+    add_own_writes(operator, "c")
     operator.cluster.server("c").force_new_cluster(operator.cluster.state)
     operator.cluster.pass_time(30)
 
 
 def lose_data(operator: Operator) -> None:
     """Restore all disks to an older state."""
-    assert operator.run("snapshot save cluster.yaml saved.db")[0]
+    assert operator.save("snapshot save cluster.yaml FILE")[0]
     cluster = operator.cluster
     cluster.state = replace(cluster.state, revision=2, index=12)
     for server in cluster.servers:
@@ -387,6 +501,16 @@ SITUATIONS = {
     "stopped": Situation("abc", happen=lambda o: o.cluster.stop("b")),
     "two-of-five-lost": Situation("abcde", format_spec("abcde"), lambda o: lose(o, "b", "c")),
     "one-survivor": Situation("abc", happen=lambda o: lose(o, "a", "b")),
+    "rebooted-survivor": Situation("abc", happen=reboot_survivor),
+    "rebooted-survivor-and-empty-disks": Situation("abc", happen=wipe_two_and_reboot),
+    "two-survivors": Situation("abcde", format_spec("abcde"), leave_two_survivors),
+    "newer-backup": Situation("abc", happen=partial(restore_older_backups, is_running=True)),
+    "newer-backup-down": Situation("abc", happen=partial(restore_older_backups, is_running=False)),
+    "wiped-learner": Situation("abc", format_spec("abcd"), partial(wipe_learner, answers=True)),
+    "lost-learner": Situation("abc", format_spec("abcd"), partial(wipe_learner, answers=False)),
+    "lost-during-addition": Situation("abc", format_spec("abcd"), lose_during_addition),
+    "renamed-cluster": Situation("abc", format_spec("abc").replace("life", "other")),
+    "all-moved-without-quorum": Situation("abc", format_spec("abc", **MOVED), disconnect_all),
     "all-moved": Situation("abc", format_spec("abc", **MOVED)),
     "moved": Situation("abc", format_spec("abc", b=MOVED["b"])),
     "moved-and-stopped": Situation("abc", format_spec("abc", b=MOVED["b"]), lambda o: lose(o, "b")),
@@ -411,7 +535,7 @@ SITUATIONS = {
     "different-data": Situation("abc", happen=lambda o: change_data(o, c=1)),
     "all-different": Situation("abc", happen=lambda o: change_data(o, b=1, c=2)),
     "split": Situation("abc", happen=split),
-    "foreign": Situation("abc", happen=lambda o: setattr(o.cluster.server("c"), "foreign", 1)),
+    "foreign": Situation("abc", happen=start_other_cluster),
     "lost-data": Situation("abc", happen=lose_data),
     "expired": Situation("abc", age=EXPIRED),
     "expired-and-restarted": Situation("abc", happen=restart_all, age=EXPIRED),
@@ -447,7 +571,7 @@ def snapshots(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let simulated members send a complete snapshot."""
 
     def stream(_: SimulatedEtcd) -> Iterator[bytes]:
-        yield DATABASE + hashlib.sha256(DATABASE).digest()
+        yield SNAPSHOT
 
     monkeypatch.setattr(SimulatedEtcd, "stream_snapshot", stream)
 

@@ -423,7 +423,7 @@ def test_invalid_server_certificates(any_site):
     assert any_site.report().healthy
     any_site.install_credentials(third, any_site.pki, "icc-etcd-1")
     report = any_site.report()
-    assert "belongs to the key of icc-etcd-1" in {f.what for f in report.findings}
+    assert "presents the certificate of icc-etcd-1" in get_text(report, "wrong-machine")
 
 
 def test_certificates_are_fetched_with_tls_1_2(site):
@@ -632,7 +632,7 @@ def test_a_full_database(any_site):
     report = any_site.report(small)
     alarms = [f for f in report.findings if f.kind == "alarm-nospace"]
     assert {f.where for f in alarms} <= {m.name for m in any_site.members}
-    assert "alarm disarm" in alarms[0].hint
+    assert "imagegen reclaim SPEC" in alarms[0].hint
     assert report.view.facts.quorum.is_good
 
 
@@ -743,7 +743,7 @@ def test_a_wrong_duration_is_a_usage_error(site):
 def test_a_spec_without_a_store(tmp_path):
     """Suggest building the cluster, and create no directory."""
     spec = tmp_path / "c.yaml"
-    spec.write_text("cluster: c\nmembers: [{name: a, address: 192.0.2.1}]\n")
+    spec.write_text("cluster: c\nmembers: [{name: a, address: 127.99.6.1}]\n")
     done = subprocess.run(
         [sys.executable, "-m", "imagegen", "status", str(spec), "--pki", str(tmp_path / "pki")],
         capture_output=True, text=True, check=False, env=os.environ,

@@ -123,7 +123,9 @@ def test_a_member_is_lost_if_the_others_receive_no_data(
     cluster.pass_time(5)
     if not counts:
         parse = probe_module.parse_metrics
-        monkeypatch.setattr(probe_module, "parse_metrics", lambda t: replace(parse(t), received={}))
+        monkeypatch.setattr(
+            probe_module, "parse_metrics", lambda *a: replace(parse(*a), received={})
+        )
     state = create_report(
         build_cluster(), probe_members(build_cluster(), who=caller_for(cluster)), at=NOW
     ).view

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from imagegen.live.client import Caller
-from imagegen.live.messages import Call, EmptyMessage
+from imagegen.live.messages import ALARM, AlarmRequest, Call, EmptyMessage
 from imagegen.live.protobuf import declare_field
 
 
@@ -20,23 +20,14 @@ class Put:
 PUT = Call("/etcdserverpb.KV/Put", EmptyMessage, "write permission")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Alarm:
-    """An alarm that a member raises (``action`` 1)."""
-
-    action: int = declare_field(1, int)
-    member_id: int = declare_field(2, int)
-    alarm: int = declare_field(3, int)
-
-
-ALARM = Call("/etcdserverpb.Maintenance/Alarm", EmptyMessage, "the root role")
+RAISE = 1
 NOSPACE, CORRUPT = 1, 2
 
 
 def raise_alarm(caller: Caller, url: str, member_id: int, alarm: int) -> None:
     """Raise an alarm for a member whose database is neither full nor corrupt."""
     with caller.connect(url) as etcd:
-        etcd.call(ALARM, Alarm(action=1, member_id=member_id, alarm=alarm))
+        etcd.call(ALARM, AlarmRequest(action=RAISE, member_id=member_id, alarm=alarm))
 
 
 def put(caller: Caller, url: str, key: str, value: str) -> None:

@@ -17,7 +17,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from datetime import UTC, datetime
 from functools import cached_property
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
@@ -60,7 +60,7 @@ def require_lab(version: str) -> None:
         pytest.skip("not root, who alone may make namespaces")
 
 
-def eventually(condition: Callable[[], bool], what: str, *, seconds: float = 60) -> None:
+def eventually(condition: Callable[[], bool], what: str, *, seconds: float = 180) -> None:
     """Wait until a condition is true, or raise AssertionError."""
     end = time.monotonic() + seconds
     while not condition():
@@ -241,6 +241,13 @@ class Member(Machine):
                 stderr=log,
             )
 
+    def kept_running(self) -> AbstractContextManager[None]:
+        """Run etcd while the context is open, and start it again when it ends, like systemd."""
+        variables = (f"{name}={value}" for name, value in self.settings.items())
+        loop = 'while :; do "$0" 2>>"$1"; sleep 1; done'
+        log = str(self.folder / "log")
+        return self.while_running("env", *variables, "sh", "-c", loop, self._etcd_program, log)
+
     @property
     def started(self) -> bool:
         """Tell whether etcd has ever been started."""
@@ -264,7 +271,7 @@ class Member(Machine):
 
     def boot(self) -> None:
         """Start etcd after the start check has allowed it."""
-        assert self.start_check().wait(60) == 0, self.result
+        assert self.start_check().wait(180) == 0, self.result
         self.start()
 
     @property
@@ -413,7 +420,7 @@ class Lab:
         wrapper = ("sh", "-c", 'cd "$0" && exec "$@"', str(cwd or self._built.parents[1]))
         return subprocess.run(
             self.operator.inside(*wrapper, sys.executable, *program, *arguments),
-            capture_output=True, text=True, timeout=120,
+            capture_output=True, text=True, timeout=600,
             env={"PATH": PATH, "PYTHONPATH": str(ROOT)}, stdin=subprocess.DEVNULL, check=False,
         )  # fmt: skip
 

@@ -103,14 +103,14 @@ def test_members_from_different_backups(restored: Lab, tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
     answer = report(lab)
     assert answer["healthy"], answer["problems"]
-    assert answer["data"]["why"] == "a, b and c have the same data"
+    assert answer["data"]["why"].startswith("a, b and c have the same keys")
 
 
 @pytest.mark.parametrize("release", ["3.5.35", "3.5.36"])
 def test_permissions_during_an_alarm(release: str, tmp_path: Path) -> None:
     """The warning is true: only 3.5.35 lets a user delete a key without permission.
 
-    There, a script does not restart etcd. The commands in the hint end the alarm.
+    There, a script does not restart etcd. The command in the hint ends the alarm.
     """
     spec = yaml.safe_load(spec_of("a")) | {
         "clients": [{"name": "admin", "common_name": "root"}],
@@ -142,7 +142,23 @@ def test_permissions_during_an_alarm(release: str, tmp_path: Path) -> None:
         assert script.returncode == int(is_unchecked), script.stdout + script.stderr
         assert ("the alarm NOSPACE is raised" in script.stderr) is is_unchecked
         assert (machine.settings["ETCD_QUOTA_BACKEND_BYTES"] == "1000000") is is_unchecked
-        assert "quota" not in finding["hint"].partition("alarm disarm")[0]
-        for command in re.findall(r"`etcdctl (.*?)`", finding["hint"]):
-            lab.etcdctl(*command.split(), **admin)
+        assert "quota" not in finding["hint"].partition("disarms the alarm")[0]
+        assert "`imagegen reclaim SPEC`" in finding["hint"]
+        assert "root role" in lab.imagegen("reclaim", "cluster.yaml").stderr
+        done = lab.imagegen("reclaim", "cluster.yaml", "--user", "root")
+        assert done.returncode == 0, done.stderr
         assert "alarm-nospace" not in {item["kind"] for item in report(lab)["problems"]}
+
+
+def test_space_is_reclaimed_during_writes(etcd: str, tmp_path: Path) -> None:
+    """Every database shrinks, and no acknowledged write is lost."""
+    with cluster_of("abc", etcd, tmp_path) as lab, lab.written_to():
+        lab.shell(
+            "set -a; . ./etcdctl.env; "
+            "for n in 1 2 3 4 5 6; do head -c 1000000 /dev/zero | etcdctl put large; done"
+        )
+        lab.etcdctl("del", "large")
+        done = lab.imagegen("reclaim", "cluster.yaml")
+        assert done.returncode == 0, done.stderr
+        sizes = re.findall(r"^(\w): defragmented from .* MiB to .* KiB$", done.stdout, re.MULTILINE)
+        assert sorted(sizes) == ["a", "b", "c"], done.stdout

@@ -6,6 +6,7 @@ import json
 import shutil
 import time
 from contextlib import AbstractContextManager
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -212,8 +213,8 @@ def test_a_missing_learner_is_not_promoted(etcd, tmp_path):
         new.boot()
         eventually(lambda: "c" in listed(lab), "c has started")
         new.kill()
-        output = command(lab, *replace)
-        assert "c does not answer: Connection refused; " in output
+        output = command(lab, *replace, refused=True)
+        assert f"replace it: imagegen member replace SPEC c --id {new.member_id:x} " in output
         command(lab, *replace, "--id", f"{new.member_id:x}")
         again = lab.new_machine("c")
         assert again.member_id != new.member_id
@@ -271,7 +272,7 @@ def test_under_alarms(etcd, tmp_path):
             "CORRUPT by c; NOSPACE by a",
         )
         [corrupt] = (p for p in facts["problems"] if p["kind"] == "alarm-corrupt")
-        assert corrupt["hint"] == "etcdctl alarm disarm"  # their data is the same
+        assert corrupt["hint"].startswith("etcdctl alarm disarm ")  # their data is the same
 
         saved = lab.imagegen("snapshot", "save", spec, "saved.db")
         assert saved.returncode == 0, saved.stderr
@@ -285,6 +286,10 @@ def test_under_alarms(etcd, tmp_path):
         command(lab, "replace", spec, "c", "--id", number, "--wait", "1m")
         command(lab, "remove", spec, "a")
         assert listed(lab).keys() == {"b", "c"}
+        lab.members.remove(member(lab, "a"))
+        problems = json.loads(lab.imagegen("status", spec, "--json").stdout)["problems"]
+        [disarm] = (p["hint"] for p in problems if p["kind"] == "alarm-corrupt")
+        assert "CORRUPT" in lab.shell(f"cd {tmp_path}; {disarm}").stdout
 
 
 def test_all_members_renamed(etcd, tmp_path):
@@ -373,6 +378,9 @@ def test_grow_and_shrink(etcd, tmp_path):
         assert built.returncode == 0, built.stderr
         assert "imagegen member add SPEC d" in built.stdout + built.stderr
 
+        ahead = (datetime.now(UTC) + timedelta(hours=30)).isoformat()
+        refusal = command(lab, "add", "cluster.yaml", "d", "--now", ahead, refused=True)
+        assert "a, b, c: would reject new certificates as not valid yet" in refusal
         command(lab, "add", "cluster.yaml", "d")
         new = lab.new_machine("d")
         new.boot()

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,8 @@ from tests.conftest import EXAMPLES, ROOT
 from tests.live.site import SPEED
 
 from .lab import Lab, Machine, eventually, formed
+from .test_membership import leader_of
+from .versions import DAILY
 
 pytestmark = pytest.mark.etcd
 
@@ -136,3 +139,24 @@ def test_a_member_that_has_not_joined(place):
     [problem] = facts["problems"]
     assert "another token" in problem["hint"]
     assert kinds(status(first, build)[1]) == {"wrong-token"}
+
+
+@pytest.mark.parametrize("etcd", DAILY)
+def test_two_followers_do_not_reach_each_other(etcd: str, tmp_path: Path) -> None:
+    """Their link has worked before. Now it drops packets, so etcd counts them as connected."""
+    with formed(SMALLEST, etcd, tmp_path) as lab:
+        leader = leader_of(lab)
+        first, second = (member for member in lab.members if member is not leader)
+        metrics = partial(
+            lab.operator.curl, ca=lab.client / "ca.pem", credential=lab.client_credential
+        )
+        eventually(
+            lambda: "round_trip" in metrics(f"{first.client_url}/metrics").stdout, "a round trip"
+        )
+        first.ip(f"route add blackhole {second.addresses[0]}")
+
+        def list_links() -> list[str]:
+            problems = status(lab.operator, tmp_path)[1]["problems"]
+            return [problem["where"] for problem in problems if problem["kind"] == "link"]
+
+        eventually(lambda: f"{first.name}, {second.name}" in list_links(), "the link", seconds=300)

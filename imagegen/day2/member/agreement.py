@@ -6,9 +6,10 @@ from dataclasses import replace
 from functools import partial
 
 from imagegen.base.problems import ImagegenError
+from imagegen.etcd.destructive_advice import suggest_move
 from imagegen.live.client import Caller
-from imagegen.live.cluster_state import ClusterState, explain_survivor
-from imagegen.live.errors import Cause, DeniedError, UnreachableError
+from imagegen.live.cluster_state import ClusterState, explain_survivors
+from imagegen.live.errors import Cause, DeniedError, UnreachableError, get_cause
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import probe_members
 
@@ -48,7 +49,7 @@ def wait_for_agreement(
         clock.sleep(0.5)
         view = replace(view, probes=probe())
     if not view.is_settled:
-        raise _explain_unsettled(view, cluster.name)
+        raise _explain_unsettled(view, expected)
     return view
 
 
@@ -62,7 +63,8 @@ def _may_improve(view: ClusterState) -> bool:
     )
 
 
-def _explain_unsettled(view: ClusterState, cluster: str) -> ImagegenError:
+def _explain_unsettled(view: ClusterState, expected: ExpectedCluster) -> ImagegenError:
+    cluster = expected.cluster.name
     for probe in view.probes:
         if isinstance(probe.error, DeniedError):
             return probe.error
@@ -77,10 +79,12 @@ def _explain_unsettled(view: ClusterState, cluster: str) -> ImagegenError:
     hint = (
         "Members can only be changed while there is a quorum. Run `imagegen status SPEC` for advice"
     )
-    if survivor := view.newest_member:
+    if len(expected.moved_names) > 1:
+        hint = suggest_move(expected.moved_names, expected.record.current_members)
+    elif view.newest_member or any(get_cause(p.error) is Cause.SILENT for p in view.probes):
         hint = (
             "Start the members that are down: they rejoin with their data. If their disks are "
-            f"lost, {explain_survivor(survivor.name)}"
+            f"lost, {explain_survivors(view)}"
         )
     state = "has no quorum" if quorum.is_bad else "cannot confirm a quorum"
     return ImagegenError(f"{state}: {quorum.why}", where=cluster, hint=hint)

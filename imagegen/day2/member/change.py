@@ -29,17 +29,20 @@ from imagegen.day2.member.planner import (
     plan_replace,
 )
 from imagegen.day2.member.safety import (
+    explain_silent_learner,
     find_down_members,
     find_quota_problems,
     find_version_problems,
 )
 from imagegen.documents.output_names import get_member_folder
 from imagegen.documents.templates import Templates
-from imagegen.etcd.destructive_advice import Advice, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.live.client import CallerFactory, create_caller
+from imagegen.live.clock_check import find_early_signing
 from imagegen.live.errors import DeniedError, RefusedError, UnreachableError
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.findings.trust import find_unknown_cas
+from imagegen.live.hash_check import hash_members
 from imagegen.live.messages import ListedMember
 from imagegen.output.artifacts import check_output_space
 from imagegen.output.build import BuiltCluster, build_cluster
@@ -51,6 +54,7 @@ from imagegen.output.prepare import prepare_with_store
 from imagegen.output.previous_options import read_previous_member_options
 from imagegen.output.store_guard import check_store_matches
 from imagegen.store.record import ClusterRecord, Event, MemberAdded, MemberPromoted, MemberRemoved
+from imagegen.store.renamed import check_not_renamed
 from imagegen.store.store import Store, StoreContents
 
 #: The hint for every failed step: each run starts by reading the state of the cluster.
@@ -77,7 +81,9 @@ class MemberRequest:
     @cached_property
     def store(self) -> Store:
         """Return the cluster's store."""
-        return Store(self.options.pki, self.loaded.spec.cluster)
+        store = Store(self.options.pki, self.loaded.spec.cluster)
+        check_not_renamed(self.loaded.spec, store)
+        return store
 
     @cached_property
     def executor(self) -> MembershipExecutor:
@@ -196,6 +202,8 @@ def _join(request: MemberRequest, wait: float, wrote: Callable[[JoinResult], obj
     store, name = request.store, request.name
     with store.open_locked() as stored:
         plan = _change_members(request, stored)
+    if not wait:  # its seed would be the same, and the member cannot start from it a second time
+        _check_learner_answers(plan)
     result = JoinResult(plan=plan, promoted=not plan.steps)
     if plan.steps:
         # Build only this member, and overwrite its previous seed.
@@ -211,6 +219,14 @@ def _join(request: MemberRequest, wait: float, wrote: Callable[[JoinResult], obj
             if joined_member and not joined_member.promoted:
                 store.record_event(MemberPromoted(at=request.options.now, name=name))
     return result
+
+
+def _check_learner_answers(plan: MembershipPlan) -> None:
+    """Raise an error if only the promotion remains, and the learner is down."""
+    if [step.act for step in plan.steps] == [StepKind.PROMOTE]:
+        [learner] = (m for m in plan.view.members if m.member_id == plan.steps[0].member_id)
+        if learner.member_id not in plan.view.statuses:
+            raise explain_silent_learner(plan.view, learner)
 
 
 def _change_members(request: MemberRequest, stored: StoreContents) -> MembershipPlan:
@@ -263,7 +279,8 @@ def _make_plan(request: MemberRequest, stored: StoreContents) -> MembershipPlan:
     if request.verb == "remove":
         view = wait_for_agreement(expected, request.executor.caller)
         subject = find_leaving_member(request.name, expected.cluster, stored.record, view)
-        return MembershipPlan(subject=subject, view=view, steps=plan_remove(view, subject))
+        plan = MembershipPlan(subject=subject, view=view, steps=plan_remove(view, subject))
+        return _compare_removed_data(plan, request)
     is_new = request.verb == "add"
     subject = find_joining_member(request.name, expected.cluster, stored.record, is_new=is_new)
     joining = subject.peer_url if is_new else ""
@@ -274,8 +291,17 @@ def _make_plan(request: MemberRequest, stored: StoreContents) -> MembershipPlan:
         _check_output_locations(request)
         raise_errors(find_quota_problems(expected.cluster, request.name, view))
     if any(step.act is StepKind.ADD for step in steps):
+        raise_errors(find_unknown_cas(expected, view))
         _check_seed(request, plan, stored)
-    return plan
+    return _compare_removed_data(plan, request)
+
+
+def _compare_removed_data(plan: MembershipPlan, request: MemberRequest) -> MembershipPlan:
+    """Return the plan with hashes of the members' data, if it removes a running member."""
+    removed_ids = {step.member_id for step in plan.steps if step.act is StepKind.REMOVE}
+    if not removed_ids & plan.view.serving:
+        return plan
+    return replace(plan, view=hash_members(plan.view, request.executor.caller))
 
 
 def _check_output_locations(request: MemberRequest) -> None:
@@ -290,7 +316,7 @@ def _check_output_locations(request: MemberRequest) -> None:
 def _check_seed(request: MemberRequest, plan: MembershipPlan, stored: StoreContents) -> None:
     """Build the seed in memory, so that an error appears before the cluster is changed."""
     loaded, view, subject = request.loaded, plan.view, plan.subject
-    raise_errors(find_version_problems(loaded.spec, view))
+    raise_errors(find_version_problems(loaded.spec, view, request.store.path))
     options = read_previous_member_options(loaded.spec, request.options, subject.name)
     removed_ids = {step.member_id for step in plan.steps}
     new_member = ListedMember(
@@ -312,6 +338,10 @@ def _check_seed(request: MemberRequest, plan: MembershipPlan, stored: StoreConte
         command = f"imagegen member {request.verb} SPEC {subject.name} --reissue"
         hint = f"Issue new certificates: {command}"
         raise ProblemsError(replace(item, hint=hint) for item in error.problems) from None
+    if prepared.pki.members[subject.name] != stored.pki.members.get(subject.name):
+        expected = ExpectedCluster.from_stored(loaded.spec, stored, request.store.path)
+        others = {probe.name for probe in view.own_probes} - {subject.name}
+        raise_errors(find_early_signing(expected, request.executor.caller, options.now, others))
     package_members(prepared, options, Templates(options.templates))
 
 
@@ -370,10 +400,7 @@ def _try_to_promote(expected: ExpectedCluster, request: MemberRequest, member_id
         return ""
     if member_id not in view.statuses:
         # etcd would promote a learner that is down, and then need its vote for a quorum.
-        evidence = view.collect_evidence(learner)
-        advice = give_advice(Advice.REPLACE_LEARNER, evidence, id=format_id(member_id))
-        reason = f"{name} does not answer: {view.explain_down(learner)}"
-        return f"{reason}; {advice}" if advice else reason
+        raise explain_silent_learner(view, learner)
     if executor.promote(view.choose_member_url(), member_id):
         return ""
     return f"{name} has not caught up yet"

@@ -55,6 +55,11 @@ class MembershipExecutor:
                 clock.sleep(0.2)
         self.say(f"member {format_id(new_leader)} is now the leader")
 
+    def relieve_leader(self, view: ClusterState, member_id: int) -> None:
+        """Let another member lead if this one does, because it is about to pause."""
+        if view.leader == member_id and (others := view.serving - {member_id}):
+            self.move_leader(view, min(others))
+
     def add_learner(self, view: ClusterState, peer_url: str) -> MemberAddResponse:
         """Add a learner; the response has its ID and the new member list."""
         added = self._change(view.choose_member_url(), lambda etcd: etcd.add_learner((peer_url,)))

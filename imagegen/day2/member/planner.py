@@ -16,7 +16,7 @@ from imagegen.base.problems import ImagegenError, Problem, raise_errors
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.member import safety
-from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
+from imagegen.etcd.destructive_advice import Evidence, suggest_move
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.messages import ListedMember
@@ -82,6 +82,13 @@ class MembershipPlan:
     view: ClusterState
     steps: tuple[MembershipStep, ...]
 
+    @property
+    def warnings(self) -> tuple[Problem, ...]:
+        """Return how to save the data of removed members, if the others may lack some of it."""
+        removed_ids = {step.member_id for step in self.steps if step.act is StepKind.REMOVE}
+        removed = [member for member in self.view.members if member.member_id in removed_ids]
+        return tuple(safety.find_unique_data(self.view, removed))
+
 
 def find_joining_member(
     name: str, cluster: Cluster, record: ClusterRecord, *, is_new: bool
@@ -98,17 +105,17 @@ def find_joining_member(
             hint=f"To add it: imagegen member add SPEC {name}. To replace a member, name one of "
             f"{', '.join(record.current_members)}",
         )
-    moved = recorded is not None and recorded.peer_url != urls[name]
-    if is_new and recorded and (moved or name not in record.joined_members):
+    members = record.current_members
+    moved = [m.name for m in members.values() if urls.get(m.name, m.peer_url) != m.peer_url]
+    if len(moved) > 1:
+        message, hint = "have other addresses in the spec", suggest_move(moved, members)
+        raise ImagegenError(message, where=", ".join(moved), hint=hint)
+    if is_new and recorded and (name in moved or name not in record.joined_members):
+        nothing = "There is nothing to add. To check the member: imagegen status SPEC"
         raise ImagegenError(
             f"is already in the store's member list, at {recorded.peer_url}",
             where=name,
-            hint=give_advice(
-                Advice.MOVE,
-                {Evidence.MOVED} if moved else (),
-                name=name,
-                otherwise="There is nothing to add. To check the member: imagegen status SPEC",
-            ),
+            hint=suggest_move(moved, members) if name in moved else nothing,
         )
     return _make_planned_member(name, urls[name], cluster, record)
 
@@ -211,8 +218,10 @@ def _explain_removal(
     if member.member_id == lost:
         return "its ID was given with --id"
     # A member with another peer URL is the old one: the spec has changed its address.
-    is_corrupt = Evidence.CORRUPT in view.collect_evidence(member)
-    may_stay = subject.peer_url in member.peer_urls and not is_corrupt
+    evidence = view.collect_evidence(member)
+    if member.is_learner and member.client_urls and Evidence.EMPTY in evidence:
+        return "it has lost its data"
+    may_stay = subject.peer_url in member.peer_urls and Evidence.CORRUPT not in evidence
     if member.is_learner and may_stay:
         return None
     if view.is_lost(member):

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
 
-from imagegen.base.problems import Problem
+from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.cluster.cluster import Cluster
 from imagegen.etcd import versions
-from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
+from imagegen.etcd.destructive_advice import RESCUE, Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.quota import NO_QUOTA, QUOTA, format_quota, read_quota
 from imagegen.live.cluster_state import ClusterState
+from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.findings.performance import format_size
 from imagegen.live.messages import ListedMember
 from imagegen.specification.model import Spec
@@ -35,6 +37,17 @@ def find_other_changes(
             message = f"member {member_id} {state}, so another change is in progress"
             hint = f"Finish that change first: {command}. To undo it instead: {undo_command}"
             yield Problem(where=name, what=message, hint=hint)
+
+
+def find_unique_data(view: ClusterState, removed: Sequence[ListedMember]) -> Iterator[Problem]:
+    """Yield a warning for each member whose disk may have writes that the others lack."""
+    for member in removed:
+        if reason := view.explain_unique_data(member):
+            message = f"its disk may have writes that the others lack: {reason}"
+            # The etcd of a removed member stops, so it cannot send a snapshot.
+            command = RESCUE.format(name=member.name)
+            hint = f"If the disk is readable, keep it until you have saved its data: `{command}`"
+            yield create_warning(member.name, message, hint)
 
 
 def find_quorum_loss(view: ClusterState, removed: ListedMember) -> Iterator[Problem]:
@@ -132,14 +145,24 @@ def explain_not_lost(view: ClusterState, name: str, member: ListedMember) -> Pro
     return Problem(where=name, what=finding, hint=hint)
 
 
-def find_version_problems(spec: Spec, view: ClusterState) -> Iterator[Problem]:
+def explain_silent_learner(view: ClusterState, learner: ListedMember) -> ImagegenError:
+    """Return the error for a learner that has started before, and does not answer now."""
+    evidence, member_id = view.collect_evidence(learner), format_id(learner.member_id)
+    hint = "Start its etcd, then run this command again"
+    if command := give_advice(Advice.REPLACE_LEARNER, evidence, name=learner.name, id=member_id):
+        hint += f". If its machine was created again or its disk is lost, replace it: {command}"
+    return ImagegenError(f"{learner.name} does not answer: {view.explain_down(learner)}", hint=hint)
+
+
+def find_version_problems(spec: Spec, view: ClusterState, store: Path) -> Iterator[Problem]:
     """Yield why a new machine with the spec's etcd version cannot join the running members.
 
     Without a version in the spec, only a downgrade in progress is a problem.
     """
     if target := view.downgrade_target:
         message = f"etcd is being downgraded to {target.branch}, so no new machine can join"
-        hint = "Cancel the downgrade: etcdctl downgrade cancel. Then run this command again"
+        command = format_etcdctl(store, view, "downgrade cancel")
+        hint = f"Cancel the downgrade: `{command}`. Then run this command again"
         yield Problem(where=spec.cluster, what=message, hint=hint)
         return
     release = spec.etcd_version

@@ -10,26 +10,21 @@ from datetime import datetime, timedelta
 from cryptography import x509
 
 from imagegen.base.problems import ImagegenError
-from imagegen.base.timestamps import SOON
+from imagegen.base.timestamps import SOON, format_timestamp
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.live.cluster_state import describe_error
 from imagegen.live.errors import Cause, get_cause
 from imagegen.live.findings.context import Finding, FindingContext, error, warning
+from imagegen.live.findings.trust import CHECK_STORE
 from imagegen.live.handshake import Chain
 from imagegen.live.probe import MemberProbe
-from imagegen.pki.chain import is_issued_by
 from imagegen.pki.leaves import plan_member_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
-from imagegen.pki.pem import name_certificate_file, parse_certificates
+from imagegen.pki.pem import get_sans, name_certificate_file, parse_certificates
 from imagegen.store.generation import name_client_pair, name_member_pair
 
-#: The hint if no certificate of the cluster was signed by a CA of the store.
-CHECK_STORE = (
-    "Check that the cluster was built from this store. If not, restore the right one before you "
-    "change the members: imagegen store restore FILE, or imagegen store history SPEC"
-)
 #: The hint if the member has a newer certificate than the store, signed by the store's CA. Either
 #: copy of the store may have certificates that the other lacks.
 COMPARE_COPIES = (
@@ -46,10 +41,12 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report invalid, expiring and unexpected certificates."""
     yield from _check_client_certificate(context)
     for probe in context.view.probes:
-        ports = list(_list_ports(context, probe, probe.member)) if probe.member else []
+        if not probe.member or context.identify_machine(probe):
+            continue  # findings.connectivity reports the machine of another member
+        ports = list(_list_ports(context, probe, probe.member))
         # Other members, or one of its ports, confirm that the right machine answers.
         is_confirmed = context.view.is_probe_connected(probe) is True or any(
-            _is_signed_by_store(context, port, port.presented) for port in ports
+            context.known.is_signed_by_store(port.presented, port.role) for port in ports
         )
         for port in ports:
             yield from _check_port(context, port, is_confirmed=is_confirmed)
@@ -165,10 +162,10 @@ def _suggest_remedy(context: FindingContext, port: _Port, *, is_confirmed: bool)
     Certificates of the store only help if the cluster trusts a CA of the store.
     """
     is_peer = port.role is Role.PEER
-    is_store_ca = _is_signed_by_store(context, port, port.presented)
+    is_store_ca = context.known.is_signed_by_store(port.presented, port.role)
     evidence = set()
     chains = [(probe.peer if is_peer else probe).certificates for probe in context.view.probes]
-    if any(_is_signed_by_store(context, port, chain) for chain in chains):
+    if any(context.known.is_signed_by_store(chain, port.role) for chain in chains):
         evidence.add(Evidence.SAME_CA)
     is_better = not is_store_ca or (port.presented[:1] != port.stored[:1] and not port.is_newer)
     # A stored certificate that expires soon is not worth installing.
@@ -189,34 +186,37 @@ def _suggest_remedy(context: FindingContext, port: _Port, *, is_confirmed: bool)
     return give_advice(Advice.PLACE, evidence, path=str(path), otherwise=renew)
 
 
-def _is_signed_by_store(context: FindingContext, port: _Port, chain: Chain) -> bool:
-    """Tell whether the store's CA for this port signed the first certificate of a chain."""
-    authority = context.known.stored.pki.get_authority_of(port.leaf.role)
-    # Imported certificates may have intermediates between them and their CA.
-    issuers = (*parse_certificates(authority.certificate_pem), *port.stored[1:])
-    return any(is_issued_by(leaf, issuer) for leaf in chain[:1] for issuer in issuers)
-
-
 def _compare_with_store(context: FindingContext, port: _Port, remedy: str) -> Iterator[Finding]:
     """Report a certificate that differs from the member's certificate in the store."""
     certificate, stored = port.presented[0], port.stored
     if not stored or certificate == stored[0]:
         return
-    if certificate.public_key() == stored[0].public_key():
-        dates = [f"{item.not_valid_after_utc:%Y-%m-%d}" for item in (certificate, stored[0])]
-        message = f"is not the one in the store: it expires on {dates[0]}, not on {dates[1]}"
+    owners = context.known.list_key_owners(port.presented)
+    if port.probe.name in owners:
+        message = f"is not the one in the store: {_describe_differences(certificate, stored[0])}"
         yield warning(port.kind, port.where, message, remedy)
-        return
-    owners = [
-        name
-        for name, credentials in context.known.stored.pki.members.items()
-        for credential in (credentials.server, credentials.peer)
-        if name != port.probe.name
-        and parse_certificates(credential.certificate_pem)[0].public_key()
-        == certificate.public_key()
-    ]
-    if owners:
+    elif owners:
         hint = f"Check which machine has this address: {owners[0]}, or one built from its seed"
         yield error(port.kind, port.where, f"belongs to the key of {owners[0]}", hint)
     else:
         yield warning(port.kind, port.where, "belongs to a key that is not in the store", remedy)
+
+
+def _describe_differences(presented: x509.Certificate, stored: x509.Certificate) -> str:
+    """Return the fields in which two certificates differ."""
+    actual, expected = _describe_fields(presented), _describe_fields(stored)
+    differences = (
+        f"{name} {actual[name]} instead of {expected[name]}"
+        for name in actual
+        if actual[name] != expected[name]
+    )
+    return "; ".join(differences) or "it has other extensions or another signature"
+
+
+def _describe_fields(certificate: x509.Certificate) -> dict[str, str]:
+    return {
+        "serial number": f"{certificate.serial_number:x}",
+        "expiry": format_timestamp(certificate.not_valid_after_utc),
+        "issuer": certificate.issuer.rfc4514_string(),
+        "names and addresses": ", ".join(sorted(map(str, get_sans(certificate)))),
+    }

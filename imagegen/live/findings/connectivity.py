@@ -11,6 +11,7 @@ from imagegen.etcd.ids import compute_cluster_id, compute_member_id, format_id
 from imagegen.live.cluster_state import describe_error
 from imagegen.live.errors import Cause, DeniedError, get_cause
 from imagegen.live.findings.context import (
+    FIX_CERTIFICATE_FIRST,
     RESTORE_QUORUM_FIRST,
     Finding,
     FindingContext,
@@ -35,11 +36,25 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     for probe in context.view.probes:
         if context.view.is_foreign(probe):
             yield _explain_foreign_cluster(context, probe)
+        elif owner := context.identify_machine(probe):
+            yield _report_other_machine(context, probe, owner)
         elif probe.status and probe.member:
             yield from _check_id(context, probe, probe.member)
         elif not probe.status and not _is_expected_elsewhere(context, probe):
             yield from _explain_silence(context, probe)
     yield from _check_permissions(context)
+
+
+def _report_other_machine(context: FindingContext, probe: MemberProbe, owner: str) -> Finding:
+    """Report that the machine of ``owner`` has the address of another member."""
+    message = f"the machine at {probe.client_url} presents the certificate of {owner}"
+    other = next((other for other in context.view.probes if other.name == owner), None)
+    if other and context.identify_machine(other) == probe.name:
+        message += f": {probe.name} and {owner} have swapped their addresses"
+        hint = "Give both machines their own addresses again, then restart etcd on them."
+    else:
+        hint = f"Check which machine has this address: {owner}, or one built from its seed."
+    return error("wrong-machine", probe.name, message, f"{hint} Keep their disks.")
 
 
 def _is_expected_elsewhere(context: FindingContext, probe: MemberProbe) -> bool:
@@ -56,7 +71,8 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
     check_program = f"Check which program is listening at {probe.client_url}."
     if probe.peer.refusal_reason:
         message = f"is not allowed to start: {probe.peer.refusal_reason}"
-        hint = context.advise(Advice.REPLACE, probe) or RESTORE_QUORUM_FIRST
+        replacement = _suggest_replacement(context, probe)
+        hint = f"Replace it: {replacement}" if replacement else RESTORE_QUORUM_FIRST
         yield error("refused-start", name, message, hint)
     elif probe.peer.waiting:
         hint = f"The reason is on the console and in {guest.RESULT} on the member."
@@ -81,6 +97,8 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
 
 def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cause | None) -> str:
     is_connected = context.view.is_probe_connected(probe)
+    if context.has_invalid_peer_certificate(probe):
+        return FIX_CERTIFICATE_FIRST
     if probe.peer.certificates and cause is Cause.CLOSED:
         hint = f"etcd may use another client port than the spec. {CORRECT_SETTINGS}"
     elif probe.peer.certificates:
@@ -88,9 +106,7 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
         hint = (
             context.explain_peer_rejection(probe)
             or context.advise(Advice.REPLACE_STUCK, probe)
-            or "etcd is running there but has not joined the cluster. Start the other members if "
-            "they have no quorum. Otherwise compare the cluster ID in its log with this cluster's: "
-            "it may have been started with another token."
+            or _explain_not_joined(context)
         )
     elif is_connected:
         hint = "The other members reach it: check the network and firewall to its client port."
@@ -98,13 +114,34 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
         is_plain = context.known.cluster.spec.is_plain
         log = "/var/log/cloud-init-output.log" if is_plain else guest.RESULT
         hint = f"On the member, run `systemctl status etcd` and read {log}."
+        if cause is Cause.CLOSED:
+            hint += (
+                f" If the machine at this address is not {probe.name}, correct its address: etcd "
+                "can listen only on its own."
+            )
         if cause is Cause.CLOSED and is_connected is None:
             hint += " If etcd is running, a firewall rejects this machine."
     is_replaceable = probe.member and probe.name in context.known.record.current_members
-    replacement = context.advise(Advice.REPLACE, probe)
+    replacement = _suggest_replacement(context, probe)
     if replacement and is_replaceable and not is_connected:
         hint += f" If its machine or disk is lost, replace it: {replacement}"
     return hint
+
+
+def _explain_not_joined(context: FindingContext) -> str:
+    if not context.view.serving:
+        return "etcd is running there, and serves clients only once there is a quorum."
+    return (
+        "etcd is running there but has not joined the cluster. Compare the cluster ID in its log "
+        "with this cluster's: it may have been started with another token."
+    )
+
+
+def _suggest_replacement(context: FindingContext, probe: MemberProbe) -> str:
+    """Return how to replace a member that is lost; an empty text if that is not certain."""
+    if not context.view.serving:
+        return ""
+    return context.advise(Advice.REPLACE_LEARNER, probe) or context.advise(Advice.REPLACE, probe)
 
 
 def _explain_rejection(context: FindingContext, probe: MemberProbe) -> str:
@@ -142,7 +179,7 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
     name, foreign_id, record = probe.name, format_id(probe.cluster_id), context.known.record
     replacement = "Keep its data directory until you know that the other cluster does not need it."
     if advice := context.advise(Advice.REPLACE, probe, Evidence.OTHER_CLUSTER):
-        replacement = f"If its data is not needed, stop its etcd, then run: {advice}"
+        replacement = f"If its data is not needed, stop its etcd, and {advice}"
     if probe.cluster_id == ACCIDENTAL:
         message = f"runs as a separate cluster ({foreign_id}) since its etcd package was installed"
         return error("accidental-cluster", name, message, replacement)

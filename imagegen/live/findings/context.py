@@ -14,7 +14,9 @@ from imagegen.etcd.ids import format_id
 from imagegen.etcd.versions import Version
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import Cause, get_cause
+from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.messages import ListedMember
 from imagegen.live.probe import MemberProbe
 from imagegen.pki.pem import name_certificate_file
 
@@ -22,6 +24,10 @@ from imagegen.pki.pem import name_certificate_file
 MEASURABLE_SKEW = timedelta(seconds=5)
 #: The hint of all findings that can be fixed only with a quorum.
 RESTORE_QUORUM_FIRST = "Restore quorum first: without it this member cannot be replaced"
+FIX_CERTIFICATE_FIRST = (
+    "Fix the error `peer-certificate` first: members reject a peer whose certificate is invalid."
+)
+RECLAIM = "Delete old revisions, and defragment one member after another: `imagegen reclaim SPEC`."
 
 
 @frozen
@@ -64,6 +70,8 @@ class FindingContext:
     known: ExpectedCluster
     view: ClusterState
     at: datetime
+    #: The answers of running former members, of this cluster or of its predecessors.
+    former_probes: tuple[MemberProbe, ...] = ()
 
     def get_clock_skew(self, probe: MemberProbe) -> timedelta:
         """Return how far a member's clock is ahead of this machine's; 0 if not measurable."""
@@ -86,12 +94,44 @@ class FindingContext:
             f"{peer_ca} and ETCD_TRUSTED_CA_FILE with {ca}. etcd reads CA files only at startup."
         )
 
+    def has_invalid_peer_certificate(self, probe: MemberProbe) -> bool:
+        """Tell whether the member's peer certificate has expired or is not valid yet."""
+        return any(
+            not certificate.not_valid_before_utc <= self.at <= certificate.not_valid_after_utc
+            for certificate in probe.peer.certificates[:1]
+        )
+
+    def identify_machine(self, probe: MemberProbe) -> str:
+        """Return the other member whose certificate is presented at this address; else ""."""
+        known = self.known
+        if probe.name not in known.record.current_members or probe.name in known.moved_names:
+            return ""  # the spec has renamed or moved members, which findings.membership reports
+        chains = (probe.certificates, probe.peer.certificates)
+        owners = {name for chain in chains for name in known.list_key_owners(chain)}
+        return "" if probe.name in owners else min(owners, default="")
+
     def advise(self, step: Advice, probe: MemberProbe, *evidence: Evidence) -> str:
         """Return a destructive hint for a member, or an empty text if evidence is missing."""
         member = self.view.find_listed_member(probe)
         facts = {*self.view.collect_evidence(member), *evidence}
         member_id = format_id(member.member_id) if member else "ID"
-        return give_advice(step, facts, name=probe.name, id=member_id)
+        hint = give_advice(step, facts, name=probe.name, id=member_id)
+        return hint and self._suggest_undoing_addition(member) + hint
+
+    def _suggest_undoing_addition(self, replaced: ListedMember | None) -> str:
+        """Return how to end an addition that is stuck. It prevents any other change."""
+        view = self.view
+        for member in view.members:
+            is_joining = member.is_learner or not member.client_urls
+            if is_joining and member != replaced and member.member_id not in view.statuses:
+                name = self.member_names.get(member.member_id) or format_id(member.member_id)
+                undo = give_advice(Advice.TAKE_BACK, view.collect_evidence(member), name=name)
+                return f"undo the addition of {name}, which prevents other changes: {undo}. Next, "
+        return ""
+
+    def format_etcdctl(self, arguments: str) -> str:
+        """Return a complete etcdctl command for this cluster."""
+        return format_etcdctl(self.known.store_path, self.view, arguments)
 
     @cached_property
     def versions(self) -> dict[str, Version]:
@@ -107,17 +147,6 @@ class FindingContext:
         """Return the name of each member by ID: as the cluster lists it, else as recorded."""
         recorded = {member_id: name for name, member_id in self.known.member_ids.items()}
         return recorded | {m.member_id: m.name for m in self.view.members if m.name}
-
-
-def suggest_free_space(context: FindingContext) -> str:
-    """Return the commands that free space in the databases."""
-    # Every member has reached this revision, so the command works on any member.
-    revision = context.view.lowest_counters["revision"] or "REVISION"
-    # Without the timeout, etcdctl would continue with the next member after five seconds.
-    return (
-        f"Compact: `etcdctl compact {revision}`. Then defragment one member after another: "
-        "`etcdctl defrag --command-timeout=10m`."
-    )
 
 
 def format_clock_skew(skew: timedelta) -> str:

@@ -28,7 +28,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
 
 
 def describe_data(view: ClusterState) -> Fact:
-    """Return whether all members that serve reads have the same data."""
+    """Return whether all members that serve reads have the same keys and values."""
     if view.different_ids:
         different, majority = join_names(view, view.different_ids), join_names(view, view.majority)
         return bad(f"the data of {different} differs from that of {majority}")
@@ -40,7 +40,9 @@ def describe_data(view: ClusterState) -> Fact:
         return unknown("fewer than two members serve reads")
     if not view.data.is_same:
         return unknown("the members were not asked for hashes of their data")
-    return good(f"{join_names(view, view.serving)} have the same data")
+    # etcd's hash of keys does not cover users, roles and leases.
+    names = join_names(view, view.serving)
+    return good(f"{names} have the same keys and values (users and leases were not compared)")
 
 
 def _report_different_member(view: ClusterState, member_id: int) -> Finding:

@@ -5,16 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from imagegen.etcd.advisories import ALARMS_SKIP_CHECKS
-from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
+from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, suggest_move
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.versions import Version
-from imagegen.live.cluster_state import explain_survivor
-from imagegen.live.errors import DeniedError
+from imagegen.live.cluster_state import explain_survivors, suggest_saving_survivors
+from imagegen.live.errors import Cause, DeniedError, get_cause
 from imagegen.live.findings.context import (
+    FIX_CERTIFICATE_FIRST,
+    RECLAIM,
     Finding,
     FindingContext,
     error,
-    suggest_free_space,
     warning,
 )
 from imagegen.live.findings.data import describe_data
@@ -24,6 +25,11 @@ from imagegen.store.record import DataLost
 
 WRITES_REJECTED = "the cluster rejects writes until the alarm is disarmed"
 START_MEMBERS = "Start the members that are down. They keep their data and rejoin the cluster."
+CHECK_LINKS = (
+    "If there is still no quorum, check whether the members reach each other's peer ports, and "
+    "connect from the addresses in their certificates. If their addresses have changed, put the "
+    "new ones into the spec, and check the status again."
+)
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
@@ -48,11 +54,11 @@ def _list_alarms(context: FindingContext) -> Iterator[Finding]:
             if alarm == "NOSPACE":
                 reason = f"its database has reached its quota, and {WRITES_REJECTED}"
                 hint = (
-                    f"{suggest_free_space(context)} Then disarm the alarm: `etcdctl alarm disarm`. "
-                    "Restart members, or raise etcd.quota, only after that."
+                    f"{RECLAIM} This also disarms the alarm. Restart members, or raise etcd.quota, "
+                    "only after that."
                 )
                 if context.view.facts.authentication.is_bad:
-                    hint += " These commands need a client with the root role."
+                    hint += " The command needs a --user with the root role."
             elif alarm == "CORRUPT":
                 reason, hint = _explain_corruption(context, member_id, name)
             message = f"{alarm}: {reason}{_warn_of_missing_checks(context)}"
@@ -84,13 +90,13 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
 
     An alarm for member 0 may concern any member.
     """
-    view, disarm = context.view, "etcdctl alarm disarm"
+    view, disarm = context.view, context.format_etcdctl("alarm disarm")
     if view.different_ids:
         # etcd compares only with the leader, so its alarm may name the wrong member.
         hint = "First fix the error `data-differs`, then disarm the alarm."
         return f"the data of the members differs, and {WRITES_REJECTED}", hint
     if describe_data(view).is_good and len(view.serving) == view.voter_count:
-        return f"the members have the same data, but {WRITES_REJECTED}", disarm
+        return f"the members have the same keys, but {WRITES_REJECTED}", disarm
     members = [member for member in view.members if member_id in (0, member.member_id)]
     if member_id and not members and view.serving:
         return f"this member was removed, but {WRITES_REJECTED}", disarm
@@ -111,30 +117,45 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
 
 def _explain_missing_quorum(context: FindingContext) -> Finding:
     quorum, where = context.view.facts.quorum, context.known.cluster.name
-    start = START_MEMBERS + _explain_repeated_panic(context)
-    if newest := context.view.newest_member:
-        start += f" If their disks are lost, {explain_survivor(newest.name)}"
     required = f"{context.view.quorum_size} of {context.view.voter_count} members are required"
+    hint = _suggest_quorum(context)
     if not quorum.is_bad:
-        hint = f"{start} Fix the other errors, then check again: imagegen status SPEC --wait 30s"
         message = f"quorum is unknown: {quorum.why}; {required}"
         return error("quorum-unknown", where, message, hint)
-    hint = start
-    if survivor := context.view.most_recent_survivor:
-        hint = give_advice(Advice.INHERIT, {Evidence.MOST_EMPTY}, name=survivor.name)
-    elif voter := context.view.awaited_voter:
-        hint = _explain_awaited_voter(context, voter)
-    elif newest and _needs_new_voter(context):
-        hint = (
-            "The quorum needs a member that has never started, and can start only when the others "
-            f"have a quorum. So {explain_survivor(newest.name)}"
-        )
-    elif len(context.view.own_probes) >= context.view.quorum_size:
-        hint = (
-            "Wait for an election: imagegen status SPEC --wait 30s. If there is still no quorum, "
-            "check whether the members reach each other's peer ports."
-        )
     return error("no-quorum", where, f"has no quorum: {quorum.why}; {required}", hint)
+
+
+def _suggest_quorum(context: FindingContext) -> str:
+    """Return how to get a quorum back, or else how to reach the data."""
+    view, known = context.view, context.known
+    if len(known.moved_names) > 1:
+        return suggest_move(known.moved_names, known.record.current_members)
+    if view.facts.quorum.is_bad:
+        if view.has_too_few_disks and (survivors := suggest_saving_survivors(view)):
+            return give_advice(Advice.INHERIT, {Evidence.MOST_EMPTY}, survivors=survivors)
+        if voter := view.awaited_voter:
+            return _explain_awaited_voter(context, voter)
+        if view.newest_member and _needs_new_voter(context):
+            return (
+                "The quorum needs a member that has never started, and can start only when the "
+                f"others have a quorum. So {explain_survivors(view)}"
+            )
+    if any(map(context.has_invalid_peer_certificate, view.probes)):
+        return FIX_CERTIFICATE_FIRST
+    running = [*view.own_probes, *filter(view.has_not_joined, view.probes)]
+    panic = _explain_repeated_panic(context)
+    if len(running) >= view.quorum_size:
+        wait = "Wait for an election: imagegen status SPEC --wait 30s."
+        return f"{panic} Otherwise: {wait} {CHECK_LINKS}" if panic else f"{wait} {CHECK_LINKS}"
+    down = (Cause.UNREACHABLE, Cause.CLOSED, Cause.SILENT)
+    if not any(get_cause(probe.error) in down for probe in view.probes):
+        return "Fix the other errors, then check again: imagegen status SPEC --wait 30s"
+    hints = [START_MEMBERS, panic]
+    if running or any(get_cause(probe.error) is Cause.SILENT for probe in view.probes):
+        hints.append(f"If their disks are lost, {explain_survivors(view)}")
+    elif not view.facts.quorum.is_bad:
+        hints.append("Fix the other errors, then check again: imagegen status SPEC --wait 30s")
+    return " ".join(filter(None, hints))
 
 
 def _explain_awaited_voter(context: FindingContext, voter: ListedMember) -> str:
@@ -157,14 +178,19 @@ def _needs_new_voter(context: FindingContext) -> bool:
 
 
 def _explain_repeated_panic(context: FindingContext) -> str:
-    """Return what to do if the members panic because one of them, which is running, is newer."""
-    silent = [probe for probe in context.view.probes if probe.status is None]
-    running = [probe for probe in silent if context.view.has_not_joined(probe)]
-    # Since 3.6, the leader panics if another member has more committed entries.
-    is_affected = context.known.cluster.spec.etcd_version >= Version(3, 6)
-    if not is_affected or len(running) != 1 or len(silent) == 1:
+    """Return what to do if the members may panic because one of them has a newer log.
+
+    Since 3.6, the leader panics if another member has more committed entries. That member never
+    joins. systemd restarts the others, so each is down, starting or without a leader.
+    """
+    view = context.view
+    version = max(context.versions.values(), default=context.known.cluster.spec.etcd_version)
+    waiting = [probe.name for probe in view.probes if view.has_not_joined(probe)]
+    if version < Version(3, 6) or not waiting:
         return ""
-    return f" {give_advice(Advice.STOP_NEWER, {Evidence.ALONE}, name=running[0].name)}."
+    if len(waiting) == 1:
+        return f"{give_advice(Advice.STOP_NEWER, {Evidence.ALONE}, name=waiting[0])}."
+    return f"{give_advice(Advice.STOP_NEWEST, {Evidence.NO_LEADER}, name='NAME')}."
 
 
 def _find_separate_members(context: FindingContext) -> Iterator[Finding]:
@@ -180,7 +206,11 @@ def _find_separate_members(context: FindingContext) -> Iterator[Finding]:
         elif probe.quorum_read.is_bad:
             message = f"serves no reads, but other members do: {probe.quorum_read.why}"
             hint = "Check on the member why it cannot reach the others: journalctl --unit=etcd"
+            if any(probe.member_id in link for link in context.view.broken_links):
+                hint = "Fix the error `link` first."
             hint = context.explain_peer_rejection(probe) or hint
+            if context.has_invalid_peer_certificate(probe):
+                hint = FIX_CERTIFICATE_FIRST
             yield error("cut-off", probe.name, message, hint)
 
 

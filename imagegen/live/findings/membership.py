@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from imagegen.cluster.cluster import Member
-from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
+from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, suggest_move
 from imagegen.etcd.ids import format_id
 from imagegen.live.findings.context import (
     RESTORE_QUORUM_FIRST,
@@ -22,6 +22,10 @@ from imagegen.store.identity import explain_removed, explain_renamed
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report members that the spec or the cluster lacks, that have never started, and learners."""
     if not context.view.members:
+        if moved := context.known.moved_names:
+            message = "the spec has other addresses than the store's record"
+            hint = suggest_move(moved, context.known.record.current_members)
+            yield error("not-listed", ", ".join(moved), message, hint)
         return
     entries = {url: entry for entry in context.view.members for url in entry.peer_urls}
     names = {entry.name for entry in context.view.members}
@@ -64,8 +68,9 @@ def _report_missing_member(context: FindingContext, member: Member, *, is_listed
     message = f"is in the spec, but the cluster has no member at {member.peer_url}"
     hint = give_advice(Advice.REJOIN, {Evidence.UNLISTED}, name=name)
     if is_listed or (recorded and recorded.peer_url != member.peer_url):
-        move = give_advice(Advice.MOVE, {Evidence.MOVED}, name=name)
-        hint = f"Restore the old address in the spec, or {move}"
+        hint = suggest_move(
+            {name, *context.known.moved_names}, context.known.record.current_members
+        )
     return error("not-listed", name, message, hint)
 
 
@@ -88,7 +93,7 @@ def _report_unexpected_member(context: FindingContext, entry: ListedMember) -> F
     message = f"has a member that is not in the spec: {name} ({format_id(entry.member_id)}, {urls})"
     evidence = {*context.view.collect_evidence(entry), Evidence.NOT_IN_SPEC}
     # Identify the member by its ID, because a member of the spec may have the same name.
-    remove = give_advice(Advice.REMOVE, evidence, name=format_id(entry.member_id))
+    remove = give_advice(Advice.REMOVE, evidence, name=entry.name, id=format_id(entry.member_id))
     hint = f"If it is lost, remove it from the cluster: {remove}. Otherwise: " if remove else ""
     hint += explain_removed([entry.name or urls])
     return error("not-in-spec", context.known.cluster.name, message, hint)
@@ -100,9 +105,10 @@ def _report_learner(context: FindingContext, entry: ListedMember) -> Finding:
     behind = context.view.count_entries_behind(status) if status else None
     message = f"{name} ({format_id(member_id)}) is a learner, without a vote"
     message += "" if behind is None else f", {behind:,} entries behind the leader"
-    hint = f"promote it once it has caught up: etcdctl member promote {format_id(member_id)}"
+    command = context.format_etcdctl(f"member promote {format_id(member_id)}")
     for joined_name, joined in context.known.record.joined_members.items():
         if joined.member_id == member_id:
             verb = "replace" if joined.replaced_count else "add"
-            hint = f"promote it once it has caught up: imagegen member {verb} SPEC {joined_name}"
+            command = f"imagegen member {verb} SPEC {joined_name}"
+    hint = f"promote it once it has caught up: {command}"
     return error("learner", context.known.cluster.name, message, hint)

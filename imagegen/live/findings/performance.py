@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 from imagegen.etcd.quota import read_quota
 from imagegen.live.findings.context import (
+    RECLAIM,
     Finding,
     FindingContext,
     error,
     format_clock_skew,
     note,
-    suggest_free_space,
     warning,
 )
 from imagegen.live.messages import Status
@@ -55,7 +55,7 @@ def _check_size(context: FindingContext, probe: MemberProbe, status: Status) -> 
     size, quota = status.db_size, get_quota(context, probe)
     if quota > 0 and size > quota * NEARLY_FULL:
         message = f"its database uses {size / quota:.0%} of its quota of {format_size(quota)}"
-        hint = suggest_free_space(context)
+        hint = RECLAIM
         # A restart with another quota during an alarm can make the members' data diverge.
         if not context.view.alarms:
             hint += " Or raise etcd.quota in the spec, then run `imagegen apply SPEC`."

@@ -19,9 +19,10 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     where, newest = context.known.cluster.name, max(running.values())
     if target := context.view.downgrade_target:
         message = f"a downgrade to etcd {target.branch} is in progress"
+        cancel = context.format_etcdctl("downgrade cancel")
         hint = (
             f"Set the spec to a {target.branch} release, then run `imagegen upgrade SPEC`. Until "
-            "the first member is downgraded, `etcdctl downgrade cancel` stops the downgrade."
+            f"the first member is downgraded, `{cancel}` stops the downgrade."
         )
         yield warning("versions", where, message, hint)
     elif len({version.branch for version in running.values()}) > 1:

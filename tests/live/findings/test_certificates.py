@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from datetime import datetime, timedelta
 
@@ -9,7 +10,8 @@ import pytest
 
 from imagegen.live.errors import Cause
 from imagegen.live.expected import ExpectedCluster
-from imagegen.live.findings.certificates import CHECK_STORE, COMPARE_CLOCKS, IDENTIFY_MACHINE
+from imagegen.live.findings.certificates import COMPARE_CLOCKS, IDENTIFY_MACHINE
+from imagegen.live.findings.trust import CHECK_STORE
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe, PeerProbe
 from imagegen.live.report import StatusReport
@@ -27,6 +29,7 @@ from tests.live.builders import (
     get_finding,
     get_ids,
     get_kinds,
+    not_joined,
     silent,
 )
 
@@ -152,3 +155,67 @@ def test_renew_all_certificates_if_a_ca_expires(days: int) -> None:
     hints = {finding.hint for finding in findings if finding.where.startswith("pki/")}
     assert hints
     assert all(hint.endswith("imagegen certs renew SPEC") for hint in hints)
+
+
+def present(name: str, cluster: ExpectedCluster, owner: str = "") -> MemberProbe:
+    """Return the probe of a healthy member with the certificates that ``owner`` has in a store."""
+    pair = cluster.stored.pki.members[owner or name]
+    peer = PeerProbe(certificates=parse_certificates(pair.peer.certificate_pem))
+    return answering(name, certificates=parse_certificates(pair.server.certificate_pem), peer=peer)
+
+
+def test_certificates_that_expire_on_the_same_day_differ_by_their_serial_numbers() -> None:
+    old = build_cluster()
+    new = renew(old, NOW)
+    findings = build_report(cluster=new).findings
+    [message] = (item.what for item in findings if item.where == "a: server certificate")
+    serials = [present("a", store).certificates[0].serial_number for store in (old, new)]
+    assert message.endswith(f"serial number {serials[0]:x} instead of {serials[1]:x}")
+    findings = build_report(cluster=renew(old, NOW + timedelta(seconds=1))).findings
+    assert re.search(r"; expiry \S+:00Z instead of \S+:01Z$", findings[0].what)
+
+
+def test_the_expired_certificate_of_a_forgotten_member_comes_first() -> None:
+    """The member has restarted, and the others reject it."""
+    expired = answering("c").certificates[0].not_valid_after_utc + timedelta(days=1)
+    cluster = renew(build_cluster(), expired)
+    state = build_state(present("a", cluster), present("b", cluster), not_joined("c"))
+    findings = StatusReport(known=cluster, view=state, at=expired).findings
+    first, *others = (finding for finding in findings if finding.where.startswith("c"))
+    assert (first.kind, first.severity) == ("peer-certificate", "error")
+    assert "imagegen certs renew SPEC" in first.hint
+    assert not any("token" in item.hint or "member replace" in item.hint for item in others)
+
+
+def test_members_that_have_swapped_their_addresses() -> None:
+    """Installing the store's certificates would give each machine the identity of the other."""
+    swapped = [
+        replace(
+            reject(answering(other), build_cluster().stored.pki), name=name, member=probe.member
+        )
+        for name, other, probe in (("b", "c", answering("b")), ("c", "b", answering("c")))
+    ]
+    findings = build_report(answering("a"), *swapped).findings
+    assert [item.kind for item in findings if item.where[0] in "bc"] == ["wrong-machine"] * 2
+    assert "presents the certificate of c: b and c have swapped" in findings[0].what
+    findings = build_report(answering("a"), swapped[0], answering("c")).findings
+    assert findings[0].what.endswith("presents the certificate of c")
+
+
+@pytest.mark.parametrize("role", [Role.SERVER, Role.PEER])
+def test_a_store_from_before_a_ca_rotation(other_pki: Pki, role: Role) -> None:
+    probes = []
+    for probe in map(answering, "abc"):
+        rotated = reject(probe, other_pki)
+        is_peer = role is Role.PEER
+        probes.append(
+            replace(probe, peer=rotated.peer) if is_peer else replace(rotated, peer=probe.peer)
+        )
+    findings = build_report(*probes).findings
+    assert findings[0].kind == "wrong-store"
+    assert findings[0].what.startswith("is older than the cluster")
+    assert f"the members' {role} certificates" in findings[0].what
+    assert '"The store is lost" in docs/recovery.md' in findings[0].hint
+    assert not any(
+        "Start the members" in item.hint or "certs renew" in item.hint for item in findings
+    )

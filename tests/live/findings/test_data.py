@@ -39,7 +39,7 @@ def test_the_same_data() -> None:
     assert report.healthy
     assert report.to_json()["data"] == {
         "known": "good",
-        "why": "a, b and c have the same data",
+        "why": "a, b and c have the same keys and values (users and leases were not compared)",
         "groups": [["a", "b", "c"]],
     }
 

@@ -26,6 +26,7 @@ from tests.live.builders import (
     get_finding,
     get_ids,
     get_kinds,
+    not_joined,
     silent,
 )
 
@@ -76,8 +77,10 @@ def test_quorum_is_lost_permanently_if_two_of_three_members_lost_their_data() ->
     hint = get_finding(build_report(survivor, b, c), "no-quorum").hint
     assert "snapshot save SPEC FILE --from a`" in hint
     assert "Start the members" not in hint
-    for probes in (survivor, b, silent("c")), (silent("a"), b, c):
-        assert "--new-cluster" not in get_finding(build_report(*probes), "no-quorum").hint
+    report = build_report(survivor, b, silent("c"))
+    assert "--new-cluster" not in get_finding(report, "no-quorum").hint
+    hint = get_finding(build_report(silent("a"), b, c), "no-quorum").hint
+    assert hint.index("snapshot rescue SPEC FILE --from a`") < hint.index("--new-cluster")
 
 
 def test_during_an_election_check_again() -> None:
@@ -142,7 +145,7 @@ def test_a_comparison_is_more_certain_than_an_alarm() -> None:
     assert "SPEC c" not in hint
     hashes = dict.fromkeys(hashes, hashes[get_ids()["b"]])
     report = replace(report, view=replace(report.view, hashes=hashes))
-    assert get_finding(report, "alarm-corrupt").hint == "etcdctl alarm disarm"
+    assert get_finding(report, "alarm-corrupt").hint.startswith("etcdctl alarm disarm --endpoints=")
 
 
 def test_the_alarm_of_a_removed_member_has_to_be_disarmed() -> None:
@@ -150,7 +153,7 @@ def test_the_alarm_of_a_removed_member_has_to_be_disarmed() -> None:
     report = build_report(*raise_alarm(f"memberID:{0xC} alarm:CORRUPT "))
     finding = get_finding(report, "alarm-corrupt")
     assert "removed" in finding.what
-    assert finding.hint == "etcdctl alarm disarm"
+    assert finding.hint.startswith("etcdctl alarm disarm --endpoints=")
 
 
 def test_a_corruption_alarm_that_names_no_member() -> None:
@@ -183,7 +186,7 @@ def test_a_full_database() -> None:
     report = build_report(*(answering(name, status=status(name)) for name in "abc"))
     finding = get_finding(report, "alarm-nospace")
     assert finding.where == "b"
-    steps = ("etcdctl compact 90`", "etcdctl defrag ", "etcdctl alarm disarm`", "Restart", "quota")
+    steps = ("imagegen reclaim SPEC`", "disarms", "Restart", "quota")
     positions = [finding.hint.index(step) for step in steps]
     assert positions == sorted(positions)
     hints = {item.hint for item in report.findings if item.kind == "database"}
@@ -216,12 +219,31 @@ def test_members_that_panic_because_one_has_a_newer_log(version: str) -> None:
     """From 3.6 on. Starting them again does not help."""
     archive = f"{{version: {version}, sha256: {{amd64: {'a' * 64}}}}}"
     spec = f"{SPEC}\ninstall: {{mode: release, release: {archive}}}\n"
-    newer = replace(silent("c", Cause.SILENT), peer=answering("c").peer)
+    newer = not_joined("c")
     report = build_report(silent("a"), silent("b"), newer, cluster=build_cluster(spec=spec))
     hint = get_finding(report, "quorum-unknown").hint
     assert ("stop etcd on c" in hint.lower()) is (version == "3.6.17")
     report = build_report(silent("a"), silent("b"), silent("c"), cluster=build_cluster(spec=spec))
     assert "panic" not in get_finding(report, "quorum-unknown").hint
+
+
+@pytest.mark.parametrize(("waiting", "name"), [("c", "c"), ("bc", "NAME"), ("abc", "NAME")])
+def test_members_that_panic_while_systemd_restarts_them(waiting: str, name: str) -> None:
+    """No member is down. The newest backup is saved before its member is replaced."""
+    archive = f"{{version: 3.6.17, sha256: {{amd64: {'a' * 64}}}}}"
+    cluster = build_cluster(spec=f"{SPEC}\ninstall: {{mode: release, release: {archive}}}\n")
+    statuses = {other: build_status(other, leader=0, version="3.6.17") for other in "abc"}
+    probes = (
+        not_joined(other)
+        if other in waiting
+        else answering(other, status=statuses[other], quorum_read=NO_LEADER)
+        for other in "abc"
+    )
+    findings = build_report(*probes, cluster=cluster).findings
+    [hint] = (finding.hint for finding in findings if "quorum" in finding.kind)
+    steps = ("need non-empty snapshot", "Stop etcd", f"rescue SPEC FILE --from {name}", "replace")
+    assert sorted(steps, key=hint.index) == list(steps)
+    assert not any("are down" in finding.hint or "token" in finding.hint for finding in findings)
 
 
 @pytest.mark.parametrize(("revision", "index"), [(99, 2000), (200, 999)])

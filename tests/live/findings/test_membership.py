@@ -57,7 +57,9 @@ def test_a_learner_is_promoted_by_the_command_that_added_it(name: str, verb: str
 def test_a_learner_that_was_added_with_etcdctl() -> None:
     listed = (*map(build_entry, "abc"), build_entry("d", is_learner=True))
     report = build_report(*(answering(name, *listed) for name in "abc"))
-    assert get_finding(report, "learner").hint.endswith(f"etcdctl member promote {ord('d'):x}")
+    assert (
+        f"etcdctl member promote {ord('d'):x} --endpoints=" in get_finding(report, "learner").hint
+    )
 
 
 def test_missing_new_and_renamed_members() -> None:
@@ -82,7 +84,7 @@ def test_a_member_can_only_boot_from_a_seed_that_exists() -> None:
         entry = build_entry("c", member_id=member_id, name="", client_urls=())
         listed = build_entry("a"), build_entry("b"), entry
         report = build_report(answering("a", *listed), answering("b", *listed))
-        assert get_finding(report, "not-started").hint.startswith(hint)
+        assert hint in get_finding(report, "not-started").hint
 
 
 @pytest.mark.parametrize("moved", [True, False])
@@ -94,7 +96,7 @@ def test_a_recorded_member_that_is_not_listed_is_replaced(moved: bool) -> None:
         listed += (build_entry("c", name="", peer_urls=(url,), client_urls=()),)
     report = build_report(answering("a", *listed), answering("b", *listed))
     hint = get_finding(report, "not-listed").hint
-    assert hint.startswith("imagegen member replace SPEC c (")
+    assert hint.index("snapshot rescue SPEC FILE --from c") < hint.index("member replace SPEC c (")
 
 
 def test_an_unexpected_member_is_removed_by_id() -> None:

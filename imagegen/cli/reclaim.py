@@ -1,0 +1,35 @@
+"""``imagegen reclaim``: free space in the databases of a running cluster."""
+
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from imagegen.cli import parameters
+from imagegen.cli.inputs import choose_caller, read_spec
+from imagegen.cli.parameters import PKI
+
+
+def reclaim(
+    spec: parameters.Spec,
+    keep: Annotated[
+        int,
+        typer.Option(
+            "--keep-revisions", min=0, metavar="NUMBER", help="Keep this many old revisions."
+        ),
+    ] = 0,
+    pki: parameters.Pki = PKI,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+) -> None:
+    """Compact the history, defragment one member after another, and disarm the alarm NOSPACE.
+
+    All keys keep their current values. Earlier values are deleted, so a client that watches from
+    an old revision must read its keys again. A member does not answer while it defragments;
+    another member becomes the leader before that. If authentication is enabled in etcd, this
+    requires a --user with the root role.
+    """
+    from imagegen.day2.reclaim import reclaim_space
+
+    caller = choose_caller(user, password_file)
+    reclaim_space(read_spec(spec), pki, keep=keep, who=caller, say=partial(print, flush=True))

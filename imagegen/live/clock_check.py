@@ -1,0 +1,46 @@
+"""Compare the time of signing with the members' clocks, which they send in HTTP responses."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from datetime import datetime
+from functools import partial
+
+from imagegen.base.problems import ImagegenError, Problem
+from imagegen.base.timestamps import format_timestamp
+from imagegen.live.client import Caller
+from imagegen.live.expected import ExpectedCluster
+from imagegen.pki.model import BACKDATED
+
+
+def find_early_signing(
+    expected: ExpectedCluster, caller: Caller, now: datetime, names: Collection[str]
+) -> Iterator[Problem]:
+    """Yield a problem if a certificate signed at ``now`` would not be valid yet for a member.
+
+    Ask the members in ``names``, and ignore those that do not answer.
+    """
+    members = [member for member in expected.cluster.members if member.name in names]
+    tasks = [partial(_fetch_time, caller, expected.cluster.http_url(member)) for member in members]
+    times = caller.clock.run_concurrently(tasks, within=2 * caller.timeout)
+    behind = {
+        member.name: time
+        for member, time in zip(members, times, strict=True)
+        if time and time < now - BACKDATED
+    }
+    if behind:
+        earliest = format_timestamp(min(behind.values()))
+        yield Problem(
+            where=", ".join(behind),
+            what=f"would reject new certificates as not valid yet: the time is {earliest} there, "
+            f"and {format_timestamp(now)} on this machine",
+            hint="Correct the clock that is wrong, then run this command again. To sign with the "
+            f"members' time instead, add --now {earliest}",
+        )
+
+
+def _fetch_time(caller: Caller, url: str | None) -> datetime | None:
+    try:
+        return caller.fetch(url, "/version").server_time if url else None
+    except ImagegenError:
+        return None

@@ -1,0 +1,29 @@
+"""Findings about running members that do not reach each other."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from imagegen.live.findings.context import FIX_CERTIFICATE_FIRST, Finding, FindingContext, error
+
+
+def find_problems(context: FindingContext) -> Iterator[Finding]:
+    """Report each broken link once. The cluster may work until the next election."""
+    view = context.view
+    probes = {probe.member_id: probe for probe in view.own_probes}
+    peer_urls = {member.member_id: ", ".join(member.peer_urls) for member in view.members}
+    for source_id, target_id in view.broken_links:
+        source, target = probes[source_id], probes[target_id]
+        is_mutual = (target_id, source_id) in view.broken_links
+        if view.is_split_off(target) or (is_mutual and target.name < source.name):
+            continue
+        message = f"{source.name} does not reach {target.name} at {peer_urls[target_id]}"
+        if is_mutual:
+            message += f", and {target.name} does not reach {source.name} at {peer_urls[source_id]}"
+        hint = (
+            f"Check routes and firewalls between these machines. `journalctl --unit=etcd` on "
+            f"{source.name} shows the failed connections, and on {target.name} rejected ones."
+        )
+        if any(map(context.has_invalid_peer_certificate, (source, target))):
+            hint = FIX_CERTIFICATE_FIRST
+        yield error("link", f"{source.name}, {target.name}", message, hint)

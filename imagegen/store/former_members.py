@@ -1,0 +1,50 @@
+"""Find the members that a cluster and its predecessors of the same name have ever had."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from imagegen.base.problems import ImagegenError
+from imagegen.cluster.identity import RecordedMember
+from imagegen.store.generation import RECORD, read_record
+from imagegen.store.record import ClusterRecord, MemberAdded, ObservedStatus
+from imagegen.store.store import Store
+
+
+def list_former_records(store: Store) -> Iterator[ClusterRecord]:
+    """Yield the records of a cluster and of its predecessors, newest first.
+
+    Leave out clusters that have probably never run: their addresses may be mistakes.
+    """
+    is_restored = False
+    for record in _read_records(store):
+        if record.has_run or is_restored:
+            yield record
+        # The snapshot of a restored cluster shows that its predecessor has run.
+        is_restored = record.restored_snapshot is not None
+
+
+def list_addresses(records: Sequence[ClusterRecord]) -> dict[str, str]:
+    """Return every peer URL in these records, with the name of the last member that had it."""
+    members = (member for record in reversed(records) for member in _list_members(record))
+    return {member.peer_url: member.name for member in members}
+
+
+def _read_records(store: Store) -> Iterator[ClusterRecord]:
+    """Yield the latest record of each cluster in the store's generations, newest first."""
+    store_ids = set()
+    for folder in reversed(store.list_generations().values()):
+        with suppress(ImagegenError, OSError):  # damage to an old generation does no harm
+            record = read_record(folder / RECORD, store.cluster)
+            if record.store_id not in store_ids:
+                store_ids.add(record.store_id)
+                yield record
+
+
+def _list_members(record: ClusterRecord) -> Iterator[RecordedMember]:
+    yield from record.members
+    for event in record.events:
+        if isinstance(event, MemberAdded | ObservedStatus):
+            # A status has all peer URLs of a member in one text.
+            yield from (m for m in event.members if m.name and "," not in m.peer_url)

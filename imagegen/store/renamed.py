@@ -1,0 +1,60 @@
+"""Recognise a cluster whose name has changed in its spec, by the stores beside the missing one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+
+from imagegen.base.problems import ImagegenError
+from imagegen.specification.model import Spec
+from imagegen.store.generation import RECORD
+from imagegen.store.identity import create_unbuilt_cluster
+from imagegen.store.record import ClusterRecord
+from imagegen.store.store import CURRENT, Store
+
+
+def find_other_names(spec: Spec, store: Store) -> Iterator[ClusterRecord]:
+    """Yield the records beside a store that have members at the peer URLs of the spec."""
+    urls = {member.peer_url for member in create_unbuilt_cluster(spec).members}
+    try:
+        folders = sorted(store.path.parent.iterdir())
+    except OSError:
+        return
+    for folder in folders:
+        with suppress(OSError, ValueError):  # it is not a readable store
+            text = (folder / CURRENT / RECORD).read_text(encoding="utf-8")
+            # Search before parsing, because a directory can have hundreds of stores.
+            if any(url in text for url in urls):
+                record = ClusterRecord.from_json(text)
+                recorded = {member.peer_url for member in record.current_members.values()}
+                if urls & recorded and record.cluster != spec.cluster:
+                    yield record
+
+
+def check_not_renamed(
+    spec: Spec, store: Store, is_separate: Callable[[ClusterRecord], bool] = lambda _: False
+) -> None:
+    """Raise an error if a store is missing, and another one beside it has the same members.
+
+    ``is_separate`` tells whether such a record belongs to another cluster nevertheless.
+    """
+    if not store.is_empty:
+        return
+    for record in find_other_names(spec, store):
+        if not is_separate(record):
+            raise ImagegenError(
+                f"no store found, but the store of {record.cluster} beside it has members with "
+                "the same addresses",
+                where=str(store.path),
+                hint=f"{explain_old_name(record.cluster)}. Otherwise, if {spec.cluster} is a "
+                f"separate cluster or {record.cluster} has never booted, give {spec.cluster} "
+                "another directory for its store: --pki DIR",
+            )
+
+
+def explain_old_name(old_name: str) -> str:
+    """Return what to do about a cluster that has a new name in its spec."""
+    return (
+        f"Restore `cluster: {old_name}` in the spec, and keep the members' disks: a cluster cannot "
+        "be renamed"
+    )

@@ -1,0 +1,188 @@
+"""The commands in docs/recovery.md, and an operator who runs them on a real cluster."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import yaml
+
+from imagegen.documents import guest
+from tests.conftest import ROOT, require_program
+from tests.machines.writer import PREFIX, Writer
+
+from .lab import PATH, Lab, Member, eventually, formed
+from .versions import spec_for
+
+#: The text of each section of the page, by its title.
+SECTIONS = dict(
+    section.split("\n", 1) for section in (ROOT / "docs/recovery.md").read_text().split("\n## ")[1:]
+)
+#: Seconds for a step that takes a few on an idle machine.
+PATIENCE = 300
+
+
+def list_commands(title: str, prompt: str = "$") -> list[str]:
+    """Return the commands that a section shows after this prompt."""
+    return re.findall(rf"^ *{re.escape(prompt)} (.*)", SECTIONS[title], re.MULTILINE)
+
+
+def format_spec(*numbers: int, prefix: str = "10.240.0.1") -> str:
+    """Return the spec of the page's examples, with three members or only with these."""
+    members = [{"name": f"demo-{n}", "address": f"{prefix}{n}"} for n in numbers or (1, 2, 3)]
+    return yaml.safe_dump({"cluster": "demo", "members": members})
+
+
+def read_old_settings(documents: Path) -> str:
+    """Return /etc/default/etcd from a member's documents."""
+    files = yaml.safe_load((documents / "user-data").read_text())["write_files"]
+    [settings] = (file["content"] for file in files if file["path"] == guest.ETCD_DEFAULTS)
+    return str(settings)
+
+
+class Site:
+    """A cluster, and the operator's directory with cluster.yaml, out and pki."""
+
+    def __init__(self, lab: Lab, folder: Path, etcd: str) -> None:
+        self.lab, self.folder, self._etcd = lab, folder, etcd
+
+    def __getitem__(self, name: str) -> Member:
+        return next(machine for machine in self.lab.members if machine.name == name)
+
+    def get_data(self, name: str) -> Path:
+        """Return a member's data directory."""
+        return self[name].folder / self[name].settings["ETCD_DATA_DIR"].lstrip("/")
+
+    def write_spec(self, spec: str) -> None:
+        (self.folder / "cluster.yaml").write_text(spec_for(self._etcd, spec))
+
+    def start(self, command: str) -> subprocess.Popen[str]:
+        """Start a shell command on the operator's machine."""
+        script = f'cd "$0"; imagegen() {{ exec {sys.executable} -u -m imagegen "$@"; }}; {command}'
+        return subprocess.Popen(
+            self.lab.operator.inside("sh", "-ec", script, str(self.folder)),
+            env={"PATH": PATH, "PYTHONPATH": str(ROOT)},
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+        )  # fmt: skip
+
+    def run(self, command: str, *, status: int = 0) -> str:
+        """Run a shell command, which must end with this exit status, and return its output."""
+        with self.start(command) as process:
+            output, _ = process.communicate()
+        assert process.returncode == status, output
+        return output
+
+    def find_hint(self, kind: str, words: str = "") -> str:
+        """Wait until `status` has a finding of this kind with these words; return its hint."""
+        problems: list[dict[str, str]] = []
+
+        def select_hints() -> list[str]:
+            return [p["hint"] for p in problems if kind in p["kind"] and words in p["hint"]]
+
+        def check() -> bool:
+            done = self.lab.imagegen("status", "cluster.yaml", "--json")
+            problems[:] = json.loads(done.stdout)["problems"]
+            print(done.stdout.partition('"problems"')[2])  # pytest shows it after a failure
+            return bool(select_hints())
+
+        eventually(check, f"a finding {kind} with {words!r}", seconds=PATIENCE)
+        return select_hints()[0]
+
+    def wait_until_healthy(self) -> None:
+        self.run(f"imagegen status cluster.yaml --wait {PATIENCE}s")
+
+    def wait_for_writes(self, count: int = 4) -> None:
+        """Wait until the running writer has got more acknowledgements."""
+        writer = Writer(max((self.folder / "lab").glob("writes-*")))
+        wanted = len(writer.writes().acknowledged) + count
+        eventually(lambda: len(writer.writes().acknowledged) >= wanted, "writes", seconds=PATIENCE)
+
+    def count_lost(self, writer: Writer, snapshot: str = "") -> int:
+        """Count the acknowledged writes that the cluster lacks, or else this snapshot file."""
+        if snapshot:
+            # A key is stored with its length before it, and the number of the next field after it.
+            content = (self.folder / snapshot).read_bytes().decode("latin-1")
+            keys = re.findall(rf"({PREFIX}\d+)\x10", content)
+        else:
+            keys = self.lab.etcdctl("get", "--prefix", PREFIX, "--keys-only").split()
+        acknowledged = {f"{PREFIX}{number}" for number in writer.writes().acknowledged}
+        assert acknowledged
+        return len(acknowledged - set(keys))
+
+    def replace(self, command: str, name: str) -> str:
+        """Run a command that waits for a member's new machine, and boot that meanwhile."""
+        with self.start(command) as process:
+            assert process.stdout
+            output = ""
+            while "\nwrote " not in output and (line := process.stdout.readline()):
+                output += line
+            try:
+                assert "\nwrote " in output, output
+                self.lab.new_machine(name).boot()
+                output += process.communicate()[0]
+            finally:
+                process.kill()
+        assert process.returncode == 0, output
+        return output
+
+    def rescue(self, command: str) -> str:
+        """Run `snapshot rescue` and the steps that it prints. Return the output of the script."""
+        *_, file, _, name = command.split()
+        [script] = re.findall(r"^wrote (\S+);", self.run(command), re.MULTILINE)
+        programs = Path(require_program(f"etcd-{self._etcd}")).resolve().parent
+        shell = f'hostname {name}; PATH={programs}:$PATH TMPDIR=/var/lib sh "$0"'
+        arguments = ("unshare", "--uts", "sh", "-c", shell, str(self.folder / script))
+        done = self[name].run(*arguments, timeout=PATIENCE)
+        assert done.returncode == 0, done.stdout + done.stderr
+        [path] = re.findall(r"wrote /(\S+) with revision", done.stdout)
+        shutil.move(self[name].folder / path, self.folder / file)
+        return done.stdout
+
+    def rescue_all(self, command: str) -> str:
+        """Run a command for demo-1 with each member. Return the file with the highest revision."""
+        revisions = {
+            f"{machine.name}.db": self.rescue(command.replace("demo-1", machine.name)).split()[-1]
+            for machine in self.lab.members
+        }
+        return max(revisions, key=lambda file: int(revisions[file]))
+
+    def restore(self, file: str) -> None:
+        """Follow "Restore a snapshot" from its second step."""
+        [command] = list_commands("Restore a snapshot")
+        self.run(command.replace("demo.db", file))
+        self.boot_new_machines(file)
+
+    def boot_new_machines(self, file: str) -> None:
+        """Boot a new machine for each member of the last build, with this snapshot."""
+        manifest = json.loads((self.folder / "out/demo/manifest.json").read_text())
+        self.lab.members = [self.lab.new_machine(entry["name"]) for entry in manifest["members"]]
+        for machine in self.lab.members:
+            snapshot = machine.folder / guest.SNAPSHOT.lstrip("/")
+            snapshot.parent.mkdir(parents=True)
+            shutil.copy(self.folder / file, snapshot)
+            (machine.folder / "var/lib/etcd").mkdir(mode=0o700)
+        for machine, check in [(machine, machine.start_check()) for machine in self.lab.members]:
+            assert check.wait(PATIENCE) == 0, machine.result
+            machine.start()
+        self.wait_until_healthy()
+
+    def restore_backups(self) -> None:
+        """Kill all members, and give each the data in the folder with its name."""
+        for machine in self.lab.members:
+            machine.kill()
+        for machine in self.lab.members:
+            shutil.rmtree(machine.folder / "var/lib/etcd")
+            shutil.move(self.folder / machine.name, machine.folder / "var/lib/etcd")
+
+
+@contextmanager
+def site_of(etcd: str, folder: Path, spec: str = format_spec()) -> Iterator[Site]:
+    """Form the cluster of the page's examples."""
+    with formed(spec, etcd, folder) as lab:
+        yield Site(lab, folder, etcd)
