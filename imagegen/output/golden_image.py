@@ -75,6 +75,6 @@ def export_packer_files(directory: Path) -> list[Path]:
     files = {
         str(path.relative_to(source)): path.read_bytes()
         for path in sorted(source.rglob("*"))
-        if path.suffix in (".hcl", ".sh", ".md")
+        if path.suffix in (".hcl", ".sh", ".py", ".md")
     }
     return export_files(files, directory)

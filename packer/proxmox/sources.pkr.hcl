@@ -8,6 +8,7 @@ source "proxmox-clone" "etcd" {
   token                    = var.proxmox_token
   insecure_skip_tls_verify = var.insecure_skip_tls_verify
   node                     = var.node
+  task_timeout             = var.task_timeout
 
   clone_vm             = var.clone_vm
   full_clone           = true

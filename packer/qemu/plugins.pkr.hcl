@@ -1,5 +1,5 @@
-# With Packer 1.7 and newer, `packer init .` downloads the plugin. Packer 1.6 contains the builder
-# and does not support required_plugins: delete this file to use it.
+# `packer init .` downloads the plugin. Packer 1.9.5 and older contain the builder: delete this file
+# to use it without a download.
 packer {
   required_version = ">= 1.9.0"
 

@@ -6,8 +6,10 @@
 # ETCD_TARBALL    file name of an upstream release on the build seed's CD
 # ETCD_SHA256     digest of ETCD_TARBALL, required with it
 # EXTRA_PACKAGES  additional packages for apt-get
+# APT_TIMEOUT     seconds to wait for a lock of APT or dpkg; default 1800
 set -eu
-export DEBIAN_FRONTEND=noninteractive
+# LC_ALL, because run_apt reads error messages.
+export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 
 fail() {
     echo "install-etcd.sh: $1" >&2
@@ -18,15 +20,33 @@ if [ -n "$ETCD_TARBALL" ] && [ -z "$ETCD_SHA256" ]; then
     fail "etcd_tarball needs etcd_sha256"
 fi
 
-# Prevent Debian's package from starting etcd, which must never run in a golden image.
-printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
-chmod 755 /usr/sbin/policy-rc.d
-trap 'rm -f /usr/sbin/policy-rc.d' EXIT
+# Run a command again while another program holds a lock. APT's own DPkg::Lock::Timeout does not
+# apply to `apt-get update`, to downloads or to apt-mark.
+run_apt() {
+    deadline=$(($(date +%s) + ${APT_TIMEOUT:-1800}))
+    announced=
+    until output=$("$@" 2>&1); do
+        lock=$(printf '%s\n' "$output" | grep -m 1 -E 'Could not get lock|locked by another') || {
+            printf '%s\n' "$output" >&2
+            exit 1
+        }
+        [ "$(date +%s)" -lt "$deadline" ] ||
+            fail "stop the program that holds this lock in prepare_scripts: $lock"
+        [ -n "$announced" ] || echo "install-etcd.sh: waiting: $lock"
+        announced=yes
+        sleep 2
+    done
+    [ -z "$output" ] || printf '%s\n' "$output"
+}
 
 install_packages() {
-    apt-get --quiet --quiet --option Acquire::Languages=none update
+    # Prevent Debian's package from starting etcd, which must never run in a golden image.
+    printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
+    chmod 755 /usr/sbin/policy-rc.d
+    trap 'rm -f /usr/sbin/policy-rc.d' EXIT
+    run_apt apt-get --quiet --quiet --option Acquire::Languages=none update
     # shellcheck disable=SC2086  # lists of names
-    apt-get --quiet --quiet --yes --no-install-recommends install $1
+    run_apt apt-get --quiet --quiet --yes --no-install-recommends install $1
 }
 
 install_release() {
@@ -66,7 +86,7 @@ if [ -n "$ETCD_TARBALL" ]; then
 else
     install_packages "$ETCD_PACKAGES $EXTRA_PACKAGES"
     # As in first boot: otherwise unattended upgrades restart etcd on all members.
-    apt-mark hold etcd-server >/dev/null
+    run_apt apt-mark hold etcd-server
     # With --root, systemctl only changes links and does not reload all units.
     systemctl --quiet --root=/ disable etcd.service
     source="package $(dpkg-query --show --showformat '${Package} ${Version}' etcd-server)"

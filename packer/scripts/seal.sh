@@ -1,26 +1,34 @@
 #!/bin/sh
 # Remove the machine's identity and all traces of the build, except the build user, which
-# shutdown_command removes last.
+# shutdown_command removes last. seed_overrides.py must be in the same directory.
 #
 # SEED_LABEL      if set, the image accepts only seeds with this disk label
 set -eu
-root=
 
-# List cloud-init settings that override a seed: a network configuration in the image, or a list of
-# datasources without NoCloud. Installers and clouds leave such files.
-list_overrides() {
-    for file in "$root"/etc/cloud/cloud.cfg.d/*.cfg; do
-        [ -f "$file" ] || continue
-        if grep -qE "^[{ ]*[\"']?network[\"']?[[:space:]]*:" "$file" ||
-            { grep -q "^datasource_list" "$file" && ! grep -q NoCloud "$file"; }; then
-            echo "$file"
-        fi
-    done
+# Leave the logs on the disk empty, whatever programs write until the machine is off.
+empty_logs() {
+    # journald keeps its directory open, and creates new files there.
+    journalctl --relinquish-var
+    # A program that opens a log from now on writes to memory. verify.sh checks this second mount.
+    disk=/run/imagegen/logs
+    if ! mountpoint --quiet "$disk"; then
+        mkdir -p "$disk"
+        mount --rbind --make-rprivate /var/log "$disk"
+        mount --types tmpfs --options mode=755 imagegen-logs /var/log
+        cp --archive --attributes-only "$disk/." /var/log
+    fi
+    rm -rf "$disk"/journal/*
+    find "$disk" -type f \( -name '*.gz' -o -name '*.[0-9]' \) -delete
+    # A program that has a log open, such as rsyslog, continues to write to the replaced file.
+    find "$disk" -type f -exec sh -euc '
+        for log; do
+            cp --archive --attributes-only "$log" "$0" && mv "$0" "$log"
+        done' "$disk/.empty" {} +
 }
 
+python3 "$(dirname "$0")/seed_overrides.py" remove /
 cloud-init clean --logs --machine-id
-rm -rf /var/lib/cloud/* /etc/cloud/cloud-init.disabled
-list_overrides | while IFS= read -r file; do rm -f "$file"; done
+rm -rf /var/lib/cloud/*
 if [ -n "${SEED_LABEL:-}" ]; then
     # With a single datasource, ds-identify does not search for a disk labelled cidata either.
     cat >/etc/cloud/cloud.cfg.d/95-imagegen-seed.cfg <<CFG
@@ -41,17 +49,17 @@ rm -f /var/lib/dbus/machine-id /var/lib/systemd/random-seed /var/lib/systemd/cre
 rm -f /etc/ssh/ssh_host_*
 rm -f /etc/hostname
 
+# Revert the proxy and the mirrors of configure-apt.sh.
+rm -f /etc/apt/apt.conf.d/zz-imagegen-build
+[ ! -d /var/lib/imagegen/apt ] || cp --recursive /var/lib/imagegen/apt/. /etc/apt
+# Not `apt-get clean`, which fails if another program holds APT's lock.
+rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin
+rm -f /var/cache/apt/archives/*.deb /var/cache/apt/archives/partial/*
+
 rm -rf /var/lib/etcd/* /var/lib/etcd/.[!.]*
 rm -rf /var/lib/imagegen /etc/etcd /etc/imagegen
-
-apt-get clean
-rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin
 rm -f /root/.*_history /root/.ssh/authorized_keys
 
-# Otherwise journald writes to /var/log during the shutdown.
-journalctl --relinquish-var
-rm -rf /var/log/journal/*
-find /var/log -type f -exec truncate --size 0 {} +
-find /var/log -type f \( -name '*.gz' -o -name '*.[0-9]' \) -delete
+empty_logs
 rm -rf /tmp/* /var/tmp/*
 sync

@@ -115,3 +115,50 @@ variable "seed_label" {
   default     = ""
   description = "Disk label that the image accepts for seeds instead of cidata; same as install.seed_label in the spec."
 }
+
+# --- package sources during the build ---
+
+variable "apt_proxy" {
+  type        = string
+  default     = ""
+  sensitive   = true
+  description = "HTTP proxy for APT."
+}
+
+variable "apt_mirror" {
+  type        = string
+  default     = ""
+  description = "Mirror of the distribution."
+}
+
+variable "apt_security_mirror" {
+  type        = string
+  default     = ""
+  description = "Mirror of the distribution's security updates."
+}
+
+# --- your own changes ---
+
+variable "prepare_scripts" {
+  type        = list(string)
+  default     = []
+  description = "Scripts to run as root before the base image is checked and etcd is installed."
+}
+
+variable "extra_scripts" {
+  type        = list(string)
+  default     = []
+  description = "Scripts to run as root after etcd is installed, before the image is sealed."
+}
+
+variable "keep_users" {
+  type        = string
+  default     = ""
+  description = "Users that the image may contain, separated by spaces."
+}
+
+variable "keep_keys" {
+  type        = string
+  default     = ""
+  description = "Paths of private keys that the image may contain, separated by spaces."
+}

@@ -116,7 +116,7 @@ def test_cloud_init_accepts_the_seed(tmp_path: Path, version: str) -> None:
 
 @pytest.fixture(scope="module")
 def exported(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return the exported folder for Packer 1.6: without plugin files, and with a seed."""
+    """Return the exported folder for Packer 1.9.5: without plugin files, and with seeds."""
     folder = tmp_path_factory.mktemp("packer")
     export_packer_files(folder)
     for name in FOLDERS:
@@ -125,9 +125,11 @@ def exported(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def run_packer(*arguments: str, cwd: Path) -> subprocess.CompletedProcess[str]:
+def run_packer(
+    *arguments: str, cwd: Path, program: str = "packer"
+) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [require_program("packer"), *arguments],
+        [require_program(program), *arguments],
         cwd=cwd, capture_output=True, text=True, timeout=120, check=False,
         env={**os.environ, "CHECKPOINT_DISABLE": "1"},
     )  # fmt: skip
@@ -156,10 +158,12 @@ def test_a_failed_export_leaves_no_files(tmp_path: Path) -> None:
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == [tmp_path / "scripts"]
 
 
-def test_format() -> None:
-    for name in FOLDERS:
-        done = run_packer("fmt", "-check", "-diff", ".", cwd=PACKER / name)
-        assert done.returncode == 0, done.stdout
+@pytest.mark.parametrize("folder", FOLDERS)
+@pytest.mark.parametrize("command", ["fmt -check -diff", "validate -syntax-only"])
+def test_a_recent_packer_accepts_format_and_syntax(folder: str, command: str) -> None:
+    """More checks would need the plugins."""
+    done = run_packer(*command.split(), ".", cwd=PACKER / folder, program="packer-1.15")
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("tcg", [False, True])
@@ -216,6 +220,52 @@ def test_every_file_parses(path: Path) -> None:
     assert pygohcl.loads(path.read_text())
 
 
+@pytest.mark.parametrize("variable", ["prepare_scripts", "extra_scripts"])
+def test_packer_looks_for_the_scripts_of_the_user(exported: Path, tmp_path: Path, variable: str):
+    script = tmp_path / "site.sh"
+    command = (
+        "validate", "-var-file=debian-13.pkrvars.hcl", "-var=base_image_checksum=none",
+        f'-var={variable}=["{script}"]', ".",
+    )  # fmt: skip
+    assert str(script) in run_packer(*command, cwd=exported / "qemu").stdout
+    script.touch()
+    assert run_packer(*command, cwd=exported / "qemu").returncode == 0
+
+
+def read_provisioners(folder: str) -> list[str]:
+    """Return the lines of the provisioners that all builders have."""
+    text = (PACKER / folder / "build.pkr.hcl").read_text()
+    shared = text[text.index("  provisioner") : text.index("\n  }\n", text.index("concat("))]
+    return [line for line in shared.splitlines() if not re.search("#\\s|SEED_DATASOURCES", line)]
+
+
+def test_all_builders_run_the_same_steps() -> None:
+    assert read_provisioners("qemu") == read_provisioners("proxmox") == read_provisioners("vsphere")
+    steps = re.findall(r"[\w-]+(?=\.sh)|\w+_scripts", "".join(read_provisioners("qemu")))
+    assert steps == [
+        *("wait-for-cloud-init", "configure-apt", "prepare_scripts", "check-base-image"),
+        *("install-etcd", "extra_scripts", "seal", "verify"),
+    ]
+
+
+@pytest.mark.parametrize("folder", FOLDERS)
+def test_variables_are_declared_and_used(folder: str) -> None:
+    """Packer cannot check this for a builder whose plugin is missing."""
+    text = "".join(path.read_text() for path in (PACKER / folder).glob("*.pkr.hcl"))
+    declared = re.findall(r'^variable "(\w+)"', text, re.MULTILINE)
+    assert set(declared) == set(re.findall(r"\bvar\.(\w+)", text))
+
+
+def test_proxmox_has_time_to_clone_a_template() -> None:
+    """The plugin's own limit is one minute."""
+    import pygohcl
+
+    sources = (PACKER / "proxmox/sources.pkr.hcl").read_text()
+    variables = pygohcl.loads((PACKER / "proxmox/variables.pkr.hcl").read_text())["variable"]
+    assert re.search(r"task_timeout += var.task_timeout", sources)
+    assert int(variables["task_timeout"]["default"].removesuffix("m")) >= 10
+
+
 def test_every_variable_is_in_the_readme() -> None:
     readme = (PACKER / "README.md").read_text()
     for name in FOLDERS:
@@ -233,130 +283,3 @@ def test_shellcheck(script: Path) -> None:
         [require_program("shellcheck"), script], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout
-
-
-KEY = "-----BEGIN OPENSSH PRIVATE KEY-----\nb3BlbnNzaA==\n"
-# Files that a build may leave, and how verify.sh describes them.
-LEFTOVERS = {
-    "etc/machine-id": ("0123456789abcdef0123456789abcdef\n", "machine-id"),
-    "var/lib/systemd/random-seed": ("seed", "machine identity"),
-    "etc/hostname": ("imagegen-build\n", "machine identity"),
-    "etc/ssh/ssh_host_ed25519_key.pub": ("ssh-ed25519 AAAA\n", "SSH host key"),
-    "etc/netplan/50-cloud-init.yaml": ("network: {}\n", "network state"),
-    "etc/network/interfaces.d/50-cloud-init": ("auto ens3\n", "network state"),
-    "var/lib/dhcp/dhclient.ens3.leases": ("lease {}\n", "network state"),
-    "var/lib/cloud/data/instance-id": ("imagegen-build-1\n", "cloud-init state"),
-    "etc/cloud/cloud-init.disabled": ("", "cloud-init is disabled"),
-    "etc/cloud/cloud.cfg.d/90-installer-network.cfg": (
-        "network:\n  version: 2\n",
-        "overrides the seed",
-    ),
-    "etc/cloud/cloud.cfg.d/99-disable-network-config.cfg": (
-        "network: {config: disabled}\n",
-        "overrides the seed",
-    ),
-    "etc/cloud/cloud.cfg.d/99-installer.cfg": ("datasource_list: [None]\n", "overrides the seed"),
-    "etc/cloud/cloud.cfg.d/99-json.cfg": (
-        '{"network": {"config": "disabled"}}\n',
-        "overrides the seed",
-    ),
-    "etc/default/grub.d/50-own.cfg": (
-        'GRUB_CMDLINE_LINUX="network-config=disabled"\n',
-        "kernel options",
-    ),
-    "var/lib/etcd/default/member/wal/0.wal": ("", "etcd data"),
-    "etc/etcd/ca.pem": ("", "a member's file"),
-    "etc/systemd/system/multi-user.target.wants/etcd.service": ("", "etcd is enabled"),
-    "var/log/journal/0123/system.journal": ("", "journal"),
-    "var/log/auth.log": ("sudo\n", "log"),
-    "var/lib/apt/lists/main_Packages": ("", "package list"),
-    "home/packer/.profile": ("", "home"),
-    "root/.ssh/authorized_keys": ("ssh-ed25519 AAAA\n", "SSH login"),
-    "etc/sudoers.d/90-cloud-init-users": ("packer ALL=(ALL) ALL\n", "permission of the build user"),
-    "srv/old-key.pem": (KEY, "private key"),
-}
-
-
-@pytest.fixture
-def image(tmp_path: Path) -> Path:
-    """Return the root directory of a clean image."""
-    root = tmp_path / "root"
-    files = {
-        "etc/machine-id": "",
-        "etc/passwd": "root:x:0:0::/root:/bin/bash\nnobody:x:65534:65534::/:/bin/false\n",
-        "etc/imagegen-image.json": '{"etcd": "3.5.16"}\n',
-        "var/log/dpkg.log": "",
-        "home/.keep": "",
-        "etc/cloud/cloud.cfg.d/90_dpkg.cfg": "datasource_list: [ NoCloud, ConfigDrive, None ]\n",
-        "etc/default/grub": 'GRUB_CMDLINE_LINUX="console=ttyS0"\n',
-    }
-    for name, text in files.items():
-        write_file(root / name, text)
-    write_file(root / "usr/bin/etcd", "")
-    (root / "usr/bin/etcd").chmod(0o755)
-    return root
-
-
-def write_file(path: Path, text: str) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(text)
-
-
-def run_verify(root: Path, **environment: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        ["sh", PACKER / "scripts/verify.sh", root],
-        capture_output=True, text=True, check=False, env={**os.environ, **environment},
-    )  # fmt: skip
-
-
-def test_verify_accepts_a_clean_image(image: Path) -> None:
-    done = run_verify(image)
-    assert done.returncode == 0, done.stderr
-
-
-@pytest.mark.parametrize("leftover", LEFTOVERS)
-def test_verify_reports_a_leftover_file(image: Path, leftover: str) -> None:
-    """Each file is reported with its path and kind."""
-    text, kind = LEFTOVERS[leftover]
-    write_file(image / leftover, text)
-    done = run_verify(image)
-    assert done.returncode == 1
-    assert kind in done.stderr
-    # A folder that must be empty is reported with its first entry.
-    assert leftover.split("/")[1] in done.stderr
-    assert "1 problems" in done.stderr
-
-
-def test_verify_reports_all_problems_at_once(image: Path) -> None:
-    for leftover, (text, _) in LEFTOVERS.items():
-        write_file(image / leftover, text)
-    with (image / "etc/passwd").open("a") as passwd:
-        passwd.write("packer:x:1000:1000::/home/packer:/bin/bash\n")
-    (image / "usr/bin/etcd").unlink()
-    (image / "etc/imagegen-image.json").unlink()
-    stderr = run_verify(image).stderr
-    assert f"{len(LEFTOVERS) + 3} problems" in stderr
-    assert "user: packer" in stderr
-    assert "etcd is missing" in stderr
-
-
-def test_verify_accepts_the_build_user_during_the_build(image: Path) -> None:
-    write_file(image / "home/packer/.profile", "")
-    write_file(image / "etc/sudoers.d/90-cloud-init-users", "packer ALL=(ALL) ALL\n")
-    with (image / "etc/passwd").open("a") as passwd:
-        passwd.write("packer:x:1000:1000::/home/packer:/bin/bash\n")
-    assert run_verify(image, BUILD_USER="packer").returncode == 0
-    assert run_verify(image).returncode == 1
-    assert run_verify(image, BUILD_USER="other").returncode == 1
-
-
-def test_seal_removes_what_verify_reports() -> None:
-    """seal.sh removes everything that verify.sh reports."""
-    seal = (PACKER / "scripts/seal.sh").read_text()
-    overriding_files = seal[seal.index("list_overrides() {") : seal.index("\n}\n")]
-    assert overriding_files in (PACKER / "scripts/verify.sh").read_text()
-    removed_at_shutdown = {"home/packer/.profile", "etc/sudoers.d/90-cloud-init-users"}
-    only_reported = {"srv/old-key.pem", "etc/default/grub.d/50-own.cfg"}
-    for leftover in LEFTOVERS.keys() - removed_at_shutdown - only_reported:
-        parts = leftover.split("/")
-        assert any("/" + "/".join(parts[:n]) in seal for n in range(2, len(parts) + 1)), leftover

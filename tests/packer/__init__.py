@@ -1,0 +1,1 @@
+"""The scripts in packer/scripts, tested without a virtual machine."""

@@ -1,0 +1,58 @@
+"""packer/scripts/seal.sh, run in a system of its own."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.packer.images import create_system, run_in_system, write_files
+from tests.packer.leftovers import LEFTOVERS
+
+SEAL_AND_VERIFY = "/scripts/seal.sh; /scripts/verify.sh"
+
+
+@pytest.fixture
+def system(tmp_path: Path) -> Path:
+    return create_system(tmp_path)
+
+
+def test_seal_removes_what_verify_reports(system: Path) -> None:
+    # The shutdown removes the build user, and only the user can decide about a key. systemctl
+    # disables etcd during its installation.
+    not_removed = ("home", "permission of the build user", "private key", "etcd is enabled")
+    files = {name: text for name, (text, kind) in LEFTOVERS.items() if kind not in not_removed}
+    write_files(system, files)
+    done = run_in_system(system, SEAL_AND_VERIFY)
+    assert done.returncode == 0, done.stderr
+    assert "removed from /etc/cloud/cloud.cfg.d/99-installer.cfg" in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        pytest.param("exec 3>>/var/log/auth.log", "echo sudo >&3", id="keeps it open, as rsyslog"),
+        pytest.param(":", "echo sudo >>/var/log/auth.log", id="opens it for each line, as sudo"),
+        pytest.param(":", "echo start >/var/log/apt/new.log", id="creates it"),
+        pytest.param("/scripts/seal.sh", "echo sudo >>/var/log/auth.log", id="sealed twice"),
+    ],
+)
+def test_logs_stay_empty_if_a_program_writes_later(system: Path, before: str, after: str) -> None:
+    write_files(system / "var/log", {"auth.log": "login\n", "syslog.2.gz": "old"})
+    (system / "var/log/auth.log").chmod(0o640)
+    done = run_in_system(system, f"{before}; /scripts/seal.sh; {after}; /scripts/verify.sh")
+    assert done.returncode == 0, done.stderr
+    logs = {path.name: path.read_text() for path in system.glob("var/log/**/*") if path.is_file()}
+    assert logs == {"auth.log": "", "dpkg.log": ""}
+    assert (system / "var/log/auth.log").stat().st_mode & 0o777 == 0o640
+
+
+def test_verify_checks_the_logs_on_the_disk(system: Path) -> None:
+    commands = "/scripts/seal.sh; echo x >/run/imagegen/logs/dpkg.log; /scripts/verify.sh"
+    assert "log: /var/log/dpkg.log" in run_in_system(system, commands).stderr
+
+
+def test_the_seed_label_is_not_an_override(system: Path) -> None:
+    done = run_in_system(system, f"export SEED_LABEL=etcd-seed; {SEAL_AND_VERIFY}")
+    assert done.returncode == 0, done.stderr
+    assert "etcd-seed" in (system / "etc/cloud/cloud.cfg.d/95-imagegen-seed.cfg").read_text()
