@@ -1,52 +1,81 @@
-"""Build golden images with packer/qemu, and start members from them."""
+"""Build golden images with packer/qemu, and start members from them through their bootloader."""
 
 import hashlib
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from imagegen.lab.debian_image import find_mirror
 from imagegen.media.nocloud import build_seed
 
 from . import drill
+from .cloud_image import add_packages, build_cloud_image, run_on_disk
 from .drill import require
 from .host import BootError, TimedOutError, install_packages, run, wait_for
-from .image import Image
+from .image import Image, get_cache_directory
 from .install import release_archive
 from .machine import CRASH
+from .network import WebServer
 from .site import Site, example, imagegen
 
-# Debian 13 does not package packer: there it has to be on PATH.
 PACKAGES = ("openssh-client", "xorriso")
-BUILD_TIME = 1200.0
+OLDEST_PACKER = (1, 9, 5)
+BUILD_TIME = 2400.0
 PREINSTALLED = {"mode": "preinstalled", "minimum_version": "3.4"}
+
+#: The remedy that the check of the base image names for the package ssl-cert.
+PREPARE_SCRIPT = """#!/bin/sh -e
+rm /etc/ssl/private/ssl-cert-snakeoil.key
+"""
+#: Each of the first three changes keeps members from starting unless seal.sh removes it.
+EXTRA_SCRIPT = """#!/bin/bash -e
+printf '%s\\n' 'network: {config: disabled}' 'system_info: {network: {renderers: [netplan]}}' \\
+    >/etc/cloud/cloud.cfg.d/80-site.cfg
+echo 'datasource: VMware' >/etc/cloud/ds-identify.cfg
+sed -i '/^\\s*linux\\s/ s/$/ ci.ds=OVF/' /boot/grub/grub.cfg
+# sudo opens this log for each command, while rsyslog keeps its logs open.
+echo 'Defaults logfile=/var/log/sudo.log' >/etc/sudoers.d/log
+[[ -s /var/log/auth.log && $(systemctl is-active rsyslog) == active ]]
+[[ $(systemctl is-active apt-daily-upgrade.timer) == inactive ]]
+"""
 
 
 def golden(site: Site) -> str:
-    """Form a cluster of three members from a golden image, without a package source."""
-    _install_packer()
-    with site.cluster(site.build("plain", example(3))) as cluster:
-        plain = drill.form(cluster, seed=0, stagger=0)
-    image = bake(site)
-    spec = example(3, install=PREINSTALLED)
-    site.source.switch_off()
-    try:
-        with _boot_from(site, image).cluster(site.build("golden", spec)) as cluster:
-            baked = drill.form(cluster, seed=0, stagger=0)
-            machines = {member.sh("cat /etc/machine-id") for member in cluster.members}
-            keys = {member.sh("cat /etc/ssh/ssh_host_*.pub") for member in cluster.members}
-            require(len(machines) == len(keys) == 3, "members share what the image should not have")
-            record = json.loads(cluster.members[0].sh("cat /etc/imagegen-image.json"))
-    finally:
-        site.source.switch_on()
-    seconds = (
-        f"{max(f.healthy for f in plain):.0f} s plain, {max(f.healthy for f in baked):.0f} s golden"
+    """Form a cluster of three members from a golden image, without a package source.
+
+    The base image has rsyslog, a private key and settings that override a seed.
+    """
+    version = _require_packer()
+    base = add_packages(_build_base_image(site), ("rsyslog", "ssl-cert"))
+    prepare, extra = site.work / "prepare.sh", site.work / "extra.sh"
+    prepare.write_text(PREPARE_SCRIPT)
+    extra.write_text(EXTRA_SCRIPT)
+    started = time.monotonic()
+    image = bake(site, base, prepare_scripts=[str(prepare)], extra_scripts=[str(extra)])
+    build_seconds = time.monotonic() - started
+    output = site.build("golden", example(3, install=PREINSTALLED))
+    with _without_package_source(site), replace(site, image=image).cluster(output) as cluster:
+        figures = drill.form(cluster, seed=0, stagger=0)
+        machines = {member.sh("cat /etc/machine-id") for member in cluster.members}
+        keys = {member.sh("cat /etc/ssh/ssh_host_*.pub") for member in cluster.members}
+        require(len(machines) == len(keys) == 3, "members share what the image should not have")
+        member = cluster.members[0]
+        member.sh("grep renderers /etc/cloud/cloud.cfg.d/80-site.cfg")
+        member.sh("systemctl is-active apt-daily-upgrade.timer && test -s /var/log/syslog")
+        record = json.loads(member.sh("cat /etc/imagegen-image.json"))
+    return (
+        f"Packer {version} built an image with etcd {record['etcd']} in {build_seconds:.0f} s;"
+        f" last of three healthy after {max(member.healthy for member in figures):.0f} s"
     )
-    return f"etcd {record['etcd']}; last of three healthy after {seconds}"
 
 
 def golden_release(site: Site) -> str:
@@ -55,16 +84,18 @@ def golden_release(site: Site) -> str:
     On Debian 12, the image accepts only seeds with its own label, and ignores another one in the
     machine. Debian 13's cloud-init does the same, but reports this setting as deprecated.
     """
-    _install_packer()
+    _require_packer()
     tarball = release_archive(site)
     digest = hashlib.sha256(tarball.read_bytes()).hexdigest()
     label = {"seed_label": "etcd-seed"} if site.image.release.codename == "bookworm" else {}
-    image = bake(site, etcd_tarball=str(tarball), etcd_sha256=digest, **label)
+    image = bake(
+        site, _build_base_image(site), etcd_tarball=str(tarball), etcd_sha256=digest, **label
+    )
     spec = example(1, install=PREINSTALLED | label)
     foreign = site.work / "foreign.iso"
     documents = {"user-data": b"#cloud-config\n", "meta-data": b"local-hostname: foreign\n"}
     foreign.write_bytes(build_seed(documents, when=datetime.now(UTC)))
-    with _boot_from(site, image).cluster(site.build("golden-release", spec)) as cluster:
+    with replace(site, image=image).cluster(site.build("golden-release", spec)) as cluster:
         (member,) = cluster.members
         if label:
             member.machine.extra = foreign
@@ -78,69 +109,74 @@ def golden_release(site: Site) -> str:
     return f"etcd {record['etcd']} from {tarball.name}, healthy after {figures.healthy:.0f} s"
 
 
-def _install_packer() -> None:
-    install_packages(PACKAGES if shutil.which("packer") else (*PACKAGES, "packer"))
+def _require_packer() -> str:
+    """Install what Packer needs, and return its version."""
+    install_packages(PACKAGES)
+    require(shutil.which("packer"), "packer is not on PATH: see .ci/tools")
+    printed = run("env", "CHECKPOINT_DISABLE=1", "packer", "version")
+    version: str = re.findall(r"\d+\.\d+\.\d+", printed)[0]
+    is_supported = tuple(map(int, version.split("."))) >= OLDEST_PACKER
+    require(is_supported, f"Packer {version} is too old: see .ci/tools")
+    return version
 
 
-def _boot_from(site: Site, image: Image) -> Site:
-    return replace(site, image=image)
+def _build_base_image(site: Site) -> Image:
+    return build_cloud_image(site.image.release, find_mirror(), get_cache_directory())
 
 
-def bake(site: Site, **variables: object) -> Image:
+@contextmanager
+def _without_package_source(site: Site) -> Iterator[None]:
+    site.source.switch_off()
+    try:
+        yield
+    finally:
+        site.source.switch_on()
+
+
+def bake(site: Site, base: Image, **variables: object) -> Image:
     """Build an image as in packer/README.md, and check its content."""
-    work = site.work / f"bake-{len(variables)}"
+    work = site.work / f"bake-{len(list(site.work.glob('bake-*')))}"
     imagegen("packer", "export", str(work / "packer"))
     folder = work / "packer/qemu"
     imagegen("packer", "seed", str(folder / "seed"))
-    # Debian's packer 1.6 contains the builder and does not support plugins.
+    # Use the builder that Packer contains or has installed, because the LAN has no internet access.
     (folder / "plugins.pkr.hcl").unlink()
     console = work / "console.log"
     console.touch()
-    kind = site.image.release.architecture
+    architecture = base.release.architecture
     variables |= {
         "image_name": "golden",
-        "base_image": str(site.image.disk),
+        "base_image": str(base.disk),
         "base_image_checksum": "none",
         "disk_size": "4G",
-        "accelerator": kind.accelerator,
-        "ssh_timeout": "15m",
-        # The base disk has no bootloader, like all disks of this suite.
-        "qemuargs": [
-            ["-cpu", kind.cpu],
-            ["-kernel", str(site.image.kernel)],
-            ["-initrd", str(site.image.initrd)],
-            ["-append", kind.kernel_arguments],
-            ["-serial", f"file:{console}"],
-        ],
+        "accelerator": architecture.accelerator,
+        "qemuargs": [["-cpu", architecture.cpu], ["-serial", f"file:{console}"]],
     }
     (folder / "test.pkrvars.json").write_text(json.dumps(variables))
-    _run_packer(site, folder, console)
+    with _without_package_source(site), WebServer(site.network, base.packages, work / "apt.log"):
+        _run_packer(site, folder, console)
     output = folder / "output"
-    run("sh", "-c", f"cd {output} && sha256sum --check golden.sha256")
+    run("env", f"--chdir={output}", "sha256sum", "--check", "golden.sha256")
     manifest = json.loads((output / "manifest.json").read_text())
     require(manifest["builds"][-1]["files"], f"the manifest names no file: {manifest}")
 
-    image = replace(site.image, path=work / "image")
-    image.path.mkdir()
-    run("qemu-img", "convert", "-O", "raw", str(output / "golden.qcow2"), str(image.disk))
-    shutil.copy(site.image.kernel, image.kernel)
-    shutil.copy(site.image.initrd, image.initrd)
-    root = work / "root"
-    root.mkdir()
-    run("debugfs", "-R", f"rdump / {root}", str(image.disk), timeout=300)
-    run("sh", str(work / "packer/scripts/verify.sh"), str(root), timeout=300)
-    shutil.rmtree(root)
+    image = replace(base, path=work / "image")
+    # The scripts are then at /mnt for run_on_disk.
+    shutil.copytree(work / "packer/scripts", image.packages)
+    run("qemu-img", "convert", "-O", "raw", f"{output}/golden.qcow2", str(image.disk), timeout=600)
+    # Check again after the shutdown, which must not have written to any log.
+    run_on_disk(image, "sh /mnt/verify.sh")
+    logs = run_on_disk(image, "find /var/log -type f -size +0")
+    require(not logs.strip(), f"logs are not empty: {logs}")
     return image
 
 
 def _run_packer(site: Site, folder: Path, console: Path) -> None:
-    """Run `packer build` on the LAN with the package source, and stop it after a crash."""
+    """Run `packer build` on the LAN, and stop it after a crash."""
     log = folder / "packer.log"
     packer = site.network.spawn(
-        *("env", "CHECKPOINT_DISABLE=1", f"PACKER_CACHE_DIR={folder}/cache"),
-        *("packer", "build", "-color=false", f"-var-file={folder}/test.pkrvars.json"),
-        *(f"-var=seed_directory={folder}/seed", f"-var=output_directory={folder}/output"),
-        str(folder),
+        *("env", f"--chdir={folder}", "CHECKPOINT_DISABLE=1", f"PACKER_CACHE_DIR={folder}/cache"),
+        *("packer", "build", "-color=false", "-timestamp-ui", "-var-file=test.pkrvars.json", "."),
         log=log,
     )
 

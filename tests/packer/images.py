@@ -73,7 +73,7 @@ def run_script(name: str, *arguments: str | Path, **env: str) -> subprocess.Comp
 
 def create_system(root: Path) -> Path:
     """Create a root directory for :func:`run_in_system`, with the scripts in /scripts."""
-    require_namespace("--map-root-user")
+    require_namespace(*_NAMESPACES)
     for program in ("ip", "apt-get", "/usr/bin/python3"):
         require_program(program)
     create_sealed_image(root)
