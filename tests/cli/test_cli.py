@@ -750,7 +750,7 @@ def test_inspect_prints_files_without_private_keys(built):
     program = "/usr/local/lib/imagegen/firstboot"
     run = Run("inspect", seed, "--show-file", program, cwd=built)
     assert run.status == 0
-    assert run.out.startswith("#!/usr/bin/python3\n# imagegen ")
+    assert run.out.startswith("#!/usr/bin/python3 -I\n# imagegen ")
     digest = hashlib.sha256(run.out.encode()).hexdigest()
     assert f"sha256 {digest}" in run.err
     answer = json.loads(Run("inspect", seed, "--show-file", program, "--json", cwd=built).out)

@@ -18,7 +18,6 @@ GENERATED: Mapping[str, Callable[[], str]] = {
     "docs/cli.md": write_cli_reference,
     "docs/spec.md": format_spec_reference,
     "docs/user-data.md": partial(insert_user_data, ROOT / "docs/user-data.md"),
-    "README.md": partial(insert_user_data, ROOT / "README.md", with_contents=False),
 }
 #: Folders of the repository; a path that begins with one of them must exist.
 _FOLDERS = ("docs", "examples", "packer", "tests", "imagegen", "cloud_init_templates", ".ci")

@@ -9,7 +9,6 @@ from imagegen.specification.first_boot import NEEDS_PROGRAM
 from tests.documents.rendered import documents
 
 _PEM = re.compile(r"-----BEGIN .*?-----END [^\n]*", re.DOTALL)
-_CONTENT = re.compile(r"content: \|\n(?:(?: {6}.*)?\n)+")
 _SHOWN = re.compile(r"(?<=```yaml\n)#cloud-config\n.*?(?=```)", re.DOTALL)
 _ROWS = re.compile(r"(?<=\| setting \| the program \|\n\|---\|---\|\n)(?:\|.*\n)*")
 
@@ -19,14 +18,9 @@ def show_user_data() -> str:
     return _PEM.sub("...", documents("icc-etcd-plain").user_data)
 
 
-def insert_user_data(page: Path, *, with_contents: bool = True) -> str:
-    """Return a page with the present user-data, and the present rows of its table.
-
-    The README shows it without the contents of files, because it has at most 120 lines.
-    """
+def insert_user_data(page: Path) -> str:
+    """Return a page with the present user-data, and the present rows of its table."""
     user_data = show_user_data()
-    if not with_contents:
-        user_data = _CONTENT.sub("content: ...\n", user_data)
     rows = "".join(f"| `{setting}` | {purpose} |\n" for setting, purpose in NEEDS_PROGRAM.items())
     text = _SHOWN.sub(lambda _: user_data, page.read_text(encoding="utf-8"))
     return _ROWS.sub(lambda _: rows, text)

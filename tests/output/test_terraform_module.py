@@ -225,6 +225,16 @@ def test_a_raised_generation_is_reported_and_can_be_restored(folder, terraform):
     assert terraform.apply() == {}
 
 
+def test_machines_stay_after_a_restore_with_the_command_of_the_page(folder, terraform):
+    """A restore in place gives the seeds new instance IDs, as a raised generation does."""
+    terraform.apply()
+    edit(folder / "cluster.yaml", "name: demo-2,", "name: demo-2, generation: 2,")
+    build(folder)
+    [command] = re.findall(r"`terraform (state .*?)`", (ROOT / "docs/restore.md").read_text())
+    terraform.run(*command.split())
+    assert apply_to_machines(terraform) == {}
+
+
 def test_a_member_that_is_built_for_another_target_is_reported(folder):
     err = build(folder, "--member", "demo-1", "--target", "nocloud-iso").err
     assert not (folder / "out/demo/terraform/demo-1.tf.json").exists()

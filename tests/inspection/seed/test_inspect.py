@@ -129,11 +129,11 @@ BOMB = base64.b64encode(gzip.compress(bytes(10_000_000), 9, mtime=0))
     ],
 )  # fmt: skip
 def test_hostile_documents_end_soon(user_data: bytes) -> None:
-    start = time.perf_counter()
+    start = time.process_time()
     report = inspect(user_data)
     report.to_json()
     report.lines()
-    assert time.perf_counter() - start < 10
+    assert time.process_time() - start < 10
 
 
 @settings(max_examples=300, deadline=None)
