@@ -21,6 +21,12 @@ from imagegen.documents.member_files import (
 )
 from imagegen.pki import pem
 
+#: The files of metrics that the timer of each section writes.
+_METRICS = {
+    "backup": ("imagegen_backup.prom",),
+    "renewal": ("imagegen_renewal.prom", "imagegen_alarms.prom"),
+}
+
 
 @frozen
 class MemberUpdate:
@@ -59,7 +65,7 @@ class MemberUpdate:
         paths = [file.path for file in list_member_files(cluster) if file.section in TIMER_SECTIONS]
         # Prometheus would raise alerts for the old metrics of a removed timer.
         removed = (section for section in TIMER_SECTIONS if not getattr(cluster.spec, section))
-        paths += (f"{guest.METRICS}/imagegen_{section}.prom" for section in removed)
+        paths += (f"{guest.METRICS}/{name}" for section in removed for name in _METRICS[section])
         return [path for path in paths if path not in kept]
 
     def may_restart(self, files: Collection[RenderedFile]) -> bool:

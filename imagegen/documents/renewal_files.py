@@ -37,6 +37,7 @@ def render_config(sources: Sources) -> str:
             for other in cluster.members
             if other != member
         ],
+        "http_url": cluster.own_http_url(member),
         "metrics": guest.METRICS,
     }
     return json.dumps(config, indent=1) + "\n"

@@ -86,9 +86,8 @@ def publish(config: dict[str, Any], state: Path) -> None:
         *list_samples(config, read_facts(state), BACKUP_CONFIG.stat().st_mtime),
         ("backup_failed", {"reason": reason}, int(bool(reason))),
     ]
-    write_metrics(
-        Path(config["metrics"], "imagegen_backup.prom"), {"cluster": config["cluster"]}, samples
-    )
+    labels = {"cluster": config["cluster"], "member": config["member"]}
+    write_metrics(Path(config["metrics"], "imagegen_backup.prom"), labels, samples)
 
 
 def read_facts(state: Path) -> dict[str, float]:

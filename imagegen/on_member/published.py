@@ -15,6 +15,7 @@ from imagegen.on_member.openssl import (
     is_key_of,
     is_signed_crl,
     is_trusted,
+    list_certificates,
     parse_date,
     read_crl_field,
     read_field,
@@ -49,6 +50,10 @@ def is_newer_certificate(new: bytes, present: Files) -> bool:
         return True
     if not read_names(old) <= read_names(new):
         raise RejectedError("names")
+    # After the renewal of a CA, the new certificate would only hide that this member's CA expires.
+    ca_expiry = max(map(read_expiry, list_certificates(read_file(present["ca"]))), default=0)
+    if ca_expiry <= read_expiry(old) < read_expiry(new):
+        raise RejectedError("ca-expires")
     return is_newer(read_expiry(old), read_expiry(new))
 
 

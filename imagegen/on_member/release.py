@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import pwd
 import shutil
+import ssl
 import tarfile
 import time
 import zlib
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any
-from urllib.request import ProxyHandler, build_opener
+from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 from imagegen.on_member.copies import copy_from_disk, hash_file
 from imagegen.on_member.errors import FailedError
@@ -74,8 +75,12 @@ def download(file: dict[str, Any], path: Path) -> str:
     # None disables the proxies of the environment.
     proxy = dict.fromkeys(("http", "https"), file["proxy"]) if file.get("proxy") else None
     problem, end = "", time.monotonic() + LONGEST
+    tls = ssl.create_default_context()
+    # The rules of curl. Since Python 3.13, the default rejects a CA from `openssl req -x509`.
+    tls.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
-        opened = build_opener(ProxyHandler(proxy)).open(file["url"], timeout=60)
+        opener = build_opener(ProxyHandler(proxy), HTTPSHandler(context=tls))
+        opened = opener.open(file["url"], timeout=60)
         with opened as answer, path.open("wb") as copy:
             while not problem and (piece := answer.read1(1 << 20)):
                 copy.write(piece)

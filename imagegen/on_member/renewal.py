@@ -1,4 +1,4 @@
-"""Install new certificates and CRLs from a web server, and report when they expire.
+"""Install new certificates and CRLs from a web server, and report expiry dates and etcd's alarms.
 
 imagegen-renewal.timer starts this program on every member, and so does each start of etcd. Members
 install certificates at random times within a day, so that a faulty publication does not reach all
@@ -12,16 +12,17 @@ import hashlib
 import json
 import os
 import random
+import ssl
 import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from http.client import HTTPException
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
 from imagegen.on_member.certificates import install_certificate, read_file
-from imagegen.on_member.connections import connect, create_client_tls, exchange
+from imagegen.on_member.connections import connect, create_client_tls, exchange, get
 from imagegen.on_member.errors import FailedError, NotYetError
 from imagegen.on_member.files import write_file
 from imagegen.on_member.metrics import Sample, write_metrics
@@ -56,6 +57,10 @@ def renew(config: dict[str, Any], state: Path) -> None:
     labels = {"cluster": config["cluster"], "member": config["member"]}
     samples += list_lifetimes(config)
     write_metrics(Path(config["metrics"], "imagegen_renewal.prom"), labels, samples)
+    # While etcd does not answer, the file keeps the last result.
+    with suppress(FailedError, NotYetError):
+        alarms = list_alarms(config["http_url"], config["own_urls"][config["http_url"]])
+        write_metrics(Path(config["metrics"], "imagegen_alarms.prom"), labels, alarms)
 
 
 def try_update(config: dict[str, Any], state: Path, name: str, present: Files) -> str:
@@ -78,9 +83,13 @@ def try_update(config: dict[str, Any], state: Path, name: str, present: Files) -
 
 
 def fetch_published(url: str) -> bytes:
-    """Download a file."""
+    """Download a file. Its content is public and signed, so the server need not be known."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname = False
+    tls.verify_mode = ssl.CERT_NONE
     try:
-        with urlopen(url, timeout=10) as response:  # noqa: S310 - the spec has checked the scheme
+        # The spec has checked the scheme.
+        with urlopen(url, timeout=10, context=tls) as response:  # noqa: S310
             content: bytes = response.read(SIZE_LIMIT)
     except (OSError, HTTPException) as problem:
         print(f"{url.rpartition('/')[2]}: {problem}")
@@ -149,16 +158,33 @@ def find_connections(config: dict[str, Any]) -> Iterator[tuple[str, Files]]:
             return
 
 
+def connect_with(url: str, files: Files) -> HTTPConnection:
+    """Connect to a member with one of this member's certificates."""
+    tls = {"own_cert": files["path"], "own_key": files["key"], "own_ca": files["ca"]}
+    return connect(url, create_client_tls(tls, "own"))
+
+
 def connects(url: str, files: Files) -> bool:
     """Tell whether a member's etcd and this machine accept each other's certificates."""
-    tls = {"own_cert": files["path"], "own_key": files["key"], "own_ca": files["ca"]}
     try:
-        with closing(connect(url, create_client_tls(tls, "own"))) as connection:
+        with closing(connect_with(url, files)) as connection:
             exchange(connection, "/version")  # with TLS 1.3, a rejection arrives with the response
     except (FailedError, NotYetError) as problem:
         print(f"{url}: {problem}")
         return False
     return True
+
+
+def list_alarms(url: str, files: Files) -> list[Sample]:
+    """Return a metric for each of etcd's alarms. etcd's own metrics do not show the active ones."""
+    health = "/health?serializable=true&exclude="
+    with closing(connect_with(url, files)) as connection:
+        statuses = {
+            alarm: exchange(connection, health + other)[0]
+            for alarm, other in (("NOSPACE", "CORRUPT"), ("CORRUPT", "NOSPACE"))
+        }
+        get(connection, f"{health}NOSPACE&exclude=CORRUPT")  # rule out other causes of a failure
+    return [("alarm_active", {"alarm_type": a}, int(code != 200)) for a, code in statuses.items()]
 
 
 def list_lifetimes(config: dict[str, Any]) -> Iterator[Sample]:

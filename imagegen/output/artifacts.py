@@ -12,6 +12,7 @@ failure they may be truncated; the next build repairs them.
 from __future__ import annotations
 
 import os
+import stat
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import field, replace
@@ -37,6 +38,11 @@ class Artifact:
     path: PurePosixPath
     data: bytes = field(repr=False)
     mode: int = 0o600
+
+    @property
+    def is_public(self) -> bool:
+        """Tell whether other users may read a copy of the file, and so have to enter its folder."""
+        return bool(self.mode & stat.S_IROTH)
 
 
 @frozen
@@ -124,20 +130,27 @@ def write_artifacts(
             artifacts = [artifact for artifact in artifacts if str(artifact.path) in different]
             for artifact in artifacts:
                 path = staging / artifact.path
-                files.make_private_directory(path.parent)
+                _make_folder(path.parent, artifact)
                 files.write_new_file(path, artifact.data, mode=artifact.mode, durable=False)
             if not directory.is_dir():
                 staging.rename(directory)
                 return changes
             for artifact in artifacts:
                 final = directory / artifact.path
-                files.make_private_directory(final.parent)
+                _make_folder(final.parent, artifact)
                 (staging / artifact.path).replace(final)
             for name in changes.removed:
                 (directory / name).unlink(missing_ok=True)
                 with suppress(OSError):  # the directories up to one that is not empty are removed
                     os.removedirs((directory / name).parent)
     return changes
+
+
+def _make_folder(folder: Path, artifact: Artifact) -> None:
+    """Create the folder of an artifact. The cluster's directory around it stays private."""
+    files.make_private_directory(folder)
+    if artifact.is_public:
+        folder.chmod(0o755)
 
 
 def check_output_space(directory: Path, size: int) -> None:

@@ -12,10 +12,12 @@ from imagegen.documents.templates import Templates
 from imagegen.output.artifacts import Artifact
 from imagegen.output.client_files import PROMETHEUS_CLIENT
 from imagegen.pki.model import DEFAULT_CLIENT, Pki
+from imagegen.pki.pem import KEY_ENDING, parse_certificates
 
 _TEMPLATES = {
     "scrape.yaml": "prometheus-scrape.yaml.j2",
     "alerts.yaml": "prometheus-alerts.yaml.j2",
+    "clients.yaml": "prometheus-clients.yaml.j2",
     "dashboard.json": "grafana-dashboard.json.j2",
 }
 #: All monitoring files. A build removes them if the spec no longer needs them.
@@ -31,6 +33,12 @@ def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Itera
     credentials = pki.client_credentials
     client = credentials.get(PROMETHEUS_CLIENT) or credentials.get(DEFAULT_CLIENT)
     urls = [urlsplit(cluster.http_url(member) or member.client_url) for member in cluster.members]
+    client_expiry = _list_client_expiry(cluster, pki)
+    reports = {
+        "backup": cluster.spec.backup,
+        "clients": client_expiry,
+        "renewal": cluster.spec.renewal,
+    }
     context = {
         "cluster": cluster,
         "scheme": urls[0].scheme,
@@ -39,10 +47,28 @@ def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Itera
         ],
         "has_client": client is not None,
         "format_url_host": format_url_host,
+        "client_expiry": client_expiry,
+        "reports": [name for name, is_expected in reports.items() if is_expected],
     }
     texts = {name: templates.render(source, **context) for name, source in _TEMPLATES.items()}
     texts["ca.pem"] = pki.ca.certificate_pem
     if client:
         texts |= {"client.pem": client.certificate_pem, "client-key.pem": client.key_pem}
     for name, text in texts.items():
-        yield Artifact(path=PurePosixPath(MONITORING, name), data=text.encode())
+        # The folder is copied for Prometheus, which starts without rules if it cannot read them.
+        mode = 0o600 if name.endswith(KEY_ENDING) else 0o644
+        yield Artifact(path=PurePosixPath(MONITORING, name), data=text.encode(), mode=mode)
+
+
+def _list_client_expiry(cluster: Cluster, pki: Pki) -> dict[str, tuple[int, int]]:
+    """Return when the certificate of each client in this build begins and ends, in Unix time."""
+    names = (DEFAULT_CLIENT, *(client.name for client in cluster.spec.clients))
+    return {
+        name: (
+            int(leaf.not_valid_before_utc.timestamp()),
+            int(leaf.not_valid_after_utc.timestamp()),
+        )
+        for name, credential in pki.client_credentials.items()
+        if name in names
+        for leaf in parse_certificates(credential.certificate_pem)[:1]
+    }

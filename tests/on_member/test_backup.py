@@ -23,7 +23,9 @@ def publish(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         (tmp_path / "facts.json").write_text(facts)
         monkeypatch.setenv("SERVICE_RESULT", result)
         monkeypatch.setenv("EXIT_STATUS", "12")
-        backup.publish({"cluster": "c", "every": 60, "metrics": str(tmp_path)}, tmp_path)
+        backup.publish(
+            {"cluster": "c", "member": "a", "every": 60, "metrics": str(tmp_path)}, tmp_path
+        )
         return (tmp_path / "imagegen_backup.prom").read_text()
 
     return run
@@ -36,9 +38,14 @@ def test_a_failure_is_reported_whatever_the_last_run_has_left(publish, facts, re
 
 
 def test_a_backup_is_due_from_the_first_day(publish):
-    assert 'imagegen_backup_due_since_timestamp_seconds{cluster="c"} 1000.0' in publish("")
+    assert 'imagegen_backup_due_since_timestamp_seconds{cluster="c",member="a"} 1000.0' in publish(
+        ""
+    )
     facts = json.dumps({"last_success_timestamp_seconds": 5000, "other{} 1\nmetric": 1})
     metrics = publish(facts)
-    assert 'imagegen_backup_due_since_timestamp_seconds{cluster="c"} 5060.0' in metrics
-    assert 'imagegen_backup_proof_due_since_timestamp_seconds{cluster="c"} 1000.0' in metrics
+    assert 'imagegen_backup_due_since_timestamp_seconds{cluster="c",member="a"} 5060.0' in metrics
+    assert (
+        'imagegen_backup_proof_due_since_timestamp_seconds{cluster="c",member="a"} 1000.0'
+        in metrics
+    )
     assert "other" not in metrics

@@ -34,7 +34,7 @@ def config(tmp_path: Path, files: dict[str, str]) -> dict[str, Any]:
     return {
         **{"cluster": "c", "member": "a", "url": "https://www.example.org", "crls": {}},
         **{"certificates": {"server.pem": files}, "own_urls": {"url": files}, "other_urls": []},
-        "metrics": str(tmp_path),
+        **{"http_url": "url", "metrics": str(tmp_path)},
     }
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.conftest import EXAMPLES, require_program
+from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.helpers.command import Run
 
 SPEC = (EXAMPLES / "smallest.yaml").read_text()
@@ -17,17 +18,64 @@ FOLDER = Path("out/small/monitoring")
 DAY = 86400
 CERTIFICATE = "imagegen_certificate_not_{}_timestamp_seconds"
 BACKUP = "imagegen_backup_{}"
+UP = 'up{job="etcd",cluster="small",instance="%s"}'
+NODE = 'up{job="node",cluster="small",instance="%s"}'
+CLIENT = 'imagegen_client_not_after_timestamp_seconds{cluster="small",client="client"}'
+ELECTIONS = 'etcd_server_leader_changes_seen_total{cluster="small",instance="a"}'
+DISK = 'node_filesystem_%s_bytes{cluster="small",instance="a",fstype="%s"}'
 
 #: For each case: the metrics with their values every 5 minutes, and the alerts after 24 hours.
+#: Member `a` is up unless the case says otherwise.
 CASES: dict[str, tuple[dict[str, str], set[str]]] = {
     "a healthy cluster": (
         {
-            'up{job="etcd"}': "1x300",
             "etcd_server_has_leader": "1x300",
             CERTIFICATE.format("before"): "0x300",
             CERTIFICATE.format("after"): f"{90 * DAY}x300",
         },
         set(),
+    ),
+    "no targets": ({UP % "a": ""}, {"EtcdNotMonitored"}),
+    "one member of three is down": ({UP % "b": "1x300", UP % "c": "0x300"}, {"EtcdMemberDown"}),
+    "all members are down": (
+        {UP % name: "0x300" for name in "abc"},
+        {"EtcdMemberDown", "EtcdNoQuorum"},
+    ),
+    "two members of four are down": (
+        {UP % "b": "1x300", UP % "c": "0x300", UP % "d": "0x300"},
+        {"EtcdMemberDown", "EtcdNoQuorum"},
+    ),
+    "node exporter is down": ({NODE % "a": "0x300"}, {"EtcdNodeExporterDown"}),
+    "node exporter of another machine is down": ({NODE % "web": "0x300"}, set()),
+    "a member without metrics": (
+        {'up{job="etcd",cluster="small",instance="b",reports="renewal"}': "1x300"},
+        {"EtcdMetricMissing"},
+    ),
+    "an election every minute": ({ELECTIONS: "0+5x300"}, {"EtcdFrequentElections"}),
+    "an election every 15 minutes": ({ELECTIONS: "0+0.33x300"}, set()),
+    "a clock that is an hour behind": (
+        {'node_time_seconds{cluster="small",instance="a"}': "-3600+300x300"},
+        {"EtcdClockWrong"},
+    ),
+    "a right clock": ({'node_time_seconds{cluster="small",instance="a"}': "0+300x300"}, set()),
+    "a full disk": (
+        {DISK % ("avail", "ext4"): "5x300", DISK % ("size", "ext4"): "100x300"},
+        {"EtcdDiskNearlyFull"},
+    ),
+    "a seed, which is always full": (
+        {DISK % ("avail", "iso9660"): "0x300", DISK % ("size", "iso9660"): "100x300"},
+        set(),
+    ),
+    "an alarm from before a restart": (
+        {
+            'imagegen_alarm_active{cluster="small",alarm_type="NOSPACE"}': "1x300",
+            'etcd_debugging_server_alarms{cluster="small",alarm_type="NOSPACE"}': "0x300",
+        },
+        {"EtcdAlarmRaised"},
+    ),
+    "a client that reports an old file": (
+        {CLIENT: f"{20 * DAY}x300"},
+        {"EtcdClientCertificateExpires"},
     ),
     "a certificate that nobody renews": (
         {
@@ -104,21 +152,85 @@ def monitoring(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_prometheus_accepts_the_files(monitoring):
     promtool = require_program("promtool")
-    for kind, name in (("config", "scrape.yaml"), ("rules", "alerts.yaml")):
+    for kind, name in (
+        ("config", "scrape.yaml"),
+        ("rules", "alerts.yaml"),
+        ("rules", "clients.yaml"),
+    ):
         subprocess.run((promtool, "check", kind, monitoring / name), check=True)
+
+
+def test_another_user_can_read_a_copy_except_for_the_key(monitoring):
+    modes = {path.name: path.stat().st_mode & 0o777 for path in (monitoring, *monitoring.iterdir())}
+    assert modes.pop("monitoring") == 0o755
+    assert modes.pop("client-key.pem") == 0o600
+    assert set(modes.values()) == {0o644}
+    assert monitoring.parent.stat().st_mode & 0o777 == 0o700
+
+
+def test_the_dashboard_has_no_graph_for_what_the_spec_lacks(monitoring):
+    text = (monitoring / "dashboard.json").read_text()
+    assert "imagegen_certificate" in text
+    assert "imagegen_backup" not in text
+
+
+def list_alerts(monitoring: Path) -> list[dict[str, Any]]:
+    groups = yaml.safe_load((monitoring / "alerts.yaml").read_text())["groups"]
+    return [rule for group in groups for rule in group["rules"] if "alert" in rule]
+
+
+def test_each_metric_of_an_alert_has_an_alert_for_its_absence(monitoring):
+    alerts = list_alerts(monitoring)
+    watched = {alert["labels"].get("metric") for alert in alerts}
+    used = set(
+        re.findall(r"\b(?:etcd|grpc_server|imagegen|node)_\w+", str([a["expr"] for a in alerts]))
+    )
+    assert used - watched == {
+        # Alerts have a second source for these.
+        "etcd_debugging_server_alarms",
+        "imagegen_client_not_after_timestamp_seconds",
+        "node_time_seconds",
+        # These are written together with a watched one.
+        "imagegen_backup_due_since_timestamp_seconds",
+        "imagegen_backup_last_success_timestamp_seconds",
+        "imagegen_backup_proof_due_since_timestamp_seconds",
+        "imagegen_backup_proven_timestamp_seconds",
+        "imagegen_built_client_not_before_timestamp_seconds",
+        "imagegen_renewal_failed",
+        # A single member has no round trips, and node exporter may have other labels.
+        "etcd_network_peer_round_trip_time_seconds_bucket",
+        "node_filesystem_avail_bytes",
+        "node_filesystem_size_bytes",
+    }
+
+
+def test_alerts_for_silent_members_name_both_causes(monitoring):
+    summaries = {
+        alert["alert"]: alert["annotations"]["summary"] for alert in list_alerts(monitoring)
+    }
+    for name in ("EtcdMemberDown", "EtcdNoQuorum"):
+        assert re.search("down, or .* certificates", summaries[name])
+
+
+def test_the_manual_has_each_alert(monitoring):
+    documented = re.findall(
+        r"^\| `(Etcd\w+)`", (ROOT / "docs/monitoring.md").read_text(), re.MULTILINE
+    )
+    assert set(documented) == {alert["alert"] for alert in list_alerts(monitoring)}
 
 
 @pytest.mark.parametrize("case", CASES)
 def test_alerts_fire_only_with_a_cause(monitoring, tmp_path, case):
     series, expected = CASES[case]
-    values = [{"series": name, "values": value} for name, value in series.items()]
+    series = {UP % "a": "1x300"} | series
+    values = [{"series": name, "values": value} for name, value in series.items() if value]
     samples = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in expected]
     test: dict[str, Any] = {
         "interval": "5m",
         "input_series": values,
         "promql_expr_test": [
             {
-                "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
+                "expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
                 "eval_time": "24h",
                 "exp_samples": samples,
             }

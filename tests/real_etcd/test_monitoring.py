@@ -1,4 +1,4 @@
-"""Let a real Prometheus watch running members, and node exporter on their machines."""
+"""Let a real Prometheus watch running members, and cause each problem that has an alert."""
 
 from __future__ import annotations
 
@@ -6,19 +6,17 @@ import json
 import re
 import time
 from contextlib import ExitStack
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
-from typing import Any
-from urllib.parse import quote
 
 import pytest
-import yaml
 
 from imagegen.documents import guest
-from tests.conftest import EXAMPLES, require_program
+from tests.conftest import EXAMPLES, ROOT, require_program
 
 from .lab import Lab, Member, build, eventually, lab_of, require_lab
-from .test_published import fetch
+from .prometheus import Prometheus, export_metrics
+from .test_published import fetch, publish, serve, sign_again
 from .versions import spec_for
 
 pytestmark = pytest.mark.etcd
@@ -29,109 +27,202 @@ SPEC = (
 renewal: {url: "http://192.0.2.1:8080"}
 backup: {repository: /srv/backups, password_file: password}
 etcd: {quota: 16MiB}
-pki: {leaf_days: 1}
-clients: [{name: prometheus}]
+clients: [{name: prometheus}, {name: app}]
 """
 )
+PUT_MEGABYTE = "set -a; . ./etcdctl.env; head -c 1000000 /dev/zero | etcdctl put big-"
 
 
-def ask(lab: Lab, path: str) -> Any:
-    """Return the answer of Prometheus."""
-    done = lab.operator.run("curl", "--silent", f"http://127.0.0.1:9090/api/v1/{path}")
-    answer = json.loads(done.stdout or "{}")
-    assert answer.get("status") == "success", done.stdout
-    return answer["data"]
+@pytest.fixture
+def lab(etcd, tmp_path):
+    require_lab(etcd)
+    (tmp_path / "password").write_text("correct horse\n")
+    built = build(spec_for(etcd, SPEC), tmp_path)
+    with lab_of(built, etcd, tmp_path / "lab", own=("usr/local",)) as lab:
+        for member in lab.members:
+            get_metrics_folder(member).mkdir(parents=True)
+        yield lab
 
 
-def report_backup(member: Member, age: timedelta) -> None:
-    """Report a failed run of the backup program, and the age of the newest backup."""
+def get_metrics_folder(member: Member) -> Path:
+    return member.folder / guest.METRICS.lstrip("/")
+
+
+def report_backup(member: Member, age: timedelta, status: int) -> None:
+    """Report a run of the backup program, and the age of the newest backup."""
     state = member.folder / "var/lib/imagegen-backup"
-    state.mkdir()
+    state.mkdir(exist_ok=True)
     made = time.time() - age.total_seconds()
     facts = {"last_success_timestamp_seconds": made, "proven_timestamp_seconds": made}
     (state / "facts.json").write_text(json.dumps(facts))
-    settings = ("STATE_DIRECTORY=/var/lib/imagegen-backup", "SERVICE_RESULT=exit-code")
-    done = member.run("env", *settings, "EXIT_STATUS=10", guest.BACKUP_PROGRAM, "publish")
+    result = f"SERVICE_RESULT={'exit-code' if status else 'success'}"
+    settings = ("STATE_DIRECTORY=/var/lib/imagegen-backup", result, f"EXIT_STATUS={status}")
+    done = member.run("env", *settings, guest.BACKUP_PROGRAM, "publish")
     assert done.returncode == 0, done.stderr
 
 
-def configure(source: Path, folder: Path) -> Path:
-    """Write a configuration with the built files, but without the waiting times of the alerts."""
-    rules = (source / "alerts.yaml").read_text()
-    (folder / "alerts.yaml").write_text(re.sub(r"\n +for: .*", "", rules))
-    config = {
-        "global": {"scrape_interval": "1s", "scrape_timeout": "1s", "evaluation_interval": "1s"},
-        "rule_files": ["alerts.yaml"],
-        "scrape_config_files": [str(source / "scrape.yaml")],
-    }
-    (folder / "prometheus.yml").write_text(yaml.safe_dump(config))
-    return folder / "prometheus.yml"
-
-
-def test_prometheus_fires_each_alert(etcd, tmp_path):
-    """Cause each problem once, and run the dashboard's queries."""
-    require_lab(etcd)
-    programs = [require_program(name) for name in ("prometheus", "prometheus-node-exporter")]
+def test_prometheus_fires_each_alert(lab, tmp_path):
+    """Stay silent without a cause, show data in every graph, and report each cause."""
     require_program("strace")
-    (tmp_path / "password").write_text("correct horse\n")
-    # Four hours before the certificates expire.
-    built = build(spec_for(etcd, SPEC), tmp_path, now=datetime.now(UTC) - timedelta(hours=20))
-    rules = yaml.safe_load((built / "monitoring/alerts.yaml").read_text())["groups"]
-    missing = {rule["alert"] for group in rules for rule in group["rules"]}
-    if etcd in ("3.4", "3.5"):
-        missing.remove("EtcdAlarmRaised")
-    config = configure(built / "monitoring", tmp_path)
-    with lab_of(built, etcd, tmp_path / "lab", own=("usr/local",)) as lab, ExitStack() as stack:
-        first, second, third = lab.members
+    publish(lab)
+    with serve(lab, tmp_path):
         for member in lab.members:
-            metrics = member.folder / guest.METRICS.lstrip("/")
-            metrics.mkdir(parents=True)
-            options = ("--collector.disable-defaults", "--collector.textfile")
-            directory = f"--collector.textfile.directory={guest.METRICS}"
-            stack.enter_context(member.while_running(programs[1], *options, directory))
-        data = f"--storage.tsdb.path={tmp_path}/data"
-        stack.enter_context(
-            lab.operator.while_running(programs[0], f"--config.file={config}", data)
-        )
+            assert member.run("mount", "-t", "tmpfs", "-o", "size=1M", "s", "/srv").returncode == 0
+            eventually(lambda member=member: not fetch(member), "the web server answers")
+            report_backup(member, timedelta(), 0)
+    with ExitStack() as stack, ExitStack() as first_exporter:
+        for member in lab.members:
+            (first_exporter if member is lab.members[0] else stack).enter_context(
+                export_metrics(member)
+            )
+        server = stack.enter_context(Prometheus(lab, tmp_path / "out/small", tmp_path).running())
+        check_silence(lab, server)
+        check_dashboard(lab, server)
+        cause_faults_of_timers(lab, server, tmp_path)
+        first_exporter.close()
+        cause_elections(lab, server)
+        server.wait_for("EtcdNodeExporterDown", "EtcdMetricMissing")
+        cut_off_a_member(lab, server)
+        slow_down_a_member(lab, server)
+        fill_the_database(lab, server)
+        for member in lab.members[1:]:
+            member.kill()
+        server.wait_for("EtcdMemberDown", "EtcdNoQuorum")
+        server.forget_targets()
+        server.wait_for("EtcdNotMonitored")
+    assert not server.untested
 
-        def fire(*expected: str) -> None:
-            def has_fired() -> bool:
-                alerts = ask(lab, "alerts")["alerts"]
-                missing.difference_update(alert["labels"]["alertname"] for alert in alerts)
-                return not missing & {*expected}
 
-            eventually(has_fired, f"alerts {missing & {*expected}}")
+def check_silence(lab: Lab, server: Prometheus) -> None:
+    """No alert fires on an idle cluster, or while one member after another restarts."""
+    eventually(lambda: len(server.query("count_over_time(up[1m]) > 10")) == 6, "20 s of metrics")
+    assert not (alerts := server.query("ALERTS")), str(alerts)
+    for member in lab.members:
+        member.stop()
+        member.start()
+        lab.wait_until_healthy()
+    eventually(lambda: not server.query("ALERTS"), "no alert is pending")
+    assert not server.list_fired()
 
-        ready = ("curl", "--silent", "--fail", "http://127.0.0.1:9090/-/ready")
-        eventually(lambda: lab.operator.run(*ready).returncode == 0, "Prometheus is ready")
-        time.sleep(5)
-        assert not ask(lab, "alerts")["alerts"]
 
-        assert fetch(first) == {"server.pem": "fetch", "peer.pem": "fetch"}
-        report_backup(first, timedelta(days=20))
-        fire("EtcdRenewalFails", "EtcdCertificateExpires", "EtcdBackupOld", "EtcdBackupUnproven")
-        fire("EtcdBackupFails")
-        file = first.folder / guest.METRICS.lstrip("/") / "imagegen_renewal.prom"
-        file.write_text(re.sub(r"(last_run.*\}) .*", r"\1 1", file.read_text()))
-        fire("EtcdRenewalStopped")
+def check_dashboard(lab: Lab, server: Prometheus) -> None:
+    dashboard = json.loads((lab.client.parent / "monitoring/dashboard.json").read_text())
+    for panel in dashboard["panels"]:
+        query = panel["targets"][0]["expr"].replace("$cluster", "small")
+        eventually(lambda query=query: bool(server.query(query)), query)
+        assert "NaN" not in [series["value"][1] for series in server.query(query)], query
 
-        dashboard = json.loads((built / "monitoring/dashboard.json").read_text())
-        for panel in dashboard["panels"]:
-            query = panel["targets"][0]["expr"].replace("$cluster", "small")
-            assert ask(lab, f"query?query={quote(query)}")["result"], query
 
-        # A member whose disk needs 0.6 seconds for each write.
-        assert third._etcd
-        slow = ("--follow-forks", "--output=/dev/null", f"--attach={third._etcd.pid}")
-        inject = "--inject=fdatasync:delay_enter=600000"
-        with lab.operator.while_running("strace", *slow, "--trace=fdatasync", inject):
-            put = "set -a; . ./etcdctl.env; head -c 1000000 /dev/zero | etcdctl put big-"
-            eventually(lambda: lab.shell(f"{put}{time.time()}").returncode != 0, "the quota")
-            fire("EtcdSlowDisk", "EtcdDatabaseNearQuota")
-        if "EtcdAlarmRaised" in missing:
-            fire("EtcdAlarmRaised")
-        third.kill()
-        fire("EtcdMemberDown")
-        second.kill()
-        fire("EtcdNoLeader")
-    assert not missing
+def cause_faults_of_timers(lab: Lab, server: Prometheus, folder: Path) -> None:
+    first, second, third = lab.members
+    # The web server is away, and certificates expire in ten minutes.
+    for path in (first.folder / "etc/etcd/server.pem", lab.client / "app.pem"):
+        path.write_bytes(sign_again(path, folder / "pki/small", days=0.007))
+    assert fetch(first) == {"server.pem": "fetch", "peer.pem": "fetch"}
+    report_client_file(first, lab.client / "app.pem")
+    for member in lab.members:
+        report_backup(member, timedelta(days=20), 10)
+    for member, offset in ((second, "+1 hour"), (third, "-1 day")):
+        program = (require_program("faketime"), offset, guest.RENEWAL_PROGRAM)
+        assert member.run("env", "STATE_DIRECTORY=/tmp", *program).returncode == 0
+    second.run("sh", "-c", "head -c 2M /dev/zero >/srv/full")
+    server.wait_for(
+        *("EtcdRenewalFails", "EtcdCertificateExpires", "EtcdClientCertificateExpires"),
+        *("EtcdBackupOld", "EtcdBackupUnproven", "EtcdBackupFails"),
+        *("EtcdClockWrong", "EtcdRenewalStopped", "EtcdDiskNearlyFull"),
+    )
+
+
+def report_client_file(machine: Member, certificate: Path) -> None:
+    """Run the commands that the manual gives to a client's machine."""
+    page = (ROOT / "docs/monitoring.md").read_text()
+    [script] = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
+    script = script.replace("/etc/app/app.pem", str(certificate)).replace("demo", "small")
+    done = machine.run("sh", "-ec", script)
+    assert done.returncode == 0, done.stderr
+
+
+def cause_elections(lab: Lab, server: Prometheus) -> None:
+    def move_leader() -> None:
+        for member in lab.members:
+            lab.try_etcdctl("move-leader", f"{member.member_id:x}")
+        time.sleep(2)
+
+    server.wait_for("EtcdFrequentElections", meanwhile=move_leader)
+
+
+def cut_off_a_member(lab: Lab, server: Prometheus) -> None:
+    *others, member = lab.members
+
+    def write_to_both_sides() -> None:
+        for url in (member.client_url, others[0].client_url):
+            lab.try_etcdctl("put", "a", "b", "--command-timeout=2s", ENDPOINTS=url)
+
+    member.ip(*(f"route add blackhole {other.addresses[0]}" for other in others))
+    server.wait_for(
+        "EtcdNoLeader", "EtcdMemberLags", "EtcdProposalsFail", meanwhile=write_to_both_sides
+    )
+    member.ip(*(f"route delete blackhole {other.addresses[0]}" for other in others))
+    lab.wait_until_healthy()
+
+
+def slow_down_a_member(lab: Lab, server: Prometheus) -> None:
+    first, *_, member = lab.members
+
+    def write() -> None:
+        lab.try_etcdctl("put", "a", "b", ENDPOINTS=first.client_url)
+        time.sleep(1)
+
+    attach = ("strace", "--follow-forks", "--output=/dev/null", f"--attach={member._etcd.pid}")
+    delays = ("--inject=fdatasync:delay_enter=600000", "--inject=write:delay_enter=300000")
+    with lab.operator.while_running(*attach, "--trace=fdatasync,write", *delays):
+        server.wait_for("EtcdSlowDisk", "EtcdSlowNetwork", meanwhile=write)
+    lab.wait_until_healthy()
+
+
+def fill_the_database(lab: Lab, server: Prometheus) -> None:
+    def write() -> bool:
+        return lab.shell(f"{PUT_MEGABYTE}{time.time()}").returncode == 0
+
+    eventually(lambda: not write() and "NOSPACE" in lab.etcdctl("alarm", "list"), "the quota")
+    fetch(lab.members[1])
+    server.wait_for("EtcdDatabaseNearQuota", "EtcdAlarmRaised", "EtcdRequestsFail", meanwhile=write)
+    deleted = json.loads(lab.etcdctl("del", "--prefix", "big-", "--write-out=json"))
+    lab.etcdctl("compact", "--physical", str(deleted["header"]["revision"]))
+    # etcd counts the free pages at its next commits.
+    server.wait_for("EtcdDatabaseFragmented", meanwhile=lambda: lab.etcdctl("del", "a"))
+
+
+@pytest.mark.parametrize("alarm", ["NOSPACE", "CORRUPT"])
+def test_members_report_active_alarms(lab, alarm):
+    """Report an alarm also after a restart, and when it is raised for the second time."""
+    member = lab.members[0]
+
+    def list_active() -> set[str]:
+        fetch(member)
+        text = (get_metrics_folder(member) / "imagegen_alarms.prom").read_text()
+        values = dict(re.findall(r'alarm_type="(\w+)"\} (\d)', text))
+        assert values.keys() == {"NOSPACE", "CORRUPT"}
+        return {name for name, value in values.items() if value == "1"}
+
+    def raise_alarm() -> None:
+        request = {"action": "ACTIVATE", "alarm": alarm, "memberID": str(member.member_id)}
+        done = lab.operator.curl(
+            f"{member.client_url}/v3/maintenance/alarm",
+            ca=lab.client / "ca.pem", credential=lab.client_credential, data=json.dumps(request),
+        )  # fmt: skip
+        assert alarm in done.stdout, done.stdout + done.stderr
+
+    assert list_active() == set()
+    raise_alarm()
+    assert list_active() == {alarm}
+    member.stop()
+    assert list_active() == {alarm}
+    (get_metrics_folder(member) / "imagegen_alarms.prom").unlink()
+    member.start()
+    eventually(lambda: fetch(member) and any(get_metrics_folder(member).glob("*alarms*")), "etcd")
+    assert list_active() == {alarm}
+    lab.etcdctl("alarm", "disarm", ENDPOINTS=member.client_url)
+    assert list_active() == set()
+    raise_alarm()
+    assert list_active() == {alarm}
