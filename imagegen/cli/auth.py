@@ -129,3 +129,7 @@ def _print_plan(made: "AccessPlan") -> None:
         print(f"cannot read or write keys: {', '.join(made.without_access)}")
     if made.unknown_users:
         print(f"not in the spec, and not changed: {', '.join(made.unknown_users)}")
+    if made.removal_commands:
+        print("They keep their access. To delete those that no program needs any more, run:")
+        for command in made.removal_commands:
+            print(f"  {command}")

@@ -46,9 +46,11 @@ def list_(
 ) -> None:
     """List the certificates in the clusters' stores, with serial, issuer and expiry date.
 
-    Exit status 1 means that a certificate that is in use has expired.
+    Exit status 1 means that a certificate that is in use has expired. For clients, the one in the
+    build's output counts too, because they do not have a newer one before the next build.
     """
     from imagegen.day2.certificates import list_certificates
+    from imagegen.day2.handover import Handover
     from imagegen.output.load import load_specs
     from imagegen.output.options import Options
     from imagegen.store.store import Store
@@ -58,12 +60,17 @@ def list_(
     problems: list[Problem] = []
     for loaded in load_specs(specs, options):
         name = loaded.spec.cluster
+        store = Store(pki, name)
         try:
-            stored = Store(pki, name).load_existing()
+            stored = store.load_existing()
             built = output / name if output else None
             certificates = list_certificates(
                 stored.pki, now=options.now, spec=loaded.spec, output=built
             )
+            handover = Handover(
+                spec=loaded.spec, store=store, pki=stored.pki, now=options.now, within=within
+            )
+            renewed = [*handover.check_members(), *handover.check_clients(output or OUT)]
         except ImagegenError as error:
             problems += error.problems
             continue
@@ -73,6 +80,7 @@ def list_(
                 print(f"{name}:")
             print_table(COLUMNS, map(_format_row, certificates))
         expiring = [problem for item in certificates for problem in item.find_problems(within)]
+        expiring += renewed
         problems += stored.warnings
         problems += [replace(problem, where=f"{name}: {problem.where}") for problem in expiring]
     if as_json:
@@ -166,7 +174,7 @@ def renew(
     )
     if publish:
         run = renewal.plan_renewal if dry_run else renewal.renew
-        _print_published(run(loaded, options, request), spec, pki)
+        _print_published(run(loaded, options, request), spec, options)
         if dry_run:
             print(DRY_RUN)
         return
@@ -208,7 +216,7 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
     if not plan.signed:
         print("no certificates to renew")
     for name in plan.members:
-        keys = " and private keys" if name in plan.with_keys else ""
+        keys = " and private keys" if name in plan.with_keys or plan.with_token_key else ""
         print(f"write {plan.directory / name / SCRIPT}{keys}")
     if plan.with_cas:
         ca = pki / plan.cluster.name / name_certificate_file(plan.pki.ca.name)
@@ -220,7 +228,7 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
     sys.stdout.flush()
 
 
-def _print_published(plan: "RenewalPlan", spec: Path, pki: Path) -> None:
+def _print_published(plan: "RenewalPlan", spec: Path, options: "Options") -> None:
     """Print what has changed, or nothing, so that cron sends mail only after a change."""
     if plan.signed:
         print_problems(plan.problems)
@@ -231,7 +239,12 @@ def _print_published(plan: "RenewalPlan", spec: Path, pki: Path) -> None:
     if plan.signed and plan.with_cas:
         print(f"""
 Next: a CA was renewed, and members read CAs only at startup. Write the members' scripts:
-  {format_command("certs", "renew", spec, "--before", "0", pki=pki)}""")
+  {format_command("certs", "renew", spec, "--before", "0", pki=options.pki)}""")
+    if plan.clients:
+        print(f"""
+Next: these clients still use their old certificates: {", ".join(plan.clients)}
+Write their new files, then copy them from {options.output / plan.cluster.name / CLIENT}:
+  {format_rebuild(spec, options)}""")
 
 
 def _print_steps_after_renewal(plan: "RenewalPlan", spec: Path, options: "Options") -> None:
@@ -241,7 +254,7 @@ def _print_steps_after_renewal(plan: "RenewalPlan", spec: Path, options: "Option
      A CA has expired, so members no longer accept connections from each other. Run the scripts
      on all members, one right after another: the cluster works again when a majority has the
      new certificates. Then run each script again, to check the result."""
-    elif plan.with_keys or plan.with_cas:
+    elif plan.with_keys or plan.with_cas or plan.with_token_key:
         order = """
      Update one member at a time, because the script may restart etcd."""
     print(f"""

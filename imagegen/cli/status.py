@@ -17,7 +17,7 @@ from imagegen.base.problems import ImagegenError, Problem
 from imagegen.cli import parameters
 from imagegen.cli.inputs import choose_caller, parse_duration, read_spec
 from imagegen.cli.output import format_table, print_problems, show_waiting
-from imagegen.cli.parameters import PKI
+from imagegen.cli.parameters import OUT, PKI
 
 if TYPE_CHECKING:
     from imagegen.live.client import CallerFactory
@@ -58,6 +58,7 @@ def status(
     as_json: parameters.Json = False,
     verbose: parameters.Verbose = False,
     pki: parameters.Pki = PKI,
+    output: parameters.Output = OUT,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
 ) -> None:
@@ -75,6 +76,8 @@ def status(
     cluster. imagegen compares hashes of their data if the database is small, or with
     --compare-data. With --wait, it compares once at the end.
 
+    The build's output shows which certificates the clients have been given.
+
     If the spec has `backup`, the restic on this machine reads the age of the newest proven backup.
 
     imagegen also asks the addresses that members had earlier, because their machines can
@@ -84,7 +87,7 @@ def status(
     cluster.json, for comparison with the next check.
     """
     from imagegen.day2.backup import add_backup_ages
-    from imagegen.day2.status import compare_data
+    from imagegen.day2.status import add_clients, compare_data
     from imagegen.live.hash_check import HASHED_SIZE
 
     caller = choose_caller(user, password_file)
@@ -95,6 +98,7 @@ def status(
             report = _create_report(spec, pki, caller, end, accept=accept)
             size = math.inf if compare else HASHED_SIZE
             report = compare_data(report, who=caller, hashed_size=size)
+            report = add_clients(report, output)
             report = add_backup_ages(report, spec, os.environ)
         except ImagegenError as error:
             print_problems(error.problems)

@@ -28,6 +28,8 @@ BOOTSTRAP_TIME = timedelta(days=30)
 
 #: File name of the key for tokens, on the members and in the store.
 TOKEN_KEY = "jwt-key.pem"  # noqa: S105 - a file name
+#: A year. Use does not extend a JWT, and many clients do not log in again when theirs expires.
+_TOKEN_TTL = "8760h"  # noqa: S105 - a duration
 
 #: Settings for 3.4 that are defaults from etcd 3.5 on: a member that was disconnected does not
 #: disrupt the leader when it returns, and each log line is a JSON object.
@@ -342,7 +344,7 @@ class Cluster:
         if self.spec.authentication:
             # All members accept a JWT. A simple token is valid only on the member that created it.
             key = self.credential_paths.token_key
-            defaults["ETCD_AUTH_TOKEN"] = f"jwt,priv-key={key},sign-method=ES256"
+            defaults["ETCD_AUTH_TOKEN"] = f"jwt,priv-key={key},sign-method=ES256,ttl={_TOKEN_TTL}"
         return settings | defaults | explicit
 
     def http_url(self, member: Member) -> str | None:

@@ -6,6 +6,7 @@ again after an interruption. Authentication is enabled last.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -29,6 +30,7 @@ from imagegen.etcd.versions import Version
 from imagegen.live import messages
 from imagegen.live.client import PATIENCE, Caller, CallerFactory, MemberClient, create_caller
 from imagegen.live.errors import DeniedError
+from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.expected import ExpectedCluster
 from imagegen.output.artifacts import write_artifacts
 from imagegen.output.client_files import render_client_files, select_served_software
@@ -102,6 +104,8 @@ class AccessPlan(ResultWithProblems):
     without_access: tuple[str, ...]
     #: Users in etcd that are not in the spec. imagegen does not change them.
     unknown_users: tuple[str, ...]
+    #: The etcdctl commands that delete these users, and the roles that only they have.
+    removal_commands: tuple[str, ...] = ()
 
 
 def plan_authentication(
@@ -133,14 +137,29 @@ def plan_authentication(
     if not state.is_enabled:
         problems += _find_locked_out(store, expected.stored.pki, spec, users, now)
     raise_errors(problems)
+    unknown_users = tuple(sorted(state.users.keys() - users.keys()))
     return AccessPlan(
         url=url,
         is_enabled=state.is_enabled,
         changes=tuple(plan_changes(users.values(), state, changed)),
         without_access=tuple(name for name, user in users.items() if not user.roles),
-        unknown_users=tuple(sorted(state.users.keys() - users.keys())),
+        unknown_users=unknown_users,
+        removal_commands=tuple(
+            format_etcdctl(store.path, view, arguments)
+            for arguments in _list_removals(unknown_users, state)
+        ),
         problems=tuple(problems),
     )
+
+
+def _list_removals(names: Iterable[str], state: AccessState) -> Iterator[str]:
+    """Yield etcdctl's arguments that delete each user, and its own role unless that is shared."""
+    for name in names:
+        if name.startswith("-") or not name.isprintable():
+            continue  # etcdctl would read an option, or the terminal a control character
+        yield f"user delete {shlex.quote(name)}"
+        if [user for user, roles in state.users.items() if name in roles] == [name]:
+            yield f"role delete {shlex.quote(name)}"
 
 
 def list_users(spec: Spec, pki: Pki) -> dict[str, EtcdUser]:

@@ -9,7 +9,7 @@ the check of the other members, and the cluster works again as soon as a majorit
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import field, replace
 from datetime import datetime, timedelta
@@ -18,10 +18,10 @@ from pathlib import Path
 
 from cryptography import x509
 
-from imagegen.base.problems import Problem, ResultWithProblems, raise_errors
+from imagegen.base.problems import Problem, ResultWithProblems, create_warning, raise_errors
 from imagegen.base.timestamps import SOON
 from imagegen.base.values import frozen
-from imagegen.cluster.cluster import Cluster
+from imagegen.cluster.cluster import TOKEN_KEY, Cluster
 from imagegen.day2 import certificates, scripts
 from imagegen.day2.member_update import MemberUpdate
 from imagegen.day2.publish import check_published_directory, publish
@@ -31,7 +31,7 @@ from imagegen.documents.output_names import RENEW
 from imagegen.documents.templates import Templates
 from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
-from imagegen.pki.issue import issue_pki
+from imagegen.pki.issue import create_token_key, issue_pki
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import (
     DEFAULT_CLIENT,
@@ -41,8 +41,9 @@ from imagegen.pki.model import (
     RenewedLeaves,
     Role,
 )
-from imagegen.pki.pem import name_certificate_file, parse_certificates
+from imagegen.pki.pem import parse_certificates
 from imagegen.pki.sign import renew_authority, resign_crls
+from imagegen.store.earlier import list_earlier_authorities
 from imagegen.store.identity import determine_identity
 from imagegen.store.store import Store
 
@@ -96,6 +97,8 @@ class RenewalPlan(ResultWithProblems):
     new_keys: tuple[str, ...]
     #: The published files that changed.
     published: tuple[Path, ...] = ()
+    #: Whether members also get the key for etcd's tokens, which etcd reads only at startup.
+    with_token_key: bool = False
 
 
 def plan_renewal(loaded: LoadedSpec, options: Options, request: RenewalRequest) -> RenewalPlan:
@@ -132,6 +135,7 @@ def renew(
                     FileKind.CERTIFICATE,
                     *([FileKind.KEY] if member.name in plan.with_keys else []),
                     *([FileKind.CA, FileKind.CRL] if plan.with_cas else []),
+                    *([FileKind.TOKEN_KEY] if plan.with_token_key else []),
                 ),
             )
             for member in cluster.members
@@ -170,7 +174,7 @@ def _open_plan(
             renewal=RenewedLeaves(leaves=due_leaves, new_keys=request.new_keys),
             passphrase=options.passphrase,
         )
-        pki = issued.pki
+        pki, token_lines, token_warnings = _renew_token_key(cluster, issued.pki, request, members)
         raise_errors(certificates.find_certificate_faults(cluster, stored.pki, pki, now))
         old, new = stored.pki.client_credentials, pki.client_credentials
         changed = tuple(name for name in new if new[name] != old.get(name))
@@ -178,12 +182,14 @@ def _open_plan(
         plan = RenewalPlan(
             cluster=cluster,
             pki=pki,
-            signed=(*authorities, *issued.notes),
+            signed=(*authorities, *issued.notes, *token_lines),
             # After a renewal, every later run includes the CAs for members that do not have them
             # yet.
-            with_cas=bool(authorities) or any(_was_renewed(ca, store) for ca in pki.authorities),
+            with_cas=any(list_earlier_authorities(store, ca) for ca in pki.authorities),
+            with_token_key=spec.authentication
+            and bool(store.read_file_history(TOKEN_KEY) - {pki.token_key}),
             ended=any(_get_signer(ca).not_valid_after_utc < now for ca in stored.pki.authorities),
-            problems=(*loaded.problems, *stored.warnings, *issued.warnings),
+            problems=(*loaded.problems, *stored.warnings, *issued.warnings, *token_warnings),
             directory=request.directory or options.output / cluster.name / RENEW,
             members=members,
             with_keys=tuple(n for n in members if request.new_keys or n in with_older_keys),
@@ -228,14 +234,21 @@ def _get_signer(authority: CertificateAuthority) -> x509.Certificate:
     return parse_certificates(authority.certificate_pem)[0]
 
 
-def _was_renewed(authority: CertificateAuthority, store: Store) -> bool:
-    """Return whether members may still have an older certificate for the same CA key."""
-    current = _get_signer(authority)
-    texts = store.read_file_history(name_certificate_file(authority.name))
-    return any(
-        old.public_key() == current.public_key() and old.serial_number != current.serial_number
-        for old in (parse_certificates(text)[0] for text in texts)
-    )
+def _renew_token_key(
+    cluster: Cluster, pki: Pki, request: RenewalRequest, members: Collection[str]
+) -> tuple[Pki, list[str], list[Problem]]:
+    """Replace the key for tokens if all members get new keys. Return the PKI, lines and warnings.
+
+    Every member has this key, so a stolen seed can sign tokens for any user until then.
+    """
+    if not (request.new_keys and members and cluster.spec.authentication):
+        return pki, [], []
+    if len(members) < len(cluster.members):
+        message = "is not replaced, because all members share it. It signs tokens for any user"
+        hint = "If a member's keys were stolen, run: imagegen certs renew SPEC --new-keys"
+        return pki, [], [create_warning(TOKEN_KEY, message, hint)]
+    line = f"tokens with a new {TOKEN_KEY}: clients with a password have to log in again"
+    return replace(pki, token_key=create_token_key()), [line], []
 
 
 def _choose_owners(

@@ -7,6 +7,8 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
+from imagegen.base.problems import Severity
+from imagegen.day2.handover import Handover
 from imagegen.day2.old_cluster_check import check_not_running
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
@@ -28,16 +30,18 @@ def status(
     clock: Callable[[], datetime],
     who: CallerFactory = create_caller,
     hashed_size: float = HASHED_SIZE,
+    output: Path = Path("out"),
 ) -> StatusReport:
     """Query every member and report the health of the cluster. Change and save nothing.
 
     ``pki`` is the directory that contains the stores. ``clock`` returns the time, to compare the
     members' clocks with. The members' data is compared if their databases have at most
-    ``hashed_size`` bytes. To save the result for the next comparison, pass it to
+    ``hashed_size`` bytes. ``output`` is the build's, which shows the certificates that clients
+    may have. To save the result for the next comparison, pass it to
     :func:`imagegen.live.report.save_observation`.
     """
     report = check_status(load_expected(spec, pki), clock=clock, who=who)
-    return compare_data(report, who=who, hashed_size=hashed_size)
+    return add_clients(compare_data(report, who=who, hashed_size=hashed_size), output)
 
 
 def load_expected(spec: Spec, pki: Path) -> ExpectedCluster:
@@ -78,3 +82,17 @@ def compare_data(
     """Return the report with a comparison of the members' data, if it is not too large."""
     caller = who(report.known.store_path)
     return replace(report, view=hash_members(report.view, caller, max_size=hashed_size))
+
+
+def add_clients(report: StatusReport, output: Path) -> StatusReport:
+    """Return the report with the clients that may not have got their renewed certificates."""
+    known = report.known
+    handover = Handover(
+        spec=known.cluster.spec, store=known.history, pki=known.stored.pki, now=report.at
+    )
+    # The exit status is about the members, so even an expired certificate is only a warning.
+    clients = (
+        replace(item, severity=Severity.WARNING) if item.severity is Severity.ERROR else item
+        for item in handover.check_clients(output)
+    )
+    return replace(report, clients=tuple(clients))

@@ -24,6 +24,7 @@ from imagegen.pki.chain import is_issued_by
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
 from imagegen.specification.model import Spec
+from imagegen.store.earlier import RenewedAuthority, list_renewed_authorities
 from imagegen.store.generation import name_member_pair
 from imagegen.store.record import ClusterRecord, DataLost, MemberAdded, ObservedStatus
 from imagegen.store.renamed import check_not_renamed
@@ -61,6 +62,16 @@ class ExpectedCluster:
     def record(self) -> ClusterRecord:
         """Return the record of the bootstrap and of later events."""
         return self.stored.record
+
+    @property
+    def history(self) -> Store:
+        """Return the store, for its earlier generations."""
+        return Store(self.store_path.parent, self.store_path.name)
+
+    @cached_property
+    def renewed_authorities(self) -> tuple[RenewedAuthority, ...]:
+        """Return the CAs of which members may have an earlier certificate."""
+        return tuple(list_renewed_authorities(self.history, self.stored.pki))
 
     @cached_property
     def member_ids(self) -> dict[str, int]:

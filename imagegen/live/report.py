@@ -16,6 +16,7 @@ from imagegen.live.cluster_state import ClusterState, describe_error
 from imagegen.live.errors import Cause, get_cause
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings import (
+    authorities,
     certificates,
     connectivity,
     data,
@@ -38,7 +39,7 @@ from imagegen.store.store import Store
 #: The modules with the checks, in the order in which their findings are printed.
 #: Causes come before their effects: an invalid certificate makes a member unreachable.
 CHECKS = (
-    *(trust, former_members, certificates, connectivity, links),
+    *(trust, former_members, authorities, certificates, connectivity, links),
     *(health, data, membership, performance, versions),
 )
 #: Values of a member's field ``tls`` in JSON, which is older than ``facts``.
@@ -58,12 +59,15 @@ class StatusReport(FindingContext):
     lists: tuple[Problem, ...] = ()
     #: What the repository of the backups shows, if it was read.
     backups: BackupAges | None = None
+    #: Clients that may still use an earlier certificate. Finding them requires the build's output.
+    clients: tuple[Problem, ...] = ()
 
     @cached_property
     def _all_findings(self) -> tuple[Finding, ...]:
         """Return each finding once, even if several members report it."""
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
         findings += [Finding.from_problem(item, kind="revocation-list") for item in self.lists]
+        findings += [Finding.from_problem(item, kind="certificate-expiry") for item in self.clients]
         if self.backups and (plan := self.known.cluster.spec.backup):
             findings += find_backup_problems(
                 self.known.cluster.name, self.backups, plan.interval, self.at

@@ -11,6 +11,7 @@ from pathlib import Path
 from cryptography import x509
 
 from imagegen.base.problems import Problem, create_note, create_warning
+from imagegen.base.timestamps import SOON
 from imagegen.live.client import Caller, create_caller
 from imagegen.live.errors import Cause, RefusedError, UnreachableError
 from imagegen.pki.model import Pki, Role
@@ -51,8 +52,9 @@ def check_revocation_lists(
     """
     for name, pem in ((CRL, pki.crl_pem), (PEER_CRL, pki.peer_crl_pem)):
         expiry = x509.load_pem_x509_crl(pem.encode()).next_update_utc if pem else None
-        if expiry and expiry < now:
-            message = f"expired on {expiry:%Y-%m-%d}; etcd still uses it, other programs may not"
+        if expiry and expiry - now < SOON:
+            tense = "expired" if expiry < now else "expires"
+            message = f"{tense} on {expiry:%Y-%m-%d}; etcd still uses it, other programs may not"
             hint = "renew it together with its CA: imagegen certs renew SPEC"
             yield create_warning(str(store / name), message, hint)
     if pki.crl_pem is None:

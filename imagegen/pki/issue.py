@@ -355,10 +355,15 @@ class _Issuer:
             users = [client.user for client in self.cluster.spec.clients if client.has_password]
             pki = replace(
                 pki,
-                token_key=pki.token_key or pem.encode_private_key(pem.KEY_MAKERS["ecdsa-p256"]()),
+                token_key=pki.token_key or create_token_key(),
                 passwords={user: create_password() for user in users} | dict(pki.passwords),
             )
         return IssuedPki(pki=pki, notes=tuple(self.notes), warnings=tuple(self.problems))
+
+
+def create_token_key() -> str:
+    """Return a new key with which the members sign etcd's tokens."""
+    return pem.encode_private_key(pem.KEY_MAKERS["ecdsa-p256"]())
 
 
 def create_password() -> str:

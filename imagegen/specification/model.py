@@ -791,8 +791,8 @@ class Client:
     for_: str | None = declare_setting(
         OneOf(tuple(ACCESS_PRESETS)),
         "Grant what this program needs: patroni has a password and may change keys below "
-        "/service/, kube-apiserver has the role root. If `grants` is set, it replaces these "
-        "permissions.",
+        "/service/, kube-apiserver has the role root. If `grants` is set, it replaces the "
+        "permissions of patroni.",
     )
     access: str | None = declare_setting(
         OneOf(("root",)), "root: the client may read and change everything, including users."

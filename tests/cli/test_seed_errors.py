@@ -29,6 +29,13 @@ ACCEPTED_BEFORE = {
         "formats etcd's disk",
         True,
     ),
+    "hidden directory": ("renewal: {url: 'file:///home/share'}", "cannot see /home", True),
+    "client with all rights": (
+        "clients: [{name: a, common_name: root, grants: [{prefix: /a, access: read}]}]\n"
+        "authentication: true\ninstall: {mode: preinstalled}",
+        "would not limit",
+        True,
+    ),
     "network route": (ROUTE % "10.1.0.0", "prefix length", False),
     "command": ("extra_user_data: {runcmd: [echo it's ready]}", "sh cannot parse", False),
     "mode": ("extra_user_data: {write_files: [{path: /a, permissions: 755}]}", "octal", False),

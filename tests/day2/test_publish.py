@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 from datetime import datetime, timedelta
 from pathlib import Path
 
@@ -44,11 +46,45 @@ def test_a_run_is_silent_until_a_certificate_is_due(folder):
         assert path.stat().st_mode & 0o777 == 0o644
 
 
-@pytest.mark.parametrize("directory", ["pki", "pki/small/www", ".", "out", "out/small", "link"])
+@pytest.mark.parametrize(
+    "directory",
+    [
+        *("pki", "pki/small/www", ".", "out", "out/small", "link", "copy", "copy/client"),
+        *(
+            "out/small/client",
+            "out/small/members/small-1",
+            "out/small/renew",
+            "out/small/monitoring",
+        ),
+    ],
+)
 def test_private_keys_cannot_be_served(folder, directory):
     """Refuse a directory in the store, or one that contains keys, before anything changes."""
     (folder / "link").symlink_to("pki")
+    shutil.copytree(folder / "out/small/client", folder / "copy/client")
     run = publish(folder, directory, "--before", "4000")
     assert run.status == 1
     assert "private keys" in run.err
     assert len(list((folder / "pki/small/generations").iterdir())) == 1
+
+
+def test_a_folder_of_its_own_in_the_output_can_be_published(folder):
+    assert publish(folder, "out/small/published").status == 0
+
+
+def test_the_web_server_can_read_everything_whatever_the_umask(folder):
+    def list_modes():
+        return {path.stat().st_mode & 0o777 for path in (folder / "srv", *folder.glob("srv/**/*"))}
+
+    umask = os.umask(0o077)
+    try:
+        assert publish(folder, "srv/www").status == 0
+    finally:
+        os.umask(umask)
+    assert list_modes() == {0o755, 0o644}
+
+    # As an earlier version has left them.
+    for path in ("", "members", "members/small-1", "members/small-1/peer.pem"):
+        (folder / "srv/www/small" / path).chmod(0o600 if path.endswith(".pem") else 0o700)
+    assert publish(folder, "srv/www").out == ""
+    assert list_modes() == {0o755, 0o644}

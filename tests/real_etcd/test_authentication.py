@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import re
@@ -239,11 +240,50 @@ def log_in(lab: Lab, url: str, password: str, token: str = "") -> str:
     return done.stdout.strip()
 
 
+def test_tokens_last_until_the_members_get_new_keys(tmp_path: Path) -> None:
+    """Replace the key that signs tokens, and print how to remove a former client's user."""
+    text = yaml.safe_dump(yaml.safe_load(spec_of("abc")) | yaml.safe_load(USERS))
+    with formed(text, VERSIONS[-1], tmp_path) as lab:
+        run(lab, "auth", "apply", "cluster.yaml", "--yes")
+        password = (lab.client / "patroni-password").read_text().strip()
+        token = log_in(lab, lab.members[0].client_url, password)
+        claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+        assert claims["exp"] > time.time() + 364 * 86400
+
+        done = lab.imagegen(
+            "certs", "renew", "cluster.yaml", "--new-keys", "--member", "a", "--dry-run"
+        )
+        assert "jwt-key.pem: is not replaced" in done.stderr
+        run(lab, "certs", "renew", "cluster.yaml", "--new-keys")
+        run(lab, "certs", "renew", "cluster.yaml", "--before", "0")  # as after an interruption
+        cluster = Cluster(tmp_path, lab)
+        for one in lab.members:
+            done = cluster.apply(one, "renew")
+            assert done.returncode == 0, done.stdout + done.stderr
+        new_token = log_in(lab, lab.members[0].client_url, password)
+        for one in lab.members:
+            assert lab.imagegen(one.client_url, "wrong", token, script=LOG_IN).returncode == 1
+            assert log_in(lab, one.client_url, "wrong", new_token) == new_token
+
+        run(lab, "build", "cluster.yaml", "--force")
+        spec = tmp_path / "cluster.yaml"
+        settings = yaml.safe_load(spec.read_text())
+        spec.write_text(yaml.safe_dump(settings | {"clients": settings["clients"][1:]}))
+        commands = re.findall(
+            r"^  (etcdctl .*)", run(lab, "auth", "plan", "cluster.yaml"), re.MULTILINE
+        )
+        done = lab.shell("\n".join((f"cd {tmp_path}", *commands)))
+        assert done.returncode == 0, done.stderr
+        assert "app" not in lab.etcdctl("user", "list") + lab.etcdctl("role", "list")
+
+
 def test_patroni_keeps_its_leader(tmp_path: Path) -> None:
-    """Enable authentication while Patroni runs PostgreSQL, with the files of `build --for`."""
+    """Enable authentication while Patroni runs PostgreSQL, and let several of its tokens expire."""
     pytest.importorskip("patroni")
     programs = Path(require_program("postgres")).resolve().parent
-    text = yaml.safe_dump(yaml.safe_load(spec_of("a")) | yaml.safe_load(USERS))
+    tokens = "jwt,priv-key=/etc/etcd/jwt-key.pem,sign-method=ES256,ttl=6s"
+    short = {"etcd": {"settings": {"ETCD_AUTH_TOKEN": tokens}}}
+    text = yaml.safe_dump(yaml.safe_load(spec_of("a")) | yaml.safe_load(USERS) | short)
     with formed(text, VERSIONS[-1], tmp_path) as lab:
         run(lab, "build", "cluster.yaml", "--for", "patroni")
         # PostgreSQL refuses to run as root, and the test's own directories belong to root.

@@ -45,10 +45,12 @@ ROUNDS = 12
 
 
 @contextmanager
-def running(folder: Path, etcd: str, pki: str, *, now: datetime | None = None) -> Iterator[Lab]:
+def running(
+    folder: Path, etcd: str, pki: str, *, now: datetime | None = None, spec: str = SPEC
+) -> Iterator[Lab]:
     """Form a cluster whose members fetch their certificates from the operator's machine."""
     require_lab(etcd)
-    built = build(spec_for(etcd, f"{SPEC}pki: {pki}\n"), folder, now=now)
+    built = build(spec_for(etcd, f"{spec}pki: {pki}\n"), folder, now=now)
     (folder / "www").mkdir()
     with lab_of(built, etcd, folder / "lab", own=("usr/local",)) as lab:
         for member in lab.members:
@@ -149,6 +151,49 @@ def sign_again(
         builder = builder.add_extension(value, extension.critical)
     key = parse_private_key((store / f"{ca}-key.pem").read_text())
     return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
+
+
+@pytest.mark.parametrize("minutes", [60, pytest.param(5, marks=pytest.mark.full)])
+def test_status_warns_until_members_and_clients_have_a_renewed_ca(etcd, minutes, tmp_path):
+    """Follow the hints. With five minutes, also wait until the earlier certificates expire."""
+    end = datetime.now(UTC) + timedelta(minutes=minutes)
+    pki = "{ca_days: 400, leaf_days: 400}"
+    spec = SPEC.replace(", days: 30", "")
+    with running(tmp_path, etcd, pki, now=end - timedelta(days=400), spec=spec) as lab:
+        cluster, (first, second, third) = Cluster(tmp_path, lab), lab.members
+
+        def check_status() -> dict[str, str]:
+            done = lab.imagegen("status", "cluster.yaml", "--json")
+            assert done.returncode == 0, done.stdout
+            problems = json.loads(done.stdout)["problems"]
+            return {problem["where"]: problem["what"] for problem in problems}
+
+        assert "a CA was renewed" in publish(lab)
+        with serve(lab, tmp_path):
+            reasons = dict.fromkeys(("server.pem", "peer.pem"), "ca-expires")
+            eventually(lambda: fetch(second) == reasons, "the member keeps its certificates")
+        second.stop()
+        second.start()
+        lab.wait_until_healthy()
+        cluster.imagegen("certs", "renew", "cluster.yaml", "--before", "0")
+        assert cluster.apply(first, "renew").returncode == 0
+        problems = check_status()
+        for ca in ("client-ca", "peer-ca"):
+            assert problems[ca].endswith(": small-2, small-3")
+
+        for member in (second, third):
+            assert cluster.apply(member, "renew").returncode == 0
+        problems = check_status()
+        assert not problems.keys() & {"client-ca", "peer-ca"}
+        assert "not handed out" in problems["client reader"]
+        if minutes < 60:
+            assert cluster.try_as("reader")
+            eventually(lambda: datetime.now(UTC) > end, "the expiry", seconds=minutes * 60)
+            eventually(lambda: not cluster.try_as("reader"), "the client is rejected")
+            assert "expired on" in check_status()["client reader"]
+        cluster.imagegen("build", "cluster.yaml", "--force")
+        assert cluster.try_as("reader")
+        assert not [where for where in check_status() if "client" in where]
 
 
 def test_members_reject_wrong_files(etcd, tmp_path):

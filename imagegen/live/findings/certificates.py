@@ -16,15 +16,18 @@ from imagegen.cluster.cluster import Member
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.live.cluster_state import describe_error
 from imagegen.live.errors import Cause, get_cause
-from imagegen.live.findings.context import Finding, FindingContext, error, warning
+from imagegen.live.findings.context import Finding, FindingContext, error, note, warning
 from imagegen.live.findings.trust import CHECK_STORE
 from imagegen.live.handshake import Chain
 from imagegen.live.probe import MemberProbe
 from imagegen.pki.leaves import plan_member_leaves
-from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
+from imagegen.pki.model import BACKDATED, DEFAULT_CLIENT, Leaf, Role
 from imagegen.pki.pem import get_sans, name_certificate_file, parse_certificates
 from imagegen.store.generation import name_client_pair, name_member_pair
+from imagegen.store.store import parse_stored_certificate
 
+#: Members look for published files every 25 minutes at the latest, and install them within a day.
+FETCHED_WITHIN = timedelta(days=1, hours=1)
 #: The hint if the member has a newer certificate than the store, signed by the store's CA. Either
 #: copy of the store may have certificates that the other lacks.
 COMPARE_COPIES = (
@@ -40,6 +43,7 @@ COMPARE_CLOCKS = "Compare the clocks of this machine and of the one that signed 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report invalid, expiring and unexpected certificates."""
     yield from _check_client_certificate(context)
+    yield from _check_other_clients(context)
     for probe in context.view.probes:
         if not probe.member or context.identify_machine(probe):
             continue  # findings.connectivity reports the machine of another member
@@ -71,6 +75,26 @@ def _check_client_certificate(context: FindingContext) -> Iterator[Finding]:
         yield error("client-certificate", where, message, _choose_remedy(fault, hint))
     for file, certificate in certificates.items():
         yield from warn_before_expiry(context.at, file, certificate, hint)
+
+
+def _check_other_clients(context: FindingContext) -> Iterator[Finding]:
+    """Warn about the clients of the spec. Their certificates do not affect the cluster's health."""
+    pki = context.known.stored.pki
+    for name in (client.name for client in context.known.cluster.spec.clients):
+        where, text = (
+            f"client {name}",
+            pki.clients[name].certificate_pem if name in pki.clients else "",
+        )
+        hint = (
+            f"Run `imagegen certs renew SPEC --client {name}`, then hand out the new certificate."
+        )
+        for certificate in parse_stored_certificate(text):
+            if certificate.serial_number in pki.revoked:
+                continue
+            if certificate.not_valid_after_utc < context.at:
+                message = f"its certificate expired on {certificate.not_valid_after_utc:%Y-%m-%d}"
+                yield warning("certificate-expiry", where, message, hint)
+            yield from warn_before_expiry(context.at, where, certificate, hint)
 
 
 def _choose_remedy(fault: str, remedy: str) -> str:
@@ -150,10 +174,31 @@ def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> 
         for fault in find_faults(chain, port.leaf, context.at + skew):
             message = f"{fault}, according to the member's own clock"
             yield error(port.kind, port.where, message, "set the member's clock")
+    if not faults and (deadline := _find_fetch_deadline(context, port)):
+        message = f"was renewed: the member fetches the new one by {deadline:%Y-%m-%d %H:%M} UTC"
+        yield note(port.kind, port.where, message, "Nothing to do, if you have published it.")
+        return
     yield from warn_before_expiry(context.at, port.where, port.presented[0], remedy)
     if port.is_newer and not faults:
         remedy = COMPARE_COPIES.format(name=port.probe.name)
     yield from _compare_with_store(context, port, remedy)
+
+
+def _find_fetch_deadline(context: FindingContext, port: _Port) -> datetime | None:
+    """Return by when the member installs a newer certificate by itself, if that is still ahead."""
+    renewal = context.known.cluster.spec.renewal
+    if not (renewal and renewal.url and port.stored):
+        return None
+    present, new = port.presented[0], port.stored[0]
+    expiry = present.not_valid_after_utc
+    if expiry >= new.not_valid_after_utc or present.public_key() != new.public_key():
+        return None
+    if any(expiry == ca.earlier_expiry for ca in context.known.renewed_authorities):
+        return None  # the member needs the renewed CA first
+    signed = new.not_valid_before_utc + BACKDATED
+    # A member whose certificate expires soon waits at most a third of the remaining time.
+    deadline = signed + min(FETCHED_WITHIN, (expiry - signed) / 2)
+    return deadline if context.at < deadline else None
 
 
 def _suggest_remedy(context: FindingContext, port: _Port, *, is_confirmed: bool) -> str:

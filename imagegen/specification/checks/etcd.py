@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import PurePosixPath
 
@@ -15,7 +16,7 @@ from imagegen.etcd.variable_combinations import check_cipher_suites, check_combi
 from imagegen.etcd.variables import LISTENING, SETTINGS
 from imagegen.etcd.versions import Version, is_corrupting
 from imagegen.specification.distributions import DISTRIBUTIONS, MAY_BE, TOO_OLD, TOO_OLD_FOR_ANY
-from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.model import (
     BackupPlan,
     Client,
@@ -114,6 +115,27 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
         message = "with `authentication`, backups need a client with the role root"
         hint = f"set `client: {name}`, and add `{{name: {name}, access: root}}` to `clients`"
         yield SettingProblem(("backup", "client"), message, hint)
+
+
+def check_limited_clients(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that a client with limited permissions does not also get the role root."""
+    if not draft.get(bool, "authentication"):
+        return
+    clients = list(draft.iterate(Client, "clients", int))
+    # imagegen's own certificate has the common name `client`.
+    root_users = {"root", "client", *(client.user for _, client in clients if client.is_root)}
+    for path, client in clients:
+        if not client.all_grants or client.user not in root_users:
+            continue
+        cause, hint = f"its user {client.user} has the role root", "give it another `common_name`"
+        if replace(client, name="", common_name=None).is_root:
+            setting = "access: root" if client.access else f"for: {client.for_}"
+            cause, hint = f"`{setting}` gives it the role root", f"remove `{setting}`"
+        yield create_seed_error(
+            path,
+            f"its permissions would not limit this client, because {cause}",
+            f"{hint}. If it needs all rights, write only `access: root`",
+        )
 
 
 def check_privileged_ports(draft: Draft) -> Iterator[SettingProblem]:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from pathlib import PurePosixPath
+from posixpath import normpath
+from urllib.parse import unquote, urlsplit
 
 from imagegen.etcd.variable_checks import is_loopback
-from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.nics import iterate_values
 
 _MEMBERS = tuple(("members", int, key) for key in ("address", "peer_address", "client_address"))
@@ -29,6 +32,8 @@ _SERVERS = (
 )
 #: Keys of a route in network-config, in which 0.0.0.0 is not the address of a server.
 _DESTINATIONS = ("to", "network", "destination", "netmask")
+#: What ProtectHome, PrivateTmp and PrivateDevices hide from imagegen-renewal.service.
+_HIDDEN_FROM_RENEWAL = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")  # noqa: S108
 
 
 def check_loopback_addresses(draft: Draft) -> Iterator[SettingProblem]:
@@ -51,6 +56,20 @@ def check_loopback_addresses(draft: Draft) -> Iterator[SettingProblem]:
             f"{host} is a loopback address: on a member, it is the member itself",
             "use an address that the members can reach"
             + ("; to find it, run `resolvectl dns`" if path[0] == "network" else ""),
+        )
+
+
+def check_renewal_directory(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the members' unit can read a directory in `renewal.url`."""
+    url = urlsplit(draft.get(str, "renewal", "url") or "")
+    if url.scheme != "file":
+        return
+    directory = PurePosixPath(normpath("/" + unquote(url.path).lstrip("/")))
+    for hidden in filter(directory.is_relative_to, _HIDDEN_FROM_RENEWAL):
+        yield create_seed_error(
+            ("renewal", "url"),
+            f"members would never renew their certificates: their unit cannot see {hidden}",
+            "mount the directory elsewhere on the members, and write for example file:///mnt/etcd",
         )
 
 

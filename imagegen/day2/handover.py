@@ -1,0 +1,122 @@
+"""Report certificates that are renewed in the store, but maybe not where they are used.
+
+imagegen cannot see a client's files. Its only evidence is the output of the last build, from which
+the operator copies them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from cryptography import x509
+
+from imagegen.base.problems import Problem, Severity, create_note, create_warning
+from imagegen.base.timestamps import SOON
+from imagegen.base.values import frozen
+from imagegen.documents.output_names import CLIENT
+from imagegen.pki.model import DEFAULT_CLIENT, Pki
+from imagegen.pki.pem import name_certificate_file
+from imagegen.specification.model import Spec
+from imagegen.store.earlier import list_earlier_authorities, list_earlier_certificates
+from imagegen.store.generation import name_client_pair, name_member_pair
+from imagegen.store.store import Store, parse_stored_certificate
+
+
+@frozen
+class Handover:
+    """A cluster's store at a time. A certificate that expires ``within`` these days is an error."""
+
+    spec: Spec
+    store: Store
+    pki: Pki
+    now: datetime
+    within: int = 0
+
+    def check_clients(self, output: Path) -> Iterator[Problem]:
+        """Report clients that may use an earlier certificate, or an earlier one of their CA."""
+        folder = output / self.spec.cluster / CLIENT
+        credentials, revoked = self.pki.client_credentials, self.pki.revoked
+        for name in (DEFAULT_CLIENT, *(client.name for client in self.spec.clients)):
+            current = credentials[name].certificate_pem if name in credentials else ""
+            earlier = list_earlier_certificates(self.store, name_client_pair(name), current)
+            valid = [old for old in earlier if old.serial_number not in revoked]
+            yield from self._check_file(
+                f"client {name}", folder / name_certificate_file(name), valid
+            )
+        earlier = list_earlier_authorities(self.store, self.pki.ca)
+        yield from self._check_file("the clients' copy of the CA", folder / "ca.pem", earlier)
+
+    def _check_file(
+        self, where: str, file: Path, earlier: Sequence[x509.Certificate]
+    ) -> Iterator[Problem]:
+        built = _read_certificate(file)
+        rebuild = f"Run `imagegen build SPEC --force`, then hand out {file}"
+        if built and built in earlier:
+            message = f"was renewed, but not handed out: {file} {self._describe_expiry(built)}"
+            yield Problem(where=where, what=message, hint=rebuild, severity=self._rate(built))
+        elif old := self._find_next_expiry(earlier):
+            message = (
+                "was renewed, and it is not known which certificate is in use. The earlier one "
+                f"{self._describe_expiry(old)}"
+            )
+            if built:
+                yield create_note(where, message, f"Hand out {file}, if you have not done so")
+            else:
+                yield create_warning(where, message, f"{rebuild}, if you have not done so")
+
+    def check_members(self) -> Iterator[Problem]:
+        """Report earlier certificates that members may use. Only the members know if they do."""
+        hint = "Run `imagegen status SPEC`, which asks the members"
+        unknown = "it is not known offline whether the members have"
+        for authority in self.pki.authorities:
+            if old := self._find_next_expiry(list_earlier_authorities(self.store, authority)):
+                message = (
+                    f"was renewed, and {unknown} it. The earlier one {self._describe_expiry(old)}"
+                )
+                yield create_warning(authority.name, message, hint)
+        earlier = [
+            old
+            for member in self.spec.members
+            if (credentials := self.pki.members.get(member.name))
+            for role in self.pki.roles
+            for old in list_earlier_certificates(
+                self.store,
+                name_member_pair(member.name, role),
+                credentials.get_credential(role).certificate_pem,
+            )
+        ]
+        if old := self._find_next_expiry(earlier):
+            message = (
+                f"were renewed, and {unknown} them. An earlier one {self._describe_expiry(old)}"
+            )
+            yield create_note("members' certificates", message, hint)
+
+    def _find_next_expiry(
+        self, certificates: Sequence[x509.Certificate]
+    ) -> x509.Certificate | None:
+        """Return the certificate that expires next, if that is soon."""
+        limit = max(SOON.days, self.within)
+        expiring = (item for item in certificates if 0 <= self._count_days(item) < limit)
+        return min(expiring, key=lambda item: item.not_valid_after_utc, default=None)
+
+    def _rate(self, certificate: x509.Certificate) -> Severity:
+        days = self._count_days(certificate)
+        if days < self.within:
+            return Severity.ERROR
+        return Severity.WARNING if days < SOON.days else Severity.NOTE
+
+    def _count_days(self, certificate: x509.Certificate) -> int:
+        return (certificate.not_valid_after_utc - self.now) // timedelta(days=1)
+
+    def _describe_expiry(self, certificate: x509.Certificate) -> str:
+        days, date = self._count_days(certificate), f"{certificate.not_valid_after_utc:%Y-%m-%d}"
+        return f"expired on {date}" if days < 0 else f"expires in {days} days, on {date}"
+
+
+def _read_certificate(file: Path) -> x509.Certificate | None:
+    with suppress(OSError, UnicodeError):
+        return next(iter(parse_stored_certificate(file.read_text(encoding="ascii"))), None)
+    return None

@@ -1,0 +1,96 @@
+"""Findings about members that may still have the earlier certificate of a renewed CA.
+
+A renewed CA has the same name and key, and etcd does not send it, so no connection shows which one
+a member has. There are two other signs. etcd reads its CAs only when it starts. And a certificate
+that outlasts the earlier CA can reach a member only together with the new CA.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from datetime import timedelta
+from enum import Enum
+
+from imagegen.base.timestamps import SOON
+from imagegen.live.findings.context import Finding, FindingContext, note, warning
+from imagegen.live.probe import MemberProbe
+from imagegen.pki.model import Role
+from imagegen.pki.pem import parse_certificates
+from imagegen.store.earlier import RenewedAuthority, list_earlier_certificates
+from imagegen.store.generation import name_member_pair
+from imagegen.store.member_programs import list_outdated_members
+
+#: A member reports the start of its etcd only in whole seconds.
+_TOLERANCE = timedelta(seconds=2)
+_HINT = (
+    "Run `imagegen certs renew SPEC --before 0`, then the members' scripts, or add --ssh. Each "
+    "member restarts once if it lacks the new certificate."
+)
+
+
+class _State(Enum):
+    """Which certificate of a CA a member has, in the words of a finding."""
+
+    NEW = "use the new certificate"
+    EARLIER = "still use the earlier certificate"
+    NOT_ASKED = "could not be asked, and may use the earlier certificate"
+    UNKNOWN = "have restarted since, but do not show whether they use the earlier certificate"
+
+
+def find_problems(context: FindingContext) -> Iterator[Finding]:
+    """Warn until each member has the new certificate of each renewed CA."""
+    for authority in context.known.renewed_authorities:
+        remaining = authority.earlier_expiry - context.at
+        if remaining < -SOON:
+            continue  # members that still have it do not work, which other findings report
+        names = defaultdict(list)
+        for probe in context.view.probes:
+            if probe.member:
+                names[_find_state(context, authority, probe)].append(probe.name)
+        tense = "expires" if remaining > timedelta() else "expired"
+        for state, members in names.items():
+            message = (
+                f"was renewed. These members {state.value}, which {tense} on "
+                f"{authority.earlier_expiry:%Y-%m-%d}: {', '.join(members)}"
+            )
+            is_soon = timedelta() < remaining < SOON
+            if state is _State.EARLIER or (state is _State.NOT_ASKED and is_soon):
+                yield warning("certificate-expiry", authority.name, message, _HINT)
+            elif state is _State.UNKNOWN and is_soon:
+                yield note("certificate-expiry", authority.name, message, _HINT)
+
+
+def _find_state(context: FindingContext, authority: RenewedAuthority, probe: MemberProbe) -> _State:
+    pki, uptime = context.known.stored.pki, probe.metrics.uptime
+    if uptime is not None and timedelta(seconds=uptime) > context.at - authority.at + _TOLERANCE:
+        return _State.EARLIER
+    role = Role.SERVER if authority.name == pki.ca.name else Role.PEER
+    presented = probe.certificates if role is Role.SERVER else probe.peer.certificates
+    if not presented or probe.name not in pki.members:
+        return _State.NOT_ASKED
+    stored_pem = pki.members[probe.name].get_credential(role).certificate_pem
+    if presented[0].not_valid_after_utc > authority.earlier_expiry:
+        is_certain = _needs_script(context, authority, probe.name, role, stored_pem)
+        return _State.NEW if is_certain else _State.UNKNOWN
+    # The script would have replaced a certificate that ends together with the earlier CA.
+    is_unchanged = presented[0].not_valid_after_utc == authority.earlier_expiry
+    is_renewed = parse_certificates(stored_pem)[0].not_valid_after_utc > authority.earlier_expiry
+    return _State.EARLIER if is_unchanged and is_renewed else _State.UNKNOWN
+
+
+def _needs_script(
+    context: FindingContext, authority: RenewedAuthority, name: str, role: Role, stored_pem: str
+) -> bool:
+    """Tell whether only a script can have given a member a certificate that outlasts the CA.
+
+    A member does not fetch one while its present certificate lasts as long as its CA.
+    """
+    known, renewal = context.known, context.known.cluster.spec.renewal
+    if not (renewal and renewal.url):
+        return True
+    pair = name_member_pair(name, known.stored.pki.get_role_at(role))
+    return name not in list_outdated_members(known.record) and any(
+        old.not_valid_after_utc == authority.earlier_expiry
+        for old in list_earlier_certificates(known.history, pair, stored_pem)
+    )

@@ -1,0 +1,63 @@
+"""Find the certificates that a renewal has replaced in the store, but maybe not on the machines."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from cryptography import x509
+
+from imagegen.base.values import frozen
+from imagegen.pki.model import CertificateAuthority, Pki
+from imagegen.pki.pem import name_certificate_file
+from imagegen.pki.sign import CA_BACKDATED
+from imagegen.store.store import Store, parse_stored_certificate
+
+
+@frozen
+class RenewedAuthority:
+    """A CA that has got a new certificate for its key ``at`` a time."""
+
+    name: str
+    at: datetime
+    earlier_expiry: datetime
+
+
+def list_earlier_certificates(store: Store, name: str, current_pem: str) -> list[x509.Certificate]:
+    """Return the certificates of this name that expire before the current one, by their expiry."""
+    texts = store.read_file_history(name_certificate_file(name))
+    earlier = {
+        old
+        for current in parse_stored_certificate(current_pem)
+        for text in texts
+        for old in parse_stored_certificate(text)
+        if old.issuer == current.issuer and old.not_valid_after_utc < current.not_valid_after_utc
+    }
+    return sorted(earlier, key=lambda old: old.not_valid_after_utc)
+
+
+def list_earlier_authorities(
+    store: Store, authority: CertificateAuthority
+) -> list[x509.Certificate]:
+    """Return the other certificates that a CA has had for its key, in the order of their expiry."""
+    texts = store.read_file_history(name_certificate_file(authority.name))
+    earlier = {
+        old
+        for current in parse_stored_certificate(authority.certificate_pem)
+        for text in texts
+        for old in parse_stored_certificate(text)
+        if old.public_key() == current.public_key() and old != current
+    }
+    return sorted(earlier, key=lambda old: old.not_valid_after_utc)
+
+
+def list_renewed_authorities(store: Store, pki: Pki) -> Iterator[RenewedAuthority]:
+    """Yield each CA that was renewed, with the latest of its earlier certificates."""
+    for authority in pki.authorities:
+        if earlier := list_earlier_authorities(store, authority):
+            [current] = parse_stored_certificate(authority.certificate_pem)
+            yield RenewedAuthority(
+                name=authority.name,
+                at=current.not_valid_before_utc + CA_BACKDATED,
+                earlier_expiry=earlier[-1].not_valid_after_utc,
+            )

@@ -1,0 +1,76 @@
+"""`imagegen certs list` does not take a renewal in the store for one on the machines."""
+
+from __future__ import annotations
+
+import shutil
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from imagegen.base.timestamps import format_timestamp
+from tests.conftest import EXAMPLES, NOW
+from tests.helpers.command import Run
+
+SPEC = (EXAMPLES / "smallest.yaml").read_text()
+
+
+class Operator:
+    """A directory with a cluster that was built on day 0."""
+
+    def __init__(self, folder: Path, settings: str) -> None:
+        self.folder = folder
+        (folder / "cluster.yaml").write_text(f"{SPEC}{settings}\n")
+        assert self.run(0, "build").status == 0
+
+    def run(self, day: int, command: str, *options: str) -> Run:
+        now = format_timestamp(NOW + timedelta(days=day))
+        return Run(*command.split(), "cluster.yaml", *options, "--now", now, cwd=self.folder)
+
+
+@pytest.fixture
+def renewed(tmp_path: Path) -> Operator:
+    """A client whose certificate of 300 days was renewed by the daily command on day 250."""
+    operator = Operator(tmp_path, "clients: [{name: app, days: 300}]")
+    run = operator.run(250, "certs renew", "--publish", "www")
+    assert "still use their old certificates: app" in run.out
+    return operator
+
+
+def test_a_client_that_was_not_handed_out_counts_with_its_old_certificate(renewed):
+    run = renewed.run(280, "certs list", "--within", "30")
+    assert run.status == 1
+    assert "client app: was renewed, but not handed out: out/small/client/app.pem" in run.err
+    assert "expires in 20 days" in run.err
+    assert renewed.run(280, "certs list", "--within", "10").status == 0
+    assert "expired on" in renewed.run(301, "certs list").err
+
+
+def test_after_a_build_the_certificate_in_use_is_not_known(renewed):
+    assert renewed.run(251, "build", "--force").status == 0
+    run = renewed.run(280, "certs list", "--within", "30")
+    assert run.status == 0
+    assert "note: small: client app: was renewed, and it is not known which" in run.err
+    assert renewed.run(301, "certs list", "--within", "30").err == ""
+
+
+def test_without_an_output_it_is_a_warning(renewed):
+    shutil.move(renewed.folder / "out", renewed.folder / "elsewhere")
+    run = renewed.run(280, "certs list", "--within", "30")
+    assert run.status == 0
+    assert "warning: small: client app: was renewed, and it is not known which" in run.err
+    assert renewed.run(280, "certs list", "--within", "30", "-o", "elsewhere").status == 1
+
+
+def test_a_renewed_ca_is_not_known_to_be_on_the_members(tmp_path):
+    operator = Operator(tmp_path, "pki: {ca_days: 400, leaf_days: 400}")
+    assert operator.run(350, "certs renew", "--publish", "www").status == 0
+    run = operator.run(386, "certs list", "--within", "30")
+    assert run.status == 1
+    assert "copy of the CA: was renewed, but not handed out" in run.err
+    assert operator.run(386, "build", "--force").status == 0
+    run = operator.run(386, "certs list", "--within", "30")
+    assert run.status == 0
+    for name in ("client-ca", "peer-ca"):
+        assert f"warning: small: {name}: was renewed, and it is not known offline" in run.err
+    assert "members' certificates: were renewed, and it is not known offline" in run.err
