@@ -130,6 +130,6 @@ def _print_plan(made: "AccessPlan") -> None:
     if made.unknown_users:
         print(f"not in the spec, and not changed: {', '.join(made.unknown_users)}")
     if made.removal_commands:
-        print("They keep their access. To delete those that no program needs any more, run:")
+        print("They keep their access. To delete those that are no longer needed, run:")
         for command in made.removal_commands:
             print(f"  {command}")

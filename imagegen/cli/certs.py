@@ -236,15 +236,15 @@ def _print_published(plan: "RenewalPlan", spec: Path, options: "Options") -> Non
         print(f"sign {line}")
     for path in plan.published:
         print(f"wrote {path}")
-    if plan.signed and plan.with_cas:
-        print(f"""
-Next: a CA was renewed, and members read CAs only at startup. Write the members' scripts:
-  {format_command("certs", "renew", spec, "--before", "0", pki=options.pki)}""")
     if plan.clients:
         print(f"""
 Next: these clients still use their old certificates: {", ".join(plan.clients)}
 Write their new files, then copy them from {options.output / plan.cluster.name / CLIENT}:
   {format_rebuild(spec, options)}""")
+    if plan.signed and plan.with_cas:
+        print(f"""
+Next: a CA was renewed, and members read CAs only at startup. Write the members' scripts:
+  {format_command("certs", "renew", spec, "--before", "0", pki=options.pki)}""")
 
 
 def _print_steps_after_renewal(plan: "RenewalPlan", spec: Path, options: "Options") -> None:

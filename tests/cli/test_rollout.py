@@ -31,7 +31,7 @@ def test_planned_members_are_left_out(tmp_path: Path, monkeypatch: pytest.Monkey
     names = [member.name for member in site.spec.members]
     planned = "members:\n  - {name: planned, address: 192.0.2.99}\n"
     site.path.write_text(site.path.read_text().replace("members:\n", planned))
-    monkeypatch.setattr(SshHosts, "forward_ports", lambda _: None)
+    monkeypatch.setattr(SshHosts, "forward_ports", lambda *_: None)
     loaded, options = load_spec(site.path, now=NOW), Options(now=NOW, pki=site.pki)
     assert len(loaded.spec.members) == len(names) + 1
     with open_rollout(loaded, options, site.who, yes=True, as_json=False) as rollout:
