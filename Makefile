@@ -180,6 +180,7 @@ lint: venv  ## check format, style and types
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
+	$(BIN)/mypy --strict packer/scripts/seed_overrides.py
 	if command -v shellcheck >/dev/null; then shellcheck .ci/run .ci/test-as-nobody .ci/tools \
 	  examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/machines/*.sh \
 	  tests/machines/platforms/*.sh; fi
