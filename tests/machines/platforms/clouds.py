@@ -169,6 +169,8 @@ def _describe_openstack(member: Member, folder: Path) -> Instance:
         f"product=OpenStack Nova,uuid={server}",
         {
             "/openstack": "2018-08-27\nlatest\n",
+            # Nova also answers in EC2's format, and cloud-init warns if it does not.
+            **_add_listings({"/latest/meta-data/instance-id": "i-00000001"}),
             f"{base}/user_data": (folder / "openstack/user-data.gz").read_bytes(),
             **{f"{base}/{name}.json": json.dumps(value) for name, value in documents.items()},
         },
