@@ -114,6 +114,7 @@ PRESETS = (
         instructions="gcloud compute instances create NAME"
         " --metadata-from-file user-data=members/NAME/gce/user-data" + NO_DISK,
         source="https://cloud.google.com/compute/docs/reference/rest/v1/instances",
+        unverified=_SIMULATED,
         data_disk_device="/dev/disk/by-id/google-NAME",
         data_disk_names=("sd", "nvme"),
     ),
