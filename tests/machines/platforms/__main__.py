@@ -24,17 +24,21 @@ from ..report import Report
 from ..site import Site
 from . import clouds, hypervisors, libvirt
 
-TARGETS: Mapping[str, Callable[[Site], str]] = {
-    "config-drive": hypervisors.boot_config_drive,
+#: Targets that form a cluster of the given size, and those that start one member.
+CLUSTERS: Mapping[str, Callable[[Site, int], str]] = {
     "ec2": clouds.boot_ec2,
+    "libvirt": libvirt.follow_page,
+}
+SINGLE_MEMBERS: Mapping[str, Callable[[Site], str]] = {
+    "config-drive": hypervisors.boot_config_drive,
     "gce": clouds.boot_gce,
     "hetzner": clouds.boot_hetzner,
-    "libvirt": libvirt.follow_page,
     "openstack": clouds.boot_openstack,
     "proxmox": hypervisors.boot_proxmox,
     "qemu": hypervisors.boot_qemu,
     "vsphere": hypervisors.boot_vsphere,
 }
+TARGETS = sorted({*CLUSTERS, *SINGLE_MEMBERS})
 #: These targets get the unchanged image, so that their members install etcd at first boot.
 INSTALLING = ("hetzner", "libvirt")
 
@@ -50,7 +54,9 @@ def main() -> int:
     report = Report(release=release.name, order=0)
     begun = time.monotonic()
     for target in arguments.targets:
-        boot(target, image if target in INSTALLING else make_quick(image), report)
+        boot(
+            target, image if target in INSTALLING else make_quick(image), arguments.members, report
+        )
     report.seconds = round(time.monotonic() - begun, 1)
     print(report.as_table())
     if arguments.report:
@@ -64,19 +70,20 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.machines.platforms", description=__doc__)
     parser.add_argument("targets", nargs="*", metavar="TARGET", help=", ".join(TARGETS))
     parser.add_argument("--release", choices=sorted(RELEASES), default="trixie")
+    parser.add_argument("--members", type=int, default=3, help=f"for {' and '.join(CLUSTERS)}")
     parser.add_argument("--today", action="store_true", help="boot one, which the day decides")
     parser.add_argument("--report", type=Path, help="JSON file for the results")
     arguments = parser.parse_args()
     if unknown := set(arguments.targets) - set(TARGETS):
         parser.error(f"cannot boot {', '.join(sorted(unknown))}")
-    arguments.targets = arguments.targets or list(TARGETS)
+    arguments.targets = arguments.targets or TARGETS
     if arguments.today:
         today = datetime.datetime.now(datetime.UTC).date().toordinal()
         arguments.targets = select_scheduled(arguments.targets, 1, today)
     return arguments
 
 
-def boot(target: str, image: Image, report: Report) -> None:
+def boot(target: str, image: Image, members: int, report: Report) -> None:
     """Boot one target on a new LAN, and add the result to the report."""
     print(f"{target}: booting {image.release.name}", flush=True)
     with tempfile.TemporaryDirectory(prefix="imagegen-boot-") as folder:
@@ -87,7 +94,10 @@ def boot(target: str, image: Image, report: Report) -> None:
             suppress(GuestCrashedError),  # the report has it
         ):
             site = Site(image, network, source, work)
-            attempt(target, partial(TARGETS[target], site), report, site)
+            if target in CLUSTERS:
+                attempt(target, partial(CLUSTERS[target], site, members), report, site)
+            else:
+                attempt(target, partial(SINGLE_MEMBERS[target], site), report, site)
 
 
 if __name__ == "__main__":

@@ -50,9 +50,9 @@ class MetadataServer(WebServer):
         return (metadata_service.__file__, str(self._pages), str(self._folder))
 
 
-def boot_ec2(site: Site) -> str:
-    """Form a cluster of three."""
-    with build_for(site, "ec2", make_cloud_spec(3)) as cluster:
+def boot_ec2(site: Site, members: int) -> str:
+    """Form a cluster."""
+    with build_for(site, "ec2", make_cloud_spec(members)) as cluster:
         return _boot(site, cluster, "Ec2", _describe_ec2)
 
 

@@ -40,15 +40,12 @@ class Walkthrough:
     commands: Sequence[str]
 
 
-def read_walkthrough(distribution: str) -> Walkthrough:
-    """Return the steps of the page, for members with this distribution.
-
-    The page is for Debian 13. With another release, one member saves time and shows the same.
-    """
+def read_walkthrough(distribution: str, members: int) -> Walkthrough:
+    """Return the steps of the page, for this many members with this distribution."""
     page = (ROOT / "docs/platforms.md").read_text(encoding="utf-8")
     section = page.partition("\n## libvirt\n")[2].partition("\n## ")[0]
-    if distribution not in section:
-        section = section.replace("debian-13", distribution).replace("--members 3", "--members 1")
+    section = section.replace("debian-13", distribution)
+    section = section.replace("--members 3", f"--members {members}")
     before, _, after = section.partition("\nDownload `")
     install, *preparation = list_shell_lines(before)
     (network,) = re.findall(r"```xml\n(.*?)```", after, re.DOTALL)
@@ -90,9 +87,9 @@ class Host:
         return self.log_in("cd out/lab/client", "set -a", ". ./etcdctl.env", command)
 
 
-def follow_page(site: Site) -> str:
+def follow_page(site: Site, members: int) -> str:
     """Form the page's cluster and write, then stop and start all machines and read again."""
-    steps = read_walkthrough(site.image.release.distribution)
+    steps = read_walkthrough(site.image.release.distribution, members)
     install_packages((*steps.packages, "procps", "sudo"))
     _prepare_home(site.work, site.image, steps)
     with _open_host(site.work, site.image) as host:

@@ -19,7 +19,7 @@ def test_only_targets_that_boot_are_called_booted() -> None:
 
 
 def test_the_libvirt_page_needs_no_checkout() -> None:
-    steps = read_walkthrough("debian-13")
+    steps = read_walkthrough("debian-13", 3)
     assert steps.commands[0].startswith("imagegen init ")
     assert not [command for command in steps.commands if "examples/" in command]
     assert "libvirt-daemon-system" in steps.packages
