@@ -122,9 +122,10 @@ def _describe_ec2(member: Member, folder: Path) -> Instance:
     address, mac = get_address(member), member.machine.mac
     request = json.loads((folder / "ec2/request.json").read_text())
     require(request["PrivateIpAddress"] == address, f"{member.name}: the request is {request}")
+    instance = f"i-0{member.member_id}"
     nic = f"meta-data/network/interfaces/macs/{mac}"
     files = {
-        "meta-data/instance-id": f"i-0{member.member_id}",
+        "meta-data/instance-id": instance,
         "meta-data/local-hostname": f"ip-{address.replace('.', '-')}.ec2.internal",
         "meta-data/local-ipv4": address,
         "meta-data/mac": mac,
@@ -133,7 +134,7 @@ def _describe_ec2(member: Member, folder: Path) -> Instance:
         f"{nic}/local-ipv4s": address,
         f"{nic}/mac": mac,
         f"{nic}/subnet-ipv4-cidr-block": "10.240.0.0/24",
-        "dynamic/instance-identity/document": "{}",
+        "dynamic/instance-identity/document": json.dumps({"instanceId": instance}),
     }
     pages = _add_listings({f"/2021-03-23/{path}": text for path, text in files.items()})
     user_data = (folder / "ec2/user-data.gz").read_bytes()
