@@ -146,6 +146,6 @@ TARGETS = (
         " a read-only disk",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/configdrive.html",
         package=package,
-        unverified="tested with cloud-init's code only; no machine was booted with it",
+        unverified="booted with QEMU only; not tested on a platform",
     ),
 )
