@@ -120,7 +120,8 @@ TARGETS = (
         source="https://docs.openstack.org/nova/latest/user/metadata.html",
         package=package,
         has_vendor_data=True,
-        unverified="the script's options were checked with the OpenStack client, but not used on an"
-        " OpenStack cloud; whether Cinder can create a volume from an ISO image",
+        unverified="booted with a simulated metadata service; the script's options were checked"
+        " with the OpenStack client, but not used on an OpenStack cloud;"
+        " whether Cinder can create a volume from an ISO image",
     ),
 )

@@ -4,7 +4,7 @@
     hypervisors       a config drive, Proxmox VE's ISO, vSphere's guestinfo and the script for QEMU
     libvirt           the commands in docs/platforms.md, as an ordinary user
     lifecycle         what all members must do: form a cluster, and keep a write over a reboot
-    metadata_service  the web server that stands in for the clouds
+    metadata_service  the web server that simulates the clouds
 
 `python -m tests.machines.platforms --help`.
 """

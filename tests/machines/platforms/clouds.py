@@ -10,6 +10,8 @@ from typing import Any
 
 import yaml
 
+from imagegen.targets.target import VENDOR_CONFIG
+
 from ..cluster import Cluster, Member
 from ..drill import require
 from ..network import Network, WebServer, serve_dhcp
@@ -66,7 +68,7 @@ def boot_openstack(site: Site) -> str:
     """Start one member, whose user-data replaces the commands in vendor-data."""
 
     def check(member: Member) -> None:
-        require("vendor-runcmd" in member.sh(_READ_VENDOR_DATA), "vendor-data was not read")
+        require("vendor-runcmd" in member.sh(f"cat {VENDOR_CONFIG}"), "vendor-data was not read")
         require(not _list_vendor_files(member), "vendor-data's commands ran: correct the manual")
 
     with build_for(site, "openstack", make_cloud_spec(1)) as cluster:
@@ -83,10 +85,6 @@ def boot_hetzner(site: Site) -> str:
     spec = make_cloud_spec(1, extra_user_data=VENDOR_COMMANDS)
     with build_for(site, "hetzner", spec) as cluster:
         return _boot(site, cluster, "Hetzner", _describe_hetzner, check)
-
-
-#: docs/platforms.md names this file.
-_READ_VENDOR_DATA = "cat /var/lib/cloud/instance/vendor-cloud-config.txt"
 
 
 def _list_vendor_files(member: Member) -> list[str]:

@@ -11,6 +11,8 @@ from ..drill import require
 from ..host import run
 from ..site import Site, example
 
+_KEY_COMMENT = "operator@example.org"
+
 
 def build_for(site: Site, target: str, spec: dict[str, Any], *flags: str) -> Cluster:
     """Build a spec with an SSH key for one target, and return its machines."""
@@ -21,9 +23,6 @@ def build_for(site: Site, target: str, spec: dict[str, Any], *flags: str) -> Clu
         "ssh_authorized_keys": [key.with_suffix(".key.pub").read_text().strip()],
     }
     return site.cluster(site.build(target, spec, "--target", target, *flags))
-
-
-_KEY_COMMENT = "operator@example.org"
 
 
 def make_cloud_spec(members: int, **changes: object) -> dict[str, Any]:
