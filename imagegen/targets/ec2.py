@@ -231,7 +231,7 @@ TARGETS = (
         data_disk_device="/dev/nvme1n1",
         # Only instances that are not based on Nitro have xvd; some images link it to sd.
         data_disk_names=("nvme", "xvd", "sd"),
-        unverified="booted with a simulated metadata service; the script was tested with the AWS CLI"
-        " against a simulated EC2 and S3 only",
+        unverified="booted with a simulated metadata service; the script was tested with the AWS"
+        " CLI against a simulated EC2 and S3 only",
     ),
 )

@@ -190,8 +190,8 @@ TARGETS = (
         " domain.xml",
         source="https://libvirt.org/formatdomain.html;"
         " https://github.com/virt-manager/virt-manager/blob/main/man/virt-install.rst",
-        unverified="tested with libvirt 9.0 and QEMU 7.2, but without booting the guest; domain.xml"
-        " was checked only with libvirt's schema and parser",
+        unverified="etcd started with libvirt 9.0 and QEMU 7.2, but a healthy cluster and a reboot"
+        " were not tested; domain.xml was checked only with libvirt's schema and parser",
         makes_data_disk=True,
         package=package,
     ),
