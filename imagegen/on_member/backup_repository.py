@@ -86,15 +86,17 @@ class Repository:
     def add_backup(self, file: Path, tags: str) -> None:
         """Upload a snapshot of etcd."""
         self._unlock()
-        self._restic(
-            "backup", "backup", self.host, f"--tag={self.tag},{tags}", str(file), timeout=None
-        )
+        self._add(tags, str(file), timeout=None)
 
     def add_proof(self, backup: Saved, keys: int) -> None:
         """Record that a backup was restored as a test, and how many keys it has."""
-        tags = f"--tag={self.tag},proof-of={backup.id[:8]},backup-time={backup.time},keys={keys}"
-        source = ("--stdin", "--stdin-filename=proof")
-        self._restic("backup", "backup", self.host, tags, *source, input=f"{keys}\n")
+        tags = f"proof-of={backup.id[:8]},backup-time={backup.time},keys={keys}"
+        self._add(tags, "--stdin", "--stdin-filename=proof", input=f"{keys}\n")
+
+    def _add(self, tags: str, *source: str, **options: Any) -> None:
+        # Without --force, restic reads the previous snapshot, and fails if that is damaged.
+        arguments = ("backup", "--force", self.host, f"--tag={self.tag},{tags}", *source)
+        self._restic("backup", *arguments, **options)
 
     def download(self, backup: Saved, file: Path) -> None:
         """Write a backup to the path from which it was uploaded."""

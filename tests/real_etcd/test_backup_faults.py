@@ -149,7 +149,7 @@ def test_a_damaged_repository_is_reported_and_repaired(site: Site) -> None:
     pack.unlink()
     subprocess.run(site.restic("rebuild-index"), check=True, capture_output=True)
     for member in site.lab.members:
-        assert back_up(member)["reason"] == ""
+        assert back_up(member)["reason"] == "", read_log(member)
     assert any(site.list_ids().values())
 
 
