@@ -40,10 +40,11 @@ from imagegen.inspection.seed.write_files import PRIVATE_KEY
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.nocloud import REQUIRED
 from imagegen.media.seed_files import SeedVolume
+from imagegen.output import monitoring
 from imagegen.output.manifest import HINT, list_files, read_manifest
 from imagegen.pki.certificate_checks import check_credential
 from imagegen.pki.model import Credential, Leaf, Role
-from imagegen.pki.pem import parse_certificates
+from imagegen.pki.pem import KEY_ENDING, parse_certificates
 from imagegen.specification.nics import find_addresses
 from imagegen.specification.secrets import Secrets
 
@@ -153,9 +154,15 @@ def _check_modes(directory: Path) -> Iterator[Problem]:
         mode = stat.S_IMODE(path.lstat().st_mode)
         if path.is_symlink():
             yield make_error(path, "is a symbolic link, which imagegen never creates")
-        elif mode & 0o077:
+        elif mode & 0o077 and not (_is_public(path, directory) and not mode & 0o022):
             message = f"has mode {mode:04o}: other users may be able to read keys"
             yield make_error(path, message, f"chmod {'0700' if path.is_dir() else '0600'} {path}")
+
+
+def _is_public(path: Path, directory: Path) -> bool:
+    """Tell whether a build lets other users read a path, as Prometheus has to."""
+    name = path.relative_to(directory).as_posix()
+    return name == MONITORING or (name in monitoring.FILES and not name.endswith(KEY_ENDING))
 
 
 def _check_files(directory: Path, files: Mapping[str, Any]) -> Iterator[Problem]:

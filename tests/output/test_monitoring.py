@@ -168,6 +168,13 @@ def test_another_user_can_read_a_copy_except_for_the_key(monitoring):
     assert monitoring.parent.stat().st_mode & 0o777 == 0o700
 
 
+def test_check_reports_only_a_readable_key(tmp_path):
+    build(tmp_path, "renewal: {}\n")
+    assert Run("check", "out", cwd=tmp_path).status == 0
+    (tmp_path / FOLDER / "client-key.pem").chmod(0o644)
+    assert "client-key.pem: has mode 0644" in Run("check", "out", cwd=tmp_path).err
+
+
 def test_the_dashboard_has_no_graph_for_what_the_spec_lacks(monitoring):
     text = (monitoring / "dashboard.json").read_text()
     assert "imagegen_certificate" in text
