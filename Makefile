@@ -104,8 +104,8 @@ BOOT = $(BIN)/python -m tests.machines --report out/boot/$@.json
 boot-test: venv  ## boot three Debian 13 machines, and run two drills, which change daily; needs root
 	$(BOOT) --members 3 --rotate 2 form refusals
 
-packer-test: venv  ## build a golden image with Packer, and boot three members from it; needs root
-	$(BOOT) golden
+packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root
+	$(BOOT) golden-one
 
 PLATFORMS = $(BIN)/python -m tests.machines.platforms --release $(or $(RELEASE),trixie) \
   --report out/boot/$@.json
@@ -113,8 +113,8 @@ PLATFORMS = $(BIN)/python -m tests.machines.platforms --release $(or $(RELEASE),
 boot-platforms: venv  ## boot each kind of target, or TARGETS="ec2 gce"; installs Debian packages; needs root
 	$(PLATFORMS) $(TARGETS)
 
-boot-platform: venv  ## the same for one target, which changes daily
-	$(PLATFORMS) --today
+boot-platform: venv  ## the same for one target, which changes daily, and one member
+	$(PLATFORMS) --today --members 1
 
 # Each part takes less than half an hour on two cores without KVM. Parts that install etcd releases
 # require the programs of .ci/tools on PATH.

@@ -89,7 +89,7 @@ def parse_arguments() -> argparse.Namespace:
     if not arguments.names:
         arguments.names = list(names)
     # These scenarios take the longest, and have their own make targets.
-    long = ("golden", "golden-release", "next-debian")
+    long = ("golden", "golden-one", "golden-release", "next-debian")
     remaining = [name for name in names if name not in (*arguments.names, *long)]
     today = datetime.datetime.now(datetime.UTC).date().toordinal()
     arguments.names += select_scheduled(remaining, arguments.rotate, today)

@@ -49,8 +49,8 @@ echo 'Defaults logfile=/var/log/sudo.log' >/etc/sudoers.d/log
 """
 
 
-def golden(site: Site) -> str:
-    """Form a cluster of three members from a golden image, without a package source.
+def golden(site: Site, count: int = 3) -> str:
+    """Form a cluster from a golden image, without a package source.
 
     The base image has rsyslog, a private key and settings that override a seed.
     """
@@ -62,19 +62,19 @@ def golden(site: Site) -> str:
     started = time.monotonic()
     image = bake(site, base, prepare_scripts=[str(prepare)], extra_scripts=[str(extra)])
     build_seconds = time.monotonic() - started
-    output = site.build("golden", example(3, install=PREINSTALLED))
+    output = site.build("golden", example(count, install=PREINSTALLED))
     with _without_package_source(site), replace(site, image=image).cluster(output) as cluster:
         figures = drill.form(cluster, seed=0, stagger=0)
         machines = {member.sh("cat /etc/machine-id") for member in cluster.members}
         keys = {member.sh("cat /etc/ssh/ssh_host_*.pub") for member in cluster.members}
-        require(len(machines) == len(keys) == 3, "members share what the image should not have")
+        require(len(machines) == len(keys) == count, "members share what the image should not have")
         member = cluster.members[0]
         member.sh("grep renderers /etc/cloud/cloud.cfg.d/80-site.cfg")
         member.sh("systemctl is-active apt-daily-upgrade.timer && test -s /var/log/syslog")
         record = json.loads(member.sh("cat /etc/imagegen-image.json"))
     return (
         f"Packer {version} built an image with etcd {record['etcd']} in {build_seconds:.0f} s;"
-        f" last of three healthy after {max(member.healthy for member in figures):.0f} s"
+        f" last of {count} healthy after {max(member.healthy for member in figures):.0f} s"
     )
 
 

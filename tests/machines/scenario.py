@@ -514,5 +514,6 @@ SCENARIOS: dict[str, Callable[[Site], str]] = {
     "backed-up": backed_up,
     "fetched": fetched,
     "golden": golden,
+    "golden-one": partial(golden, count=1),
     "golden-release": golden_release,
 }

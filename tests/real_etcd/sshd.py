@@ -87,6 +87,8 @@ class Ssh:
     def start_imagegen(self, *arguments: str, cwd: Path, yes: bool = True) -> subprocess.Popen[str]:
         """Start imagegen with --ssh."""
         command = (sys.executable, "-m", "imagegen", *arguments, "--ssh", *["--yes"] * yes)
+        # A shell starts its background jobs with Ctrl-C ignored, and their children inherit this.
+        command = ("env", "--default-signal=INT", *command)
         return self.start("setpriv", f"--regid={GROUP}", "--clear-groups", *command, cwd=cwd)
 
     def imagegen(self, *arguments: str, cwd: Path, status: int = 0, yes: bool = True) -> str:
