@@ -106,6 +106,10 @@ auth apply embed.yaml
 auth disable embed.yaml
 auth rotate embed.yaml backup
 snapshot save embed.yaml snapshot.db
+snapshot restore embed.yaml pki/embed/client-ca-key.pem --dry-run
+snapshot rescue embed.yaml rescued.db --from a --ssh
+reclaim embed.yaml
+backup now embed.yaml --ssh
 backup list embed.yaml
 backup restore embed.yaml backup.db
 pin pki/embed/client-ca-key.pem

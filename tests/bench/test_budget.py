@@ -12,9 +12,20 @@ import sys
 
 import pytest
 
-from tests.conftest import EXAMPLES, require_program
+from imagegen.documents.program import SHORTENED, shorten_all_modules
+from tests.conftest import EXAMPLES, ROOT, require_program
 
 from .__main__ import ENVIRONMENT, IMAGEGEN
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory):
+    """Copy imagegen as its wheel has it: with the members' program already shortened."""
+    folder = tmp_path_factory.mktemp("installed")
+    for name in ("imagegen", "cloud_init_templates"):
+        shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
+    (folder / SHORTENED.relative_to(ROOT)).write_text(shorten_all_modules())
+    return ENVIRONMENT | {"PYTHONPATH": str(folder)}
 
 
 @pytest.mark.programs
@@ -33,7 +44,9 @@ from .__main__ import ENVIRONMENT, IMAGEGEN
     ],
     ids=["help", "build"],
 )
-def test_start_up_cost_is_close_to_that_of_the_libraries(tmp_path, command, libraries, limit):
+def test_start_up_cost_is_close_to_that_of_the_libraries(
+    installed, tmp_path, command, libraries, limit
+):
     """Fail if a command imports another library, or does expensive work on import."""
 
     def count_instructions(*arguments: str) -> int:
@@ -47,7 +60,7 @@ def test_start_up_cost_is_close_to_that_of_the_libraries(tmp_path, command, libr
             tmp_path.mkdir()
             run = subprocess.run(
                 [*prefix, *arguments],
-                cwd=tmp_path, env=ENVIRONMENT, capture_output=True, text=True, check=True,
+                cwd=tmp_path, env=installed, capture_output=True, text=True, check=True,
             )  # fmt: skip
         [count] = re.findall(r"refs: +([\d,]+)", run.stderr)
         return int(count.replace(",", ""))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
 import shutil
 import subprocess
 import sys
@@ -15,7 +14,7 @@ import pytest
 import yaml
 
 from imagegen.base.problems import ImagegenError
-from imagegen.day2.upgrade import PROGRAMS, render_upgrade_script, upgrade
+from imagegen.day2.upgrade import render_upgrade_script, upgrade
 from imagegen.documents import guest
 from imagegen.documents.output_names import BUNDLE_DISC
 from imagegen.documents.templates import Templates
@@ -458,14 +457,8 @@ def test_the_upgrade_script(count, tmp_path):
             [require_program("shellcheck"), script], capture_output=True, text=True, check=False
         )
         assert done.stdout == ""
-        embedded = dict(
-            re.findall(
-                r"^cat >\"\$new/(.*?)\" <<'END'\n(.*?)^END\n", script.read_text(), re.M | re.S
-            )
-        )
-        assert embedded.keys() == {"upgrade.json", *PROGRAMS}
-        config = json.loads(embedded.pop("upgrade.json"))
+        settings, program, _ = script.read_text().partition(" <<'END'\n")[2].split("\nEND\n")
+        config = json.loads(settings)
         assert config["install"]["files"][0]["architecture"] == "amd64"
         assert len(config["others"]) == count - 1
-        for program in embedded.values():
-            compile(program, "", "exec")
+        compile(program, "", "exec")

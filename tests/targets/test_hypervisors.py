@@ -986,8 +986,11 @@ def test_settings_remain_after_keys_are_deleted_from_guestinfo():
     assert f"'{config['bootcmd'][-1][-1]}'" in unit
 
 
+CHOWNS = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to networkd")
+
+
 @pytest.mark.parametrize("version", VERSIONS)
-@pytest.mark.parametrize("renderer", ["netplan", "eni", "networkd"])
+@pytest.mark.parametrize("renderer", ["netplan", "eni", pytest.param("networkd", marks=CHOWNS)])
 def test_renderers_configure_the_vsphere_network(renderer, version, tmp_path):
     """Every renderer configures the address and gateway in the metadata."""
     node = documents("icc-etcd")
