@@ -52,7 +52,7 @@ def check_templates(templates: Templates) -> Iterator[Problem]:
         yield create_warning(
             ", ".join(names),
             "programs are no longer templates. Because of these files, members get the programs of "
-            "imagegen 0.2.0, which are not corrected any more",
+            "imagegen 0.2.0, which are no longer corrected",
             "remove these files from your templates; use extra_user_data for your own steps",
         )
     yield from find_template_faults(templates)

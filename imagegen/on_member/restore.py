@@ -31,6 +31,8 @@ BARRIER = Path("/etc/systemd/system/etcd.service.d/90-imagegen-restore.conf")
 
 def restore_in_place(config: dict[str, Any], folder: Path, _: bool) -> None:
     """Replace this member's data and identity, and start etcd without waiting for a quorum."""
+    # A release's etcdutl is linked there, and sudo may have left it out of PATH.
+    os.environ["PATH"] = f"/usr/local/bin:{os.environ.get('PATH', os.defpath)}"
     if is_restored(config):
         announce(config, "the snapshot is already in place")
     else:

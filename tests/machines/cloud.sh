@@ -16,7 +16,7 @@ grep -rlE --include='*.py' "$addresses" "$root/usr/lib/python3/dist-packages/clo
     xargs sed -i -E "s/$addresses/$METADATA_HOST/g"
 chroot "$root" py3compile --package cloud-init
 
-# Stands in for open-vm-tools, which need VMware's hypervisor. cloud-init calls it only if the
+# A substitute for open-vm-tools, which need VMware's hypervisor. cloud-init calls it only if the
 # firmware reports a VMware machine. The values come from QEMU's firmware configuration.
 cat >"$root/usr/bin/vmware-rpctool" <<'SCRIPT'
 #!/bin/sh
