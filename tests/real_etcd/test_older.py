@@ -41,8 +41,8 @@ def change_renew_and_upgrade(lab: Lab, folder: Path, releases, *options: str) ->
         )
         assert "etcd is healthy" in run("apply", "apply")
         # The exported script of 0.2.0 has other words.
-    output = run("renew", "certs", "renew", "--new-keys")
-    assert "replaced /etc/etcd/peer-key.pem" in output or "peer-key.pem is replaced" in output
+        output = run("renew", "certs", "renew", "--new-keys")
+        assert "replaced /etc/etcd/peer-key.pem" in output or "peer-key.pem is replaced" in output
         assert "etcd is healthy" in run("revoke", "certs", "revoke", "--serial", "1234")
         cluster.wait_until_at("3.5")
         cluster.plan(NEW, *options)
