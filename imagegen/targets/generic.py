@@ -111,7 +111,7 @@ PRESETS = (
         "gce",
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=256 * 1024, counted_data="one metadata value"),
-        instructions="gcloud compute instances create NAME"
+        instructions="run gcloud compute instances create NAME"
         " --metadata-from-file user-data=members/NAME/gce/user-data" + NO_DISK,
         source="https://cloud.google.com/compute/docs/reference/rest/v1/instances",
         unverified=_SIMULATED,
@@ -125,7 +125,8 @@ PRESETS = (
         limit=SizeLimit(bytes=65_535, counted_data="custom data before base64"),
         # Custom data is on a provisioning ISO, but the metadata service has also returned it
         # (MicrosoftDocs/azure-docs#30370), and Microsoft advises against secrets in it.
-        instructions="az vm create --custom-data members/NAME/azure/user-data (or customData in a"
+        instructions="run az vm create --custom-data members/NAME/azure/user-data"
+        " (or customData in a"
         " template, which must encode it with loadFileAsBase64 or filebase64)" + NO_DISK,
         source="https://learn.microsoft.com/en-us/azure/virtual-machines/custom-data",
         unverified="whether the metadata service still returns custom data to any process; not"
@@ -138,7 +139,7 @@ PRESETS = (
         "hetzner",
         encoding=Encoding.GZIP_BASE64,
         limit=SizeLimit(bytes=32 * 1024, counted_data="user_data"),
-        instructions="hcloud server create --name NAME"
+        instructions="run hcloud server create --name NAME"
         " --user-data-from-file members/NAME/hetzner/user-data.gz.b64" + NO_DISK,
         source="https://docs.hetzner.cloud/reference/cloud#servers-create-a-server",
         unverified=_SIMULATED,
@@ -150,7 +151,7 @@ PRESETS = (
         "digitalocean",
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=64 * 1024, counted_data="user_data"),
-        instructions="doctl compute droplet create NAME"
+        instructions="run doctl compute droplet create NAME"
         " --user-data-file members/NAME/digitalocean/user-data" + NO_DISK,
         source="https://docs.digitalocean.com/reference/api/digitalocean/#operation/droplets_create",
         data_disk_device="/dev/disk/by-id/scsi-0DO_Volume_NAME",
@@ -163,7 +164,7 @@ PRESETS = (
         limit=SizeLimit(
             bytes=32_000, counted_data="metadata and extendedMetadata, including SSH keys"
         ),
-        instructions="oci compute instance launch --display-name NAME"
+        instructions="run oci compute instance launch --display-name NAME"
         " --metadata file://members/NAME/oci/metadata.json" + NO_DISK,
         source="https://docs.oracle.com/en-us/iaas/Content/Compute/Tasks/updatinginstancemetada.htm",
         files=_format_oci_metadata,
@@ -185,7 +186,7 @@ PRESETS = (
         encoding=Encoding.GZIP_BASE64,
         # The API's description adds "about 16kb encoded", which contradicts this number.
         limit=SizeLimit(bytes=65_535, counted_data="user_data before base64"),
-        instructions="linode-cli linodes create --label NAME --metadata.user_data"
+        instructions="run linode-cli linodes create --label NAME --metadata.user_data"
         ' "$(cat members/NAME/linode/user-data.gz.b64)", with an image whose cloud-init is 23.3 or'
         " newer" + NO_DISK,
         source="https://techdocs.akamai.com/linode-api/reference/post-linode-instance",
@@ -213,7 +214,8 @@ PRESETS = (
         "multipass",
         encoding=Encoding.PLAIN,
         readers=Exposure.ROOT,
-        instructions="multipass launch --name NAME --cloud-init members/NAME/multipass/user-data",
+        instructions="run multipass launch --name NAME"
+        " --cloud-init members/NAME/multipass/user-data",
         source="https://documentation.ubuntu.com/multipass/latest/reference/command-line-interface/launch/",
         unverified="Multipass parses user-data and writes it again with additions; not tested on"
         " this platform",

@@ -495,3 +495,9 @@ def test_a_manifest_cannot_refer_to_files_elsewhere(tmp_path, whose):
     assert run.status == 1
     assert "manifest.json: " in run.err
     assert (tmp_path / "precious").read_text() == "mine"
+
+
+@pytest.mark.parametrize(("target", "command"), [("hetzner", "hcloud"), ("gce", "gcloud")])
+def test_the_next_steps_keep_the_case_of_a_command(target, command, tmp_path):
+    (tmp_path / "c.yaml").write_text(spec_of("c"))
+    assert f"1. Run {command} " in Run("build", "c.yaml", "--target", target, cwd=tmp_path).out
