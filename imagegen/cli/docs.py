@@ -1,0 +1,72 @@
+"""``imagegen docs``: list, print and search the pages of the manual."""
+
+import shutil
+import textwrap
+from typing import Annotated
+
+import typer
+
+from imagegen.base.problems import ImagegenError
+from imagegen.cli import manual
+from imagegen.cli.plain_text import format_sections, format_table, wrap
+
+#: Longer lines are hard to read, and shorter ones leave too little space beside an indentation.
+_WIDEST, _NARROWEST = 100, 40
+_USAGE = """\
+imagegen docs PAGE [SECTION]    print a page, or one section of it
+imagegen docs --search WORDS    list the sections with all these words"""
+
+
+def _complete_pages(incomplete: str) -> list[str]:
+    names = (*manual.find_pages(), *manual.find_examples())
+    return [name for name in names if name.startswith(incomplete)]
+
+
+def docs(
+    words: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[PAGE [SECTION]]",
+            help="Name of a page or an example file, and the heading of a section.",
+            autocompletion=_complete_pages,
+        ),
+    ] = None,
+    search: Annotated[
+        bool,
+        typer.Option(
+            "-s", "--search", help="List the sections that contain all arguments as words."
+        ),
+    ] = False,
+) -> None:
+    """List the pages of the manual, print one, or search them.
+
+    The manual is part of imagegen, so this works offline. Example files are printed unchanged:
+    redirect the output to save one.
+    """
+    width = max(_NARROWEST, min(shutil.get_terminal_size().columns, _WIDEST))
+    if search:
+        _print_matches(" ".join(words or ()), width)
+    elif not words:
+        print(format_table([("page", "subject"), *manual.list_contents()], width))
+        print(f"\n{_USAGE}")
+    elif words[0] in manual.find_examples():
+        print(manual.read_file(words[0]), end="")
+    else:
+        page = manual.load_page(words[0])
+        sections = page.select(" ".join(words[1:])) if words[1:] else page.sections
+        print(format_sections(page, sections, width))
+
+
+def _print_matches(query: str, width: int) -> None:
+    if not query.strip():
+        raise typer.BadParameter("name the words to search for", param_hint="--search")
+    matches = manual.search_pages(map(manual.load_page, manual.find_pages()), query)
+    if not matches:
+        raise ImagegenError(
+            f"the manual does not have a section with all words of {query!r}",
+            hint="search for fewer words, or list the pages with `imagegen docs`",
+        )
+    for match in matches:
+        print(match.page.format_command(match.section))
+        if match.passage:
+            print(wrap(textwrap.shorten(match.passage, 3 * width), width, indent="    "))

@@ -1,0 +1,194 @@
+"""The pages of the manual: their names, their sections, and a search in them.
+
+A wheel has the pages at the same paths as a checkout, so links between them work in both.
+"""
+
+import posixpath
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from difflib import get_close_matches
+from functools import cache
+
+from markdown_it import MarkdownIt
+from markdown_it.tree import SyntaxTreeNode
+
+from imagegen.base.package_files import find_shipped_directory
+from imagegen.base.problems import ImagegenError
+
+_ROOT = find_shipped_directory("docs").parent
+#: The pages outside of docs/, by name.
+_OTHER_PAGES = {
+    "changelog": "CHANGELOG.md",
+    "examples": "examples/README.md",
+    "packer": "packer/README.md",
+    "security": "SECURITY.md",
+    "templates": "cloud_init_templates/README.md",
+}
+#: A row in the README's table of pages.
+_CONTENTS_ROW = re.compile(r"^\| \[[^]]+\]\((\S+)\) \| (.+) \|$", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Section:
+    """A heading, and the blocks of Markdown up to the next heading."""
+
+    heading: str
+    anchor: str
+    level: int
+    blocks: list[SyntaxTreeNode]
+
+
+@dataclass(frozen=True)
+class Page:
+    """A page of the manual, with its path in the repository."""
+
+    name: str
+    path: str
+    sections: list[Section]
+
+    def select(self, heading: str) -> list[Section]:
+        """Return the section with this heading or anchor, and its subsections."""
+        anchors = [section.anchor for section in self.sections]
+        if make_anchor(heading) not in anchors:
+            raise ImagegenError(
+                f"page {self.name} does not have the section {heading!r}",
+                hint=f"choose one of: {', '.join(anchors)}",
+            )
+        first, *later = self.sections[anchors.index(make_anchor(heading)) :]
+        selected = [first]
+        for section in later:
+            if section.level <= first.level:
+                break
+            selected.append(section)
+        return selected
+
+    def format_command(self, section: Section) -> str:
+        """Return the command that prints a section of this page."""
+        anchor = "" if section is self.sections[0] else section.anchor
+        return f"imagegen docs {self.name} {anchor}".rstrip()
+
+
+@dataclass(frozen=True)
+class Match:
+    """A section that contains all words of a search, with its most relevant passage."""
+
+    page: Page
+    section: Section
+    passage: str
+
+
+@cache
+def find_pages() -> dict[str, str]:
+    """Return the path of each page, by its name."""
+    paths = sorted((_ROOT / "docs").glob("*.md"))
+    return {path.stem: f"docs/{path.name}" for path in paths} | _OTHER_PAGES
+
+
+@cache
+def find_examples() -> list[str]:
+    """Return the paths of the example files."""
+    suffixes = {".json", ".sh", ".tf", ".xml", ".yaml"}
+    paths = (path for path in (_ROOT / "examples").rglob("*") if path.suffix in suffixes)
+    return sorted(path.relative_to(_ROOT).as_posix() for path in paths)
+
+
+def read_file(path: str) -> str:
+    """Return the text of a page or an example."""
+    return (_ROOT / path).read_text(encoding="utf-8")
+
+
+def list_contents() -> list[tuple[str, str]]:
+    """Return the name and the subject of each page, in the order of the README."""
+    names = {path: name for name, path in find_pages().items()}
+    rows = _CONTENTS_ROW.findall(read_file("README.md"))
+    return [(names[path], subject) for path, subject in rows if path in names]
+
+
+def load_page(name: str) -> Page:
+    """Read a page. Its name may also be given as in a checkout, such as docs/recovery.md."""
+    known_name = name.lower().removeprefix("docs/").removesuffix(".md")
+    if known_name not in find_pages():
+        similar = get_close_matches(known_name, [*find_pages(), *find_examples()], n=1, cutoff=0.7)
+        raise ImagegenError(
+            f"the manual does not have the page {name!r}",
+            hint=f"run `imagegen docs {similar[0]}`"
+            if similar
+            else "list the pages with `imagegen docs`, or run `imagegen docs --search WORDS`",
+        )
+    path = find_pages()[known_name]
+    tree = SyntaxTreeNode(MarkdownIt().enable("table").parse(read_file(path)))
+    return Page(known_name, path, _split_sections(tree.children))
+
+
+def _split_sections(blocks: Iterable[SyntaxTreeNode]) -> list[Section]:
+    sections: list[Section] = []
+    for block in blocks:
+        if block.type != "heading":
+            sections[-1].blocks.append(block)
+            continue
+        heading = extract_text(block)
+        anchor = make_anchor(heading)
+        if repeats := sum(section.heading == heading for section in sections):
+            anchor += f"-{repeats}"
+        sections.append(Section(heading, anchor, int(block.tag.removeprefix("h")), []))
+    return sections
+
+
+def make_anchor(heading: str) -> str:
+    """Return the anchor that GitHub gives to a heading."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+
+
+def extract_text(node: SyntaxTreeNode) -> str:
+    """Return the words of a node, without markup and link targets."""
+    if node.type == "softbreak":
+        return " "
+    if not node.children:
+        return node.content if node.token else ""
+    return (" | " if node.type == "tr" else "").join(map(extract_text, node.children))
+
+
+def format_link_command(page: Page, link: str) -> str | None:
+    """Return the command that prints the target of a link, or None if the manual lacks it."""
+    file, _, anchor = link.partition("#")
+    path = posixpath.normpath(posixpath.join(posixpath.dirname(page.path), file))
+    if path in find_examples():
+        return f"imagegen docs {path}"
+    names = {path: name for name, path in find_pages().items()}
+    name = names.get(path) if file else page.name
+    return f"imagegen docs {name} {anchor}".rstrip() if name else None
+
+
+def search_pages(pages: Iterable[Page], query: str) -> list[Match]:
+    """Return the sections that contain all words of the query, the most relevant first."""
+    phrase = " ".join(query.lower().split())
+    words = phrase.split()
+
+    def rate(text: str) -> tuple[bool, int]:
+        return phrase in text.lower(), sum(word in text.lower() for word in words)
+
+    def rate_match(match: Match) -> tuple[tuple[bool, int], ...]:
+        return rate(f"{match.page.name} {match.section.heading}"), rate(match.passage)
+
+    matches = []
+    for page in pages:
+        for section in page.sections:
+            passages = [*_list_passages(section.blocks)]
+            text = " ".join((page.name, section.heading, *passages)).lower()
+            if all(word in text for word in words):
+                matches.append(Match(page, section, max(passages, key=rate, default="")))
+    return sorted(matches, key=rate_match, reverse=True)
+
+
+def _list_passages(nodes: Iterable[SyntaxTreeNode]) -> Iterator[str]:
+    """Yield each sentence, table row and line of code."""
+    for node in nodes:
+        if node.type == "paragraph":
+            yield from re.split(r"(?<=\.) ", extract_text(node))
+        elif node.type == "tr":
+            yield extract_text(node)
+        elif node.type in ("fence", "code_block"):
+            yield from node.content.splitlines()
+        else:
+            yield from _list_passages(node.children)
