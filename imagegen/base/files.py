@@ -13,16 +13,18 @@ import tempfile
 import time
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import IO, BinaryIO
 
+from imagegen.base.ownership import copy_owner
+
 #: Modes for files and directories that may contain private keys: only the owner has access.
 PRIVATE = 0o600
 PRIVATE_DIRECTORY = 0o700
-#: Errors of file systems that do not support hard links, such as FAT on a USB stick.
-NO_HARD_LINKS = (errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP)
+#: Errors of file systems without links and modes, such as FAT on a USB stick.
+NOT_SUPPORTED = (errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP)
 
 
 def create_file(path: Path, *, mode: int = PRIVATE) -> BinaryIO:
@@ -45,7 +47,7 @@ def write_new_file(path: Path, data: bytes, *, mode: int = PRIVATE, durable: boo
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE)
     try:
         # The file is created private, so that no other user can open it before this call.
-        os.fchmod(descriptor, mode)
+        set_mode(descriptor, mode)
         remaining = memoryview(data)
         while remaining:
             remaining = remaining[os.write(descriptor, remaining) :]
@@ -53,6 +55,23 @@ def write_new_file(path: Path, data: bytes, *, mode: int = PRIVATE, durable: boo
             os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def set_mode(descriptor: int, mode: int) -> None:
+    """Set the mode of an open file, unless its file system does not have modes."""
+    try:
+        os.fchmod(descriptor, mode)
+    except OSError as error:
+        if error.errno not in NOT_SUPPORTED:
+            raise
+
+
+def has_modes(directory: Path) -> bool:
+    """Tell whether a directory's file system keeps modes. Assume so if it is not writable."""
+    with suppress(OSError), tempfile.TemporaryFile(dir=directory) as file:
+        set_mode(file.fileno(), PRIVATE)
+        return os.fstat(file.fileno()).st_mode & 0o777 == PRIVATE
+    return True
 
 
 @contextmanager
@@ -73,7 +92,7 @@ def open_new_file(path: Path, *, mode: int = PRIVATE) -> Iterator[BinaryIO]:
         try:
             os.link(temporary, path)  # unlike a rename, this never replaces an existing file
         except OSError as error:
-            if error.errno not in NO_HARD_LINKS:
+            if error.errno not in NOT_SUPPORTED:
                 raise
             temporary.rename(path)
         sync_directory(path.parent)
@@ -117,11 +136,16 @@ def check_writable(directory: Path, size: int) -> None:
         raise
 
 
-def replace_file(path: Path, data: bytes, *, mode: int = PRIVATE) -> None:
-    """Create or atomically replace a file: after a crash it has its old or its new content."""
+def replace_file(path: Path, data: bytes, *, mode: int = PRIVATE, keep_owner: bool = False) -> None:
+    """Create or atomically replace a file: after a crash it has its old or its new content.
+
+    With ``keep_owner``, the file belongs to the owner of its directory.
+    """
     temporary = get_temporary_path(path)
     temporary.unlink(missing_ok=True)
     write_new_file(temporary, data, mode=mode)
+    if keep_owner:
+        copy_owner(path.parent, temporary)
     temporary.rename(path)
     sync_directory(path.parent)
 
@@ -169,19 +193,20 @@ def make_private_directory(directory: Path) -> None:
         directory.mkdir(mode=PRIVATE_DIRECTORY, exist_ok=True)  # another run may have created it
 
 
-def take_lock(descriptor: int, *, wait: float | None = None) -> bool:
+def take_lock(descriptor: int, *, wait: float | None = None, shared: bool = False) -> bool:
     """Lock an open file or directory until its descriptor is closed.
 
     Return False if another process still holds the lock after ``wait`` seconds. None waits
-    without a limit.
+    without a limit. A ``shared`` lock is for reading.
     """
+    kind = fcntl.LOCK_SH if shared else fcntl.LOCK_EX
     if wait is None:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        fcntl.flock(descriptor, kind)
         return True
     deadline = time.monotonic() + wait
     while True:
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
         except BlockingIOError:
             if time.monotonic() >= deadline:
                 return False

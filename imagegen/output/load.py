@@ -243,7 +243,8 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
             "as root on the members",
             "add ssh_authorized_keys, or a user with an SSH key and `sudo: true`, unless your "
             "platform or image provides a key",
-            summary="no user can log in and become root: see ssh_authorized_keys in docs/spec.md",
+            summary="no user can log in and become root: see ssh_authorized_keys in "
+            "`imagegen docs spec`",
         )
 
 

@@ -30,7 +30,8 @@ from imagegen.base.problems import (
 )
 from imagegen.base.values import frozen
 from imagegen.store.generation import CLIENTS, MEMBERS, RECORD, WrongClusterError
-from imagegen.store.store import CURRENT, GENERATIONS, Store
+from imagegen.store.links import CURRENT, GENERATIONS, link_names
+from imagegen.store.store import Store
 
 #: Maximum size of a file in bytes, 100 times the size of a record with 1,000 members.
 LARGEST_FILE = 16 * 1024 * 1024
@@ -160,7 +161,7 @@ def restore_backup(file: Path, root: Path) -> RestoredStores:
                 raise _make_backup_error(str(file), "contains no store")
             for store in stores:
                 with store.lock():
-                    store.link_names()
+                    link_names(store.path, store.path / CURRENT)
             return _put_in_place(stores, root, problems)
 
 

@@ -12,7 +12,8 @@ from functools import partial
 from pathlib import Path
 
 from imagegen.base.files import sync_directory, write_new_file
-from imagegen.base.problems import ImagegenError, explain_os_errors
+from imagegen.base.ownership import explain_access_errors
+from imagegen.base.problems import ImagegenError
 from imagegen.cluster.cluster import TOKEN_KEY
 from imagegen.pki.model import (
     CLIENT_CA,
@@ -53,6 +54,16 @@ def name_client_pair(client: str) -> str:
     return f"{CLIENTS}/{client}"
 
 
+def is_stray(path: Path) -> bool:
+    """Tell whether a file is not part of a store, such as .DS_Store from macOS."""
+    return path.name.startswith(".") or path.name in ("Thumbs.db", "desktop.ini")
+
+
+def list_entries(folder: Path) -> list[Path]:
+    """Return the files and directories in a folder of a store, without stray files."""
+    return sorted(path for path in folder.iterdir() if not is_stray(path))
+
+
 def has_one_ca(folder: Path) -> bool:
     """Return whether the files of a store belong to a PKI with one CA."""
     return (folder / name_certificate_file(ONE_CA)).exists()
@@ -63,7 +74,7 @@ class WrongClusterError(ImagegenError):
 
 
 explain_store_errors = partial(
-    explain_os_errors,
+    explain_access_errors,
     action="cannot use the store",
     hint="The saved data did not change. Fix this error, then run the command again",
 )
@@ -120,12 +131,14 @@ def read_generation(directory: Path, cluster: str) -> tuple[ClusterRecord, Pki]:
     ca = _read_authority(directory, ONE_CA if one_ca else CLIENT_CA)
     roles = (Role.MEMBER,) if one_ca else (Role.SERVER, Role.PEER)
     members = {}
-    for folder in sorted((directory / MEMBERS).iterdir()):
+    for folder in list_entries(directory / MEMBERS):
         pairs = [_read_credential(directory, name_member_pair(folder.name, role)) for role in roles]
         members[folder.name] = MemberCredentials(server=pairs[0], peer=pairs[-1])
+    # git and many archivers drop the folder if it is empty.
+    client_files = list_entries(directory / CLIENTS) if (directory / CLIENTS).exists() else []
     clients = {
         path.stem: _read_credential(directory, name_client_pair(path.stem))
-        for path in sorted((directory / CLIENTS).iterdir())
+        for path in client_files
         if not path.name.endswith(KEY_ENDING)
     }
     has_probe = (directory / name_key_file(PROBE)).exists()

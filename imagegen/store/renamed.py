@@ -9,8 +9,9 @@ from imagegen.base.problems import ImagegenError
 from imagegen.specification.model import Spec
 from imagegen.store.generation import RECORD
 from imagegen.store.identity import create_unbuilt_cluster
+from imagegen.store.links import find_current
 from imagegen.store.record import ClusterRecord
-from imagegen.store.store import CURRENT, Store
+from imagegen.store.store import Store
 
 
 def find_other_names(spec: Spec, store: Store) -> Iterator[ClusterRecord]:
@@ -22,7 +23,7 @@ def find_other_names(spec: Spec, store: Store) -> Iterator[ClusterRecord]:
         return
     for folder in folders:
         with suppress(OSError, ValueError):  # it is not a readable store
-            text = (folder / CURRENT / RECORD).read_text(encoding="utf-8")
+            text = (find_current(folder)[1] / RECORD).read_text(encoding="utf-8")
             # Search before parsing, because a directory can have hundreds of stores.
             if any(url in text for url in urls):
                 record = ClusterRecord.from_json(text)

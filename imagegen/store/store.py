@@ -19,34 +19,35 @@ member has ``member.pem`` and ``member-key.pem``.
 These names are links through ``current``, which links to the latest of ``generations/1``,
 ``generations/2`` and so on. Every change writes a complete new generation and makes it current
 with one rename. Older generations are kept, the last 20 of them with their keys. Generations share
-no files, not even as hard links, so that damage to one does not reach the others. ``cp -a`` and
-``tar`` copy everything.
+no files, not even as hard links, so that damage to one does not reach the others.
+:mod:`imagegen.store.links` handles copies that have lost their links.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
+import tempfile
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import field, replace
 from pathlib import Path
+from shlex import quote
 
 from cryptography import x509
 
 from imagegen.base import files
+from imagegen.base.ownership import copy_owner
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import KEY_ENDING, parse_certificates
-from imagegen.store import generation
+from imagegen.store import generation, links
+from imagegen.store.access import check_readable, find_obstacle, open_lock
 from imagegen.store.generation import CLIENTS, MEMBERS, PASSWORDS, RECORD, explain_store_errors
+from imagegen.store.links import CURRENT, GENERATIONS, UNFINISHED
 from imagegen.store.record import ClusterRecord, Event
 
-CURRENT = "current"
-GENERATIONS = "generations"
-#: A generation that is being written. After an interrupted run it can be deleted.
-UNFINISHED = ".unfinished"
 #: The number of generations that keep their private keys, including the current one.
 KEEPS_KEYS = 20
 
@@ -67,25 +68,35 @@ class Store:
         self.path = root / cluster
         self.cluster = cluster
         self._held = False
+        #: Why this user cannot write the locked store.
+        self._obstacle: ImagegenError | None = None
 
     @contextmanager
     def lock(self, *, wait: float = 30.0) -> Iterator[None]:
-        """Lock the store. Wait up to ``wait`` seconds for another run to finish."""
-        with explain_store_errors(self.path):
-            files.make_private_directory(self.path)
-            lock = os.open(self.path / ".lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
+        """Lock the store. Wait up to ``wait`` seconds for another run to finish.
+
+        This also succeeds for a store that this user can only read; see :meth:`check_writable`.
+        """
+        with ExitStack() as closing:
             with explain_store_errors(self.path):
-                if not files.take_lock(lock, wait=wait):
-                    message = "another imagegen process is using this store"
-                    hint = "Wait until it has finished, then run this command again"
-                    raise ImagegenError(message, where=str(self.path), hint=hint)
-                self._prepare()
+                files.make_private_directory(self.path)
+                self._obstacle = find_obstacle(self.path)
+                if self._obstacle and self.is_empty:
+                    raise self._obstacle
+                read_only = self._obstacle is not None
+                if (lock := open_lock(self.path, read_only=read_only)) is not None:
+                    closing.callback(os.close, lock)
+                    if not files.take_lock(lock, wait=wait, shared=read_only):
+                        message = "another imagegen process is using this store"
+                        hint = "Wait until it has finished, then run this command again"
+                        raise ImagegenError(message, where=str(self.path), hint=hint)
+                if not read_only:
+                    self._prepare()
             self._held = True
-            yield
-        finally:
-            self._held = False
-            os.close(lock)
+            try:
+                yield
+            finally:
+                self._held = False
 
     def _prepare(self) -> None:
         """Delete the leftovers of an interrupted run, and prepare an empty store.
@@ -93,28 +104,49 @@ class Store:
         In an empty store, ``current`` links to the first generation before that exists. So one
         rename creates the store, and a store that has lost its ``current`` does not look empty.
         """
-        generations = self.path / GENERATIONS
-        generations.mkdir(mode=0o700, exist_ok=True)
-        if (generations / UNFINISHED).exists():
-            shutil.rmtree(generations / UNFINISHED)
-        (self.path / UNFINISHED).unlink(missing_ok=True)
-        files.get_temporary_path(self.path / CURRENT / RECORD).unlink(missing_ok=True)
-        if not self.list_generations() and not (self.path / CURRENT).is_symlink():
-            (self.path / CURRENT).symlink_to(f"{GENERATIONS}/1")
+        current = self.path / CURRENT
+        (self.path / GENERATIONS).mkdir(mode=0o700, exist_ok=True)
+        links.remove_path(self.path / GENERATIONS / UNFINISHED)
+        links.remove_path(self.path / UNFINISHED)
+        if self.is_empty and not current.is_symlink():
+            links.link_current(self.path, 1)
+        elif current.is_dir():
+            files.get_temporary_path(current / RECORD).unlink(missing_ok=True)
+
+    def check_writable(self) -> None:
+        """Raise an error if the locked store cannot be changed.
+
+        Every write checks this. Call it before a change of the cluster that has to be recorded.
+        """
+        if self._obstacle:
+            raise self._obstacle
+        with explain_store_errors(self.path):
+            layout = links.read_layout(self.path)
+            if not layout.has_links:
+                links.check_link_support(self.path)
+                layout.check_conflicts()
+
+    def _restore_links(self) -> None:
+        """Check that the store can be written, and restore the links that a copy has lost."""
+        self.check_writable()
+        with explain_store_errors(self.path):
+            layout = links.read_layout(self.path)
+            if layout.number and not layout.has_links:
+                links.restore_links(layout)
 
     def list_generations(self) -> dict[int, Path]:
         """Return the directory of each generation by its number, oldest first."""
-        with suppress(FileNotFoundError):
-            paths = [path for path in (self.path / GENERATIONS).iterdir() if path.name.isdigit()]
-            return dict(sorted((int(path.name), path) for path in paths))
-        return {}
+        with explain_store_errors(self.path):
+            generations = links.list_generations(self.path)
+            for folder in generations.values():
+                check_readable(folder)
+            return generations
 
     @property
     def current_generation(self) -> int:
         """Return the number of the current generation, or 0 if there is none."""
-        link = self.path / CURRENT
-        name = link.readlink().name if link.is_symlink() else ""
-        return int(name) if name.isdigit() and link.is_dir() else 0
+        with explain_store_errors(self.path):
+            return links.read_layout(self.path).number
 
     @property
     def is_empty(self) -> bool:
@@ -133,17 +165,16 @@ class Store:
     def load(self) -> StoreContents | None:
         """Return the contents of the store, or None if it is empty."""
         with explain_store_errors(self.path):
-            # Resolve the link first, so that a save by another run does not affect this read.
-            base = self.path / CURRENT
-            base = self.path / base.readlink() if base.is_symlink() else base
-            if not base.is_dir():
-                if self.is_empty:
-                    return None
+            if self.is_empty:
+                return None
+            layout = links.read_layout(self.path)
+            if not layout.folder.is_dir():
                 raise generation.make_damage_error(
                     self.path, "the link `current` does not point to a generation"
                 )
-            record, pki = generation.read_generation(base, self.cluster)
-            return StoreContents(record=record, pki=pki, warnings=tuple(self._find_exposed(base)))
+            record, pki = generation.read_generation(layout.folder, self.cluster)
+            warnings = (*layout.list_warnings(), *self._find_exposed(layout.folder))
+            return StoreContents(record=record, pki=pki, warnings=warnings)
 
     def load_existing(self) -> StoreContents:
         """Return the contents of the store."""
@@ -173,10 +204,10 @@ class Store:
         owners = {}
         with explain_store_errors(self.path):
             for folder in self.list_generations().values():
-                for path in (folder / CLIENTS).glob("*.pem"):
+                for path in (folder / CLIENTS).glob("[!.]*.pem"):
                     if not path.name.endswith(KEY_ENDING):
                         owners[generation.read_pem_text(path)] = Role.CLIENT, path.stem
-                for path in (folder / MEMBERS).glob("*/*.pem"):
+                for path in (folder / MEMBERS).glob("*/[!.]*.pem"):
                     if not path.name.endswith(KEY_ENDING):
                         owners[generation.read_pem_text(path)] = Role(path.stem), path.parent.name
         return [
@@ -200,7 +231,9 @@ class Store:
         ]
         if open_paths:
             more = f" and {len(open_paths) - 1} more" if len(open_paths) > 1 else ""
-            hint = f"Restrict access: chmod -R go= {self.path}"
+            hint = f"Restrict access: chmod -R go= {quote(str(self.path))}"
+            if not files.has_modes(self.path):
+                hint = "Move the store to another disk: this file system does not have modes"
             yield create_warning(str(open_paths[0]), f"other users can read this path{more}", hint)
 
     def save(self, record: ClusterRecord, pki: Pki) -> bool:
@@ -225,6 +258,8 @@ class Store:
             )
             saved = generation.list_generation_files(stored.record, old)
             if generation.list_generation_files(record, pki) == saved:
+                with suppress(ImagegenError):  # a store that cannot be written can still be used
+                    self._restore_links()
                 return False
         self.replace(record, pki)
         return True
@@ -233,6 +268,7 @@ class Store:
         """Save exactly these contents as the current generation, even if the store is damaged."""
         if not self._held:
             raise RuntimeError("call Store.replace only while Store.lock is held")
+        self._restore_links()
         with explain_store_errors(self.path):
             self._write(generation.list_generation_files(record, pki))
             self._delete_old_keys()
@@ -246,7 +282,7 @@ class Store:
         if not self._held:
             raise RuntimeError("call Store.record_event only while Store.lock is held")
         with explain_store_errors(self.path):
-            base = self.path / CURRENT
+            base = links.read_layout(self.path).folder
             record = generation.read_record(base / RECORD, self.cluster)
             new_record = record.add_event(event)
             if new_record == record:
@@ -257,19 +293,24 @@ class Store:
             except ValueError as error:
                 message = f"cannot save {event.KIND}: the store record is unreadable ({error})"
                 raise ImagegenError(message, where=str(base / RECORD)) from None
-            files.replace_file(base / RECORD, text.encode("ascii"))
+            self._restore_links()
+            files.replace_file(self.path / CURRENT / RECORD, text.encode("ascii"), keep_owner=True)
 
     @contextmanager
     def make_scratch_directory(self) -> Iterator[Path]:
         """Create a private directory for temporary keys, and delete it afterwards.
 
         It is in the store instead of /tmp, so that the next run deletes the files of a killed run.
+        Only a store that cannot be written uses /tmp.
         """
         if not self._held:
             raise RuntimeError("call Store.make_scratch_directory only while Store.lock is held")
         path = self.path / GENERATIONS / UNFINISHED
         with explain_store_errors(path):
-            path.mkdir(mode=0o700)
+            if self._obstacle:
+                path = Path(tempfile.mkdtemp(prefix="imagegen-"))
+            else:
+                path.mkdir(mode=0o700)
         try:
             yield path
         finally:
@@ -279,16 +320,13 @@ class Store:
         generations = self.path / GENERATIONS
         number = max(self.list_generations(), default=0) + 1
         generation.write_tree(generations / UNFINISHED, contents)
-        self.link_names(generations / UNFINISHED)
+        copy_owner(generations, generations / UNFINISHED)
+        links.link_names(self.path, generations / UNFINISHED)
         files.sync_directory(self.path)
         files.sync_directory(self.path.parent)
         (generations / UNFINISHED).rename(generations / str(number))
         files.sync_directory(generations)
-        target = Path(GENERATIONS, str(number))
-        if not (self.path / CURRENT).is_symlink() or (self.path / CURRENT).readlink() != target:
-            (self.path / UNFINISHED).symlink_to(target)
-            (self.path / UNFINISHED).rename(self.path / CURRENT)
-            files.sync_directory(self.path)
+        links.link_current(self.path, number)
         for path in self.path.iterdir():
             if path.is_symlink() and not path.exists():
                 path.unlink()  # delete the link to a file that the new generation does not have
@@ -302,17 +340,6 @@ class Store:
         for folder in list(self.list_generations().values())[:-KEEPS_KEYS]:
             for path in filter(_is_secret, folder.rglob("*")):
                 path.unlink()
-
-    def link_names(self, folder: Path | None = None) -> None:
-        """Link the plain file names to a generation's files, through ``current``."""
-        for name in (path.name for path in (folder or self.path / CURRENT).iterdir()):
-            path, target = self.path / name, Path(CURRENT, name)
-            if path.is_symlink() and path.readlink() == target:
-                continue
-            if path.exists() or path.is_symlink():
-                hint = "Move this file out of the store. The store uses the file behind the link"
-                raise ImagegenError(f"blocks a link to {target}", where=str(path), hint=hint)
-            path.symlink_to(target)
 
 
 def _is_secret(path: Path) -> bool:
