@@ -28,8 +28,6 @@ CODENAMES: Mapping[str, str] = {
     "questing": "ubuntu-25.10",
     "resolute": "ubuntu-26.04",
     "stonking": "ubuntu-26.10",
-    "bullseye": "debian-11",
-    "focal": "ubuntu-20.04",
     "jammy": "ubuntu-22.04",
     **{name.partition("-")[2]: name for name in DISTRIBUTIONS},
 }
@@ -72,6 +70,8 @@ TOO_OLD: Mapping[str, str] = {
 }
 #: Releases whose Python (3.9 or 3.8) is also too old for the first-boot program.
 TOO_OLD_FOR_ANY = ("debian-11", "ubuntu-20.04")
+#: The releases that members can run. Those in TOO_OLD need an etcd from another source.
+SUPPORTED = tuple(sorted({*DISTRIBUTIONS, *TOO_OLD} - {*TOO_OLD_FOR_ANY}))
 #: The etcd versions to assume if nothing is known about the members, the newest one last.
 MAY_BE = tuple(sorted(map(Version.parse, {*DISTRIBUTIONS.values(), EXAMPLE_RELEASE})))
 

@@ -24,7 +24,8 @@ from imagegen.specification import setting_types as kinds
 from imagegen.specification.distributions import (
     CODENAMES,
     DISTRIBUTIONS,
-    TOO_OLD,
+    SUPPORTED,
+    TOO_OLD_FOR_ANY,
     TRACKERS,
     get_shipped_etcd,
 )
@@ -943,7 +944,7 @@ class Spec:
         "`name` and an `address`.",
     )
     distribution: str | None = declare_setting(
-        OneOf((*DISTRIBUTIONS, *TOO_OLD), CODENAMES),
+        OneOf(SUPPORTED, CODENAMES, TOO_OLD_FOR_ANY),
         "Distribution of the members. It determines which etcd settings are available. Default: "
         "unknown; imagegen assumes the oldest supported one.",
     )

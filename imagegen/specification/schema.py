@@ -346,11 +346,13 @@ class OneOf(SettingType[str]):
     words: tuple[str, ...]
     #: Invalid words that users may write, and the valid word to suggest for each.
     aliases: Mapping[str, str] = field(default_factory=dict)
+    #: Words that are read but never offered, so that a check can explain why they do not work.
+    unsupported: tuple[str, ...] = ()
 
     def read(self, node: yaml.Node, *_context: object) -> str:
         """Return the word."""
         word = format_node(node).strip().lower()
-        if isinstance(node, yaml.ScalarNode) and word in self.words:
+        if isinstance(node, yaml.ScalarNode) and word in (*self.words, *self.unsupported):
             return word
         hint = f"use one of: {', '.join(self.words)}"
         if word in self.aliases:

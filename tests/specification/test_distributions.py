@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from imagegen.specification.distributions import CLOUD_INIT, CODENAMES, DISTRIBUTIONS
 from imagegen.specification.read import parse_spec
-from tests.specification.specs import PLAIN
+from imagegen.specification.reference import format_spec_reference, spec_schema
+from tests.specification.specs import PLAIN, find_problems
 
 
 def test_each_distribution_has_a_codename_and_a_cloud_init_version():
@@ -22,3 +25,14 @@ def test_each_distribution_has_a_codename_and_a_cloud_init_version():
 def test_distribution_determines_the_etcd_version(distribution, version):
     spec, _ = parse_spec(f"{PLAIN}distribution: {distribution}\n", source="c.yaml")
     assert str(spec.etcd_release) == version
+
+
+@pytest.mark.parametrize("mistake", ["fedora", "bullseye", "focal", "debian-10", "ubuntu-20.10"])
+def test_only_distributions_that_work_are_offered(mistake):
+    [problem] = find_problems(f"{PLAIN}distribution: {mistake}\n")
+    offers = f"{problem.partition('hint:')[2]} {format_spec_reference()} {spec_schema()}"
+    offered = set(re.findall(r"(?:debian|ubuntu)-[\d.]*\d", offers))
+    assert offered > set(DISTRIBUTIONS)
+    for name in offered:
+        parse_spec(f"{PLAIN}distribution: {name}\ninstall: {{mode: preinstalled}}\n", source="c")
+        assert "Python" not in str(find_problems(f"{PLAIN}distribution: {name}\n"))
