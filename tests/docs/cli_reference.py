@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import typer
@@ -13,7 +14,7 @@ from imagegen.cli.entry import app
 _INTRODUCTION = """\
 # Commands
 
-`imagegen COMMAND --help` prints the same text.
+`imagegen COMMAND --help` prints the same text, with all options of the command.
 
 | exit status | meaning |
 |---|---|
@@ -28,6 +29,9 @@ _INTRODUCTION = """\
 
 This page is generated: `make docs` writes it.
 """
+_HEADER = "| argument or option | default | |\n|---|---|---|"
+#: An option that this many commands share is described only once.
+_COMMON_FROM = 5
 
 
 class Command(NamedTuple):
@@ -58,17 +62,35 @@ def write_cli_reference() -> str:
         f"| [`{name}`](#{name.replace(' ', '-')}) | {summary} |" for name, summary, _ in commands
     ]
     table = "\n".join(["| command | |", "|---|---|", *rows])
-    return "\n".join(
-        [_INTRODUCTION, table, *(_format_command(*command) for command in commands), ""]
+    common = _find_common_options(commands)
+    common_table = "\n".join(["\n## Common options\n", _HEADER, *common])
+    sections = (_format_command(name, command, common) for name, _, command in commands)
+    return "\n".join([_INTRODUCTION, table, common_table, *sections, ""])
+
+
+def _find_common_options(commands: Sequence[Command]) -> dict[str, str]:
+    """Return the name of each common option, by its row. A name has only its usual meaning."""
+    counts = Counter(
+        (parameter.opts[-1], _format_parameter(parameter))
+        for _, _, command in commands
+        for parameter in command.params
+        if parameter.param_type_name == "option"
     )
+    rows: dict[str, str] = {}
+    for (name, row), count in counts.most_common():
+        if count >= _COMMON_FROM:
+            rows.setdefault(name, row)
+    return {rows[name]: name for name in sorted(rows)}
 
 
-def _format_command(name: str, _summary: str, command: Any) -> str:
+def _format_command(name: str, command: Any, common: Mapping[str, str]) -> str:
     example = command.epilog.removeprefix("Example: ")
     text = f"\n## {name}\n\n{command.help}\n\n```console\n$ {example}\n```"
-    if command.params:
-        rows = "\n".join(map(_format_parameter, command.params))
-        text += f"\n\n| argument or option | default | |\n|---|---|---|\n{rows}"
+    rows = [_format_parameter(parameter) for parameter in command.params]
+    if specific := [row for row in rows if row not in common]:
+        text += "\n\n" + "\n".join([_HEADER, *specific])
+    if shared := [f"`{common[row]}`" for row in rows if row in common]:
+        text += f"\n\n[Common options](#common-options): {', '.join(shared)}."
     return text
 
 
