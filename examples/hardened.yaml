@@ -1,4 +1,5 @@
-# An example of every option. Most clusters need only a few: copy the ones you need.
+# A cluster with many options, each with its reason. Most clusters need only a few of them.
+# `imagegen docs spec` lists all settings.
 cluster: vault-etcd
 
 # By default, the first build creates a random token and saves it in the store.

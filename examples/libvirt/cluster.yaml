@@ -1,4 +1,4 @@
-# Three members on one host with libvirt; see docs/platforms.md.
+# Three members on one host with libvirt; see `imagegen docs platforms libvirt`.
 cluster: lab
 distribution: debian-13
 members:

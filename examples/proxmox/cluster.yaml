@@ -1,4 +1,4 @@
-# Three members on Proxmox VE; see README.md in this directory.
+# Three members on Proxmox VE; see `imagegen docs platforms proxmox-ve`.
 cluster: lab
 distribution: debian-13
 members:

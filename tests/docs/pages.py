@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import textwrap
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -65,6 +66,17 @@ def list_shell_lines(text: str) -> Iterator[str]:
         if language in ("console", "sh"):
             yield from re.findall(r"^ *(?:[\w-]*[$#] )(.*)$", block, re.MULTILINE)
     yield from re.findall(r"^    (?:[\w-]*[$#] )(.*)$", _FENCE.sub("", text), re.MULTILINE)
+
+
+def split_sections(text: str) -> dict[str, str]:
+    """Return the text of each section of the second level, by its heading."""
+    return dict(section.split("\n", 1) for section in text.split("\n## ")[1:])
+
+
+def list_blocks(text: str) -> Iterator[tuple[str, str]]:
+    """Yield the language and the content of each code block."""
+    for _, language, block in _FENCE.findall(text):
+        yield language, textwrap.dedent(block)
 
 
 def list_inline_code(text: str) -> list[str]:

@@ -1,7 +1,8 @@
-"""Follow docs/getting-started.md literally, from an empty directory to a healthy cluster.
+"""Follow docs/getting-started.md as typed, from a checkout to a healthy cluster.
 
-The lab does what the page leaves to the user: it creates the virtual machines, attaches the seeds
-and starts them. Every other step is a command of the page.
+Every command comes from the page, which offers the lab instead of a hypervisor. The commands for
+a running cluster are typed in the lab's network. The others do not have a network, unless they
+install packages.
 """
 
 import argparse
@@ -16,59 +17,71 @@ from pathlib import Path
 from imagegen.lab.lab import open_running_lab
 from imagegen.lab.programs import PACKAGES
 from tests.conftest import ROOT
-from tests.docs.pages import list_shell_lines
+from tests.docs.pages import list_shell_lines, read
 from tests.machines.host import BootError, install_packages, run
 
 PAGE = Path("docs/getting-started.md")
-#: The first command that needs running members, and the section that is not part of the way.
-FIRST_BOOT, END = "imagegen status", "\n## Correct a mistake"
+#: The commands that use the package index or the mirror, or that enter the lab by themselves.
+_ON_THE_HOST = ("pip ", "imagegen lab ")
+#: The commands that change the shell, and so precede each later command.
+_LASTING = re.compile(r"(?:^|&& )((?:\.|cd) \S+)$")
 
 
-def list_commands(members: int) -> tuple[list[str], list[str]]:
-    """Return the commands of the page before and after the first boot."""
-    text = (ROOT / PAGE).read_text(encoding="utf-8").partition(END)[0]
-    commands = [
-        re.sub(r"--members \d+", f"--members {members}", line) for line in list_shell_lines(text)
-    ]
-    boot = next(index for index, line in enumerate(commands) if line.startswith(FIRST_BOOT))
-    return commands[:boot], commands[boot:]
+def list_commands(members: int) -> list[str]:
+    """Return the commands of the page, for a cluster with this many members."""
+    lines = list_shell_lines(read(PAGE))
+    return [re.sub(r"--members \d+", f"--members {members}", line) for line in lines]
+
+
+class Shell:
+    """The user's shell, which starts in the checkout."""
+
+    def __init__(self, checkout: Path, lab: Path) -> None:
+        self._checkout, self._lab = checkout, lab
+        self._lasting: list[str] = []
+        self.has_lab = False
+
+    def type(self, command: str) -> None:
+        """Print a command and run it."""
+        print(f"$ {command}", flush=True)
+        self.has_lab |= command.startswith("imagegen lab up")
+        script = "\n".join((*self._lasting, command))
+        arguments = (*self._select_network(command), "bash", "-ec", script)
+        if status := subprocess.run(arguments, cwd=self._checkout, check=False).returncode:
+            raise BootError(f"{PAGE}: exit status {status} from {shlex.quote(command)}")
+        self.has_lab &= not command.startswith("imagegen lab down")
+        self._lasting += _LASTING.findall(command)
+
+    def _select_network(self, command: str) -> Sequence[str]:
+        if command.startswith(_ON_THE_HOST):
+            return ()
+        if self.has_lab:
+            return open_running_lab(self._lab).lan.enter_command()
+        return ("unshare", "--net")
 
 
 def main() -> None:
     """Run the test. The first failed command ends it."""
     parser = argparse.ArgumentParser(prog="python -m tests.lab.getting_started")
     parser.add_argument("--members", type=int, default=1)
-    before, after = list_commands(parser.parse_args().members)
-    install_packages(sorted(set(PACKAGES.values()) - {"qemu-system-arm"}))
+    commands = list_commands(parser.parse_args().members)
+    install_packages(sorted({*PACKAGES.values(), "etcd-client"} - {"qemu-system-arm"}))
     with tempfile.TemporaryDirectory(prefix="getting-started-") as folder:
         home = Path(folder)
-        checkout, site = home / "imagegen", home / "demo"
-        run("git", "clone", "--quiet", str(ROOT), str(checkout))
-        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(_create_ssh_folder(home)))
+        run("git", "clone", "--quiet", str(ROOT), str(home / "imagegen"))
+        (home / ".ssh").mkdir(mode=0o700)
+        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(home / ".ssh/id_ed25519"))
         # The images that the lab has created are cached here.
         os.environ.setdefault("XDG_CACHE_HOME", str(Path.home() / ".cache"))
         os.environ["HOME"] = folder
-        _run_shell(before, checkout)
-        activate = f". {shlex.quote(str(checkout / 'venv/bin/activate'))}"
+        shell = Shell(home / "imagegen", home / "demo/lab")
         try:
-            _run_shell([activate, "imagegen lab up cluster.yaml"], site)
-            inside = open_running_lab(site / "lab").lan.enter_command()
-            _run_shell([activate, *after], site, inside)
+            for command in commands:
+                shell.type(command)
         finally:
-            _run_shell([activate, "imagegen lab down"], site)
-
-
-def _create_ssh_folder(home: Path) -> Path:
-    (home / ".ssh").mkdir(mode=0o700)
-    return home / ".ssh/id_ed25519"
-
-
-def _run_shell(commands: Sequence[str], directory: Path, prefix: Sequence[str] = ()) -> None:
-    """Run commands in one shell, and print each before its output."""
-    script = "\n".join(("set -e", *(f"echo {shlex.quote(f'$ {c}')}\n{c}" for c in commands)))
-    done = subprocess.run([*prefix, "bash", "-c", script], cwd=directory, check=False)
-    if done.returncode:
-        raise BootError(f"{PAGE}: exit status {done.returncode}")
+            if shell.has_lab:
+                shell.type("imagegen lab down")
+    print(f"{PAGE}: all {len(commands)} commands succeeded")
 
 
 if __name__ == "__main__":
