@@ -25,7 +25,7 @@ def find_shipped_directory(name: str) -> Path:
 
 @cache
 def load_schema(name: str) -> dict[str, Any]:
-    """Load a JSON Schema by its path in the package, without ``.schema.json``."""
+    """Load a JSON Schema by its path in the package, given without ``.schema.json``."""
     path = Path(__file__).parents[1] / f"{name}.schema.json"
     text = path.read_text(encoding="utf-8")
     schema: dict[str, Any] = json.loads(text)

@@ -1,4 +1,4 @@
-"""Timestamps in RFC 3339, and how soon a certificate's expiry is reported."""
+"""RFC 3339 timestamps, and the warning period before a certificate expires."""
 
 from __future__ import annotations
 

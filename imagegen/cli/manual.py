@@ -1,4 +1,4 @@
-"""The pages of the manual: their names, their sections, and a search in them.
+"""The pages of the manual: their names, their sections, and search.
 
 A wheel has the pages at the same paths as a checkout, so links between them work in both.
 """

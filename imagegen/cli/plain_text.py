@@ -79,7 +79,7 @@ def _format_records(rows: Sequence[Sequence[str]], width: int, indent: str) -> s
 
 @dataclass(frozen=True)
 class _Layout:
-    """Formats the blocks of a page at one depth of indentation."""
+    """A formatter for the blocks of a page at one depth of indentation."""
 
     page: Page
     #: The headings that are printed, by the links to them.

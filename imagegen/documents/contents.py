@@ -37,7 +37,7 @@ ETCD_SERVICE = {
 
 @frozen
 class MachineSources:
-    """What the files of one member are rendered from, except those with certificates and keys."""
+    """The inputs for one member's files, except for certificates and keys."""
 
     cluster: Cluster
     member: Member
@@ -53,7 +53,7 @@ class MachineSources:
 
 @frozen
 class Sources(MachineSources):
-    """Everything that the files of one member are rendered from."""
+    """All inputs for one member's files."""
 
     pki: Pki = field(repr=False)
     #: Whether the files are for a running member. It is unknown how that member was set up.
@@ -178,7 +178,7 @@ def render_firstboot_unit(sources: Sources) -> str | None:
 
 
 def render_etcd_dropin(sources: MachineSources, *, of_release: bool = False) -> str:
-    """Return imagegen's settings for etcd's unit; with ``of_release``, for that of a release."""
+    """Return imagegen's settings for etcd's unit. ``of_release`` selects a release's unit."""
     spec = sources.cluster.spec
     required = {
         "Unit/ConditionPathExists": get_gate(sources.cluster),
@@ -238,7 +238,7 @@ def _render_unit(
 
 
 def get_gate(cluster: Cluster) -> str:
-    """Return the path without which etcd does not start, because its configuration is incomplete.
+    """Return the path that must exist before etcd starts. It marks the configuration as complete.
 
     Without the first-boot program, it is the private key that cloud-init writes last.
     """

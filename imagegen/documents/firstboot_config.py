@@ -27,7 +27,7 @@ _KERNEL_NAME = re.compile(r"/dev/(nvme\d+n\d+|(s|v|xv)d[a-y])$")
 
 
 def render_program(sources: Sources) -> str | None:
-    """Return the first-boot program: for a seed with the modules that it needs, else with all."""
+    """Return the first-boot program. A seed gets only the modules that it needs; a script, all."""
     if sources.cluster.spec.is_plain and not sources.is_running:
         return None
     optional = OPTIONAL if sources.is_running else select_modules(_compose_config(sources))
@@ -39,7 +39,7 @@ def render_program(sources: Sources) -> str | None:
 
 
 def render_config(sources: Sources) -> str | None:
-    """Return member.json, with which first boot also detects damaged files."""
+    """Return member.json, including the digests that first boot uses to detect damaged files."""
     if sources.cluster.spec.is_plain:
         return None
     digests = {path: _hash_file(data) for path, data in sources.written.items()}
@@ -54,7 +54,7 @@ def _compose_config(sources: Sources) -> dict[str, Any]:
 
 
 def _format_json(config: Mapping[str, Any]) -> str:
-    """Format a JSON object with one key on each line: shorter than indented, and readable."""
+    """Format a JSON object with one key per line, which is shorter than full indentation."""
     lines = ",\n".join(f" {json.dumps(key)}: {json.dumps(value)}" for key, value in config.items())
     return f"{{\n{lines}\n}}\n"
 
@@ -140,7 +140,7 @@ def compose_identity_config(cluster: Cluster, member: Member) -> dict[str, str]:
 
 
 def compose_tls_config(cluster: Cluster) -> dict[str, str]:
-    """Return the paths of the certificates with which a member's programs connect to others."""
+    """Return the paths of the certificates that a member's programs use to reach other members."""
     paths = cluster.credential_paths
     return {
         "peer_cert": paths.peer,

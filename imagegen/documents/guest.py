@@ -61,8 +61,8 @@ def get_finished_path(instance_id: str) -> str:
 def get_keys_label(instance_id: str) -> str:
     """Return the label of the disk with a member's private keys.
 
-    It has 16 characters, the maximum in Joliet. They contain the beginning of the digest in the
-    instance-id, which depends on store, cluster, member and generation.
+    It has 16 characters, the maximum in Joliet. The label contains the beginning of the digest in
+    the instance-id, which depends on store, cluster, member and generation.
     """
     return f"keys-{instance_id.rsplit('-', 2)[1][:11]}"
 

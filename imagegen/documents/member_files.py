@@ -72,7 +72,7 @@ class MemberFile:
 
     @property
     def is_secret(self) -> bool:
-        """Tell whether the content has to be kept from other users, and out of scripts."""
+        """Tell whether the content is secret: hidden from other users, and not in scripts."""
         return self.mode.endswith("00")
 
     def is_used(self, cluster: Cluster) -> bool:
@@ -94,7 +94,7 @@ class RenderedFile:
 
     @property
     def encoded(self) -> str:
-        """Return the content as it travels in user-data or in a script."""
+        """Return the content as it is encoded in user-data or in a script."""
         if self.file.encoding == "gz+b64":
             return _compress(self.data)
         return (base64.b64encode(self.data) if self.file.encoding else self.data).decode()
@@ -174,7 +174,7 @@ def _describe_credential(cluster: Cluster, part: str, **facts: Any) -> MemberFil
 
 
 def _list_certificates(cluster: Cluster) -> Iterator[MemberFile]:
-    """Yield CAs, which etcd reads at its start, and certificates, which it reads at each use."""
+    """Yield the CAs and certificates. etcd reads CAs at startup, and certificates at each use."""
     paths, describe = cluster.credential_paths, partial(_describe_credential, cluster)
     ca = partial(describe, kind=FileKind.CA, requires=Requires.RESTART)
     leaf = partial(describe, kind=FileKind.CERTIFICATE, requires=Requires.NOTHING)

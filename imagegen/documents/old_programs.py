@@ -1,4 +1,4 @@
-"""Serve users who have changed a program or a script that imagegen 0.2.0 exported.
+"""Support users who have changed a program or a script that imagegen 0.2.0 exported.
 
 If `--templates` has such a file, members get the programs in cloud_init_templates/frozen, with the
 user's files on top, and nothing from `imagegen.on_member`.
@@ -107,7 +107,7 @@ def _check_syntax(source: str) -> None:
 
 
 def _check_settings(source: str) -> None:
-    """Reject a program of imagegen 0.1.0: members do not get all its settings."""
+    """Reject a program of imagegen 0.1.0, because it reads settings that no longer exist."""
     if unknown := set(_SETTING.findall(source)) - set(_SETTING.findall(read_shipped(FIRSTBOOT))):
         names = ", ".join(sorted(unknown))
         message = f"reads settings that this version of imagegen does not write: {names}"

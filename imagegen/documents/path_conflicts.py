@@ -63,7 +63,7 @@ class GuestPath:
 
 
 def _describe_paths(descriptions: Mapping[str, str], **facts: Any) -> tuple[GuestPath, ...]:
-    """Return a value for each path, given their descriptions and the facts that all share."""
+    """Return an entry for each path, from its description and the shared attributes."""
     return tuple(
         GuestPath(path=path, description=text, **facts) for path, text in descriptions.items()
     )

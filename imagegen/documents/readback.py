@@ -67,7 +67,7 @@ def _compare_files(actual: Any, expected_files: list[dict[str, str]]) -> Iterato
 
 
 def _freeze(value: Any) -> Hashable:
-    """Return a value of a document in a form for sets, because a list may have thousands."""
+    """Return a hashable form of a value, so that long lists can be compared as sets."""
     if isinstance(value, dict):
         return frozenset((key, _freeze(item)) for key, item in value.items())
     if isinstance(value, list):

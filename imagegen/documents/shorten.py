@@ -70,7 +70,7 @@ def _find_spans(tree: ast.Module, lines: list[str]) -> dict[Position, Position]:
 
 
 def _find_removable(node: ast.AST) -> ast.expr | ast.stmt | None:
-    """Return the docstring or the annotation that a node has or is."""
+    """Return a node's docstring or annotation, which may be the node itself."""
     if _is_docstring(node):
         assert isinstance(node, ast.Expr)  # tells mypy the result of the check
         return node

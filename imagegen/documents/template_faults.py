@@ -1,4 +1,4 @@
-"""Warn about files that a user has exported from imagegen 0.2.0, and that have its faults."""
+"""Warn about known faults in files that a user has exported from imagegen 0.2.0."""
 
 from __future__ import annotations
 

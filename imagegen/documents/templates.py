@@ -90,7 +90,7 @@ class Templates:
 
     @property
     def has_old_programs(self) -> bool:
-        """Tell whether the user has a program of imagegen 0.2.0, so that members get that set."""
+        """Tell whether the user has a program of imagegen 0.2.0, which selects the old set."""
         return any(name in self._replacements for name in OLD_PROGRAMS)
 
     def render(self, name: str, **values: object) -> str:

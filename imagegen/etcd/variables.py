@@ -37,7 +37,7 @@ class ReleaseRange(NamedTuple):
         return cls(firsts, Version.parse(until) if until else None)
 
     def includes(self, version: Version) -> bool:
-        """Return whether the release is in the range, as are all branches after ``since``."""
+        """Return whether the release is in the range, which includes branches after ``since``."""
         if self.until and version >= self.until:
             return False
         same_branch = [first for first in self.since if first[:2] == version[:2]]
@@ -59,7 +59,7 @@ class VariableRule(NamedTuple):
     special: frozenset[int]
     """Values outside the bounds with a special meaning, such as 0 for off."""
     limits: str
-    """The bounds and the special values in words, with units."""
+    """A description of the bounds and the special values, with units."""
     choices: Mapping[str, ReleaseRange]
     successor_text: str
     """The variable that replaces this one in newer releases, if any, with a value if needed."""

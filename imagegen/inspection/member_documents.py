@@ -326,7 +326,7 @@ class MemberDocuments:
 
 
 def _parse_certificates(text: str) -> tuple[x509.Certificate, ...]:
-    """Parse certificates. Return none from a damaged file, which check_credential reports."""
+    """Parse certificates. Skip a damaged file, because check_credential reports it."""
     try:
         return parse_certificates(text)
     except ValueError:

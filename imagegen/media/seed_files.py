@@ -18,7 +18,7 @@ _LINK_LIMIT = 40
 
 
 class SeedError(ImagegenError):
-    """A seed that cannot be built, or an image that cannot be read as one."""
+    """A seed that cannot be built, or an image that cannot be read as a seed."""
 
 
 def create_damaged_error() -> SeedError:

@@ -64,7 +64,7 @@ def check_sizes(files: Mapping[str, bytes]) -> Iterator[Problem]:
 
 
 def _read_user_data(data: bytes) -> dict[str, bytes]:
-    """Return both fields as Terraform evaluates them. In the file, the plain one is escaped."""
+    """Return both fields as Terraform evaluates them. The file has the plain field escaped."""
     compressed = str(read_field(data, _COMPRESSED)).encode()
     return {_COMPRESSED: compressed, _PLAIN: gzip.decompress(base64.b64decode(compressed))}
 

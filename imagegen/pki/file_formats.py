@@ -1,6 +1,6 @@
-"""Recognize files that have a certificate or key in another format than PEM.
+"""Recognize certificates and keys in formats other than PEM.
 
-Each answer says what the file is, and gives the command that converts it. The commands write to
+Each result names the format, and gives the command that converts the file. The commands write to
 FILE.pem, so that they never replace the original.
 """
 
@@ -111,7 +111,7 @@ def _is_ca_name(path: str) -> bool:
 
 
 def _find_pem(value: object, wanted: str, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yield jq's path to each text with the wanted PEM block, and the command that decodes it."""
+    """Yield the jq path of each wanted PEM block, and the command that decodes it."""
     if isinstance(value, dict):
         for key, item in value.items():
             plain = re.fullmatch(r"[A-Za-z_]\w*", key, re.ASCII)

@@ -86,7 +86,7 @@ def _find_blocks(text: str, kind: str) -> list[bytes]:
 
 
 class InvalidTextError(ValueError):
-    """A certificate has a text with characters that its ASN.1 type does not allow."""
+    """A certificate has a string with characters that its ASN.1 type does not allow."""
 
     def __init__(self, text: str, reader: str) -> None:
         super().__init__(
@@ -96,7 +96,7 @@ class InvalidTextError(ValueError):
 
 
 def _find_invalid_text(block: bytes) -> tuple[str, str] | None:
-    """Return a text in a certificate that its type forbids, and the program that rejects it."""
+    """Return a string in a certificate that its type forbids, and the program that rejects it."""
     found = None
     with suppress(ValueError, IndexError):
         der = b64decode(b"".join(block.split(b"\n")[1:-1]))
@@ -111,7 +111,7 @@ def _find_invalid_text(block: bytes) -> tuple[str, str] | None:
 
 
 def _list_texts(der: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield type and value of all texts in a DER certificate, including subjectAltName."""
+    """Yield the type and value of each string in a DER certificate, including subjectAltName."""
     position, is_san = 0, False
     while position < len(der):
         kind, size, start = der[position], der[position + 1], position + 2

@@ -121,7 +121,7 @@ def replace_lookalikes(text: str) -> str:
 
 
 def find_lookalike(text: str, line: int = 0) -> TextFault | None:
-    """Return the first character that is not what it looks like."""
+    """Return the first character that only resembles a space, quote or dash, or is invisible."""
     for column, character in enumerate(text):
         if (replacement := _replace(character)) != character:
             name = unicodedata.name(character, "an invisible character").lower()
@@ -161,7 +161,7 @@ def explain_copied_text(text: str, line: int, source: str) -> TextFault | None:
 
 
 def _find_comment(text: str, line: int) -> TextFault | None:
-    """Return the last comment of another language up to a line, if the rest is like a spec."""
+    """Return the last non-YAML comment up to a line, if the rest resembles a spec."""
     comments = list(islice(re.finditer(_COMMENT_LINES, text[:_SEARCHED]), 100))
     starts = [text.count("\n", 0, comment.start()) for comment in comments]
     earlier = [start for start in starts if start <= line]

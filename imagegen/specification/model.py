@@ -79,7 +79,7 @@ class Route:
 
 
 class _RouteSection(Section[Route]):
-    """A route, in which the router's IP version determines the meaning of ``to: default``."""
+    """A route. The router's IP version determines the meaning of ``to: default``."""
 
     def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> Route:
         route = super().read(node, path, reader)

@@ -97,7 +97,7 @@ def list_addresses_by_nic(member: MemberPlan) -> list[list[Address]]:
 
 
 def list_network_settings(spec: Spec) -> list[str]:
-    """Return the settings that require another network than DHCP on the first NIC."""
+    """Return the settings that need more than DHCP on the first NIC."""
     keys = ("prefix", "addresses", "gateway", "dns", "search", "routes", "mtu", "vlan", "accept_ra")
     nics = [nic for member in spec.members for nic in member.nics]
     names = [f"network.{key}" for key in keys if getattr(spec.network, key, None)]
@@ -268,7 +268,7 @@ def choose_config_version(
 
 
 class DestinationFault(NamedTuple):
-    """A destination of a route that is valid, but is not what the operator meant."""
+    """A route's destination that is valid, but probably not what the operator meant."""
 
     what: str
     #: The destination that was probably meant.

@@ -75,7 +75,7 @@ def find_expiry(text: str) -> datetime | None:
 
 
 def _read_signature(body: bytes) -> dict[int, int]:
-    """Return the signed details of a signature by their type: the first four bytes as a number."""
+    """Return a signature's signed subpackets by type, each as its first four bytes in a number."""
     position, end = 6, 6 + int.from_bytes(body[4:6], "big")
     details = {}
     while position < end:

@@ -157,7 +157,7 @@ def _format_value(value: str) -> str:
 
 
 def _convert_etcd_option(root: yaml.Node, key: str, value: yaml.Node) -> str:
-    """Convert an entry of etcd.settings for which another name alone would not be enough."""
+    """Convert an entry of etcd.settings that needs more than a new name."""
     variables = dict(_parse_options(key) if "=" in key else _read_entry(key, value, ""))
     if "=" not in key and not any(
         check_refused(*item) or item[0] in MANAGED for item in variables.items()

@@ -73,7 +73,7 @@ Rewriter = Callable[[Path, yaml.Node], str]
 
 
 class SpecReader:
-    """Reads settings. It keeps the valid ones in a :class:`Draft`, and reports all errors."""
+    """A reader that keeps valid settings in a :class:`Draft`, and reports all errors."""
 
     def __init__(self, source: str, text: str = "", rewrite: Rewriter | None = None) -> None:
         self.source, self.text = source, text
@@ -501,7 +501,7 @@ class AnyValue(SettingType[Any]):
     """Any JSON value, for documents that imagegen passes on to other programs."""
 
     def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> Any:
-        """Return the value as cloud-init will load it, or report that JSON does not have it."""
+        """Return the value as cloud-init will load it, or report that JSON cannot represent it."""
         if isinstance(node, yaml.MappingNode):
             entries = _read_entries(node, path, reader)
             return {
@@ -522,7 +522,7 @@ class AnyValue(SettingType[Any]):
 
 
 def _find_item_without_dash(mapping: yaml.Node, name: str) -> int | None:
-    """Return the line of an item that has left a list without indentation, if it has this key."""
+    """Return the line of an item with this key that missing indentation put outside its list."""
     item_keys: list[str] = []
     line = None
     for key, value in mapping.value[:SEARCHED_KEYS]:
@@ -556,7 +556,7 @@ def _explain_pem(kind: SettingType[Any], path: Path) -> tuple[str, str]:
 
 
 def _has_foreign_comment(kind: SettingType[Any], node: yaml.Node) -> bool:
-    """Tell whether a value is valid without the comment of another language at its end."""
+    """Tell whether a value would be valid without the non-YAML comment at its end."""
     if not isinstance(node, yaml.ScalarNode) or isinstance(kind, Section | ListOf | MappingOf):
         return False
     value, *comment = re.split(rf"\s{FOREIGN_COMMENT}", node.value, maxsplit=1)
@@ -637,7 +637,7 @@ def convert_lines(section: Section[Any], text: str) -> Iterator[str]:
 
 
 def format_example(kind: SettingType[Any], name: str) -> str:
-    """Return how a value of a type is written, with names in capitals in place of text."""
+    """Return the notation for a value of a type, with placeholders in capitals."""
     match kind:
         case ListOf():
             return f"[{format_example(kind.item, name)}]"

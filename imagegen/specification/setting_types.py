@@ -155,7 +155,7 @@ def _parse_destination(text: str) -> Network:
 
 
 def _suggest_destination(text: str) -> str:
-    """Return the network that an address is in, or `default` for other programs' words for it."""
+    """Return the network that an address is in, or `default` for its synonyms in other programs."""
     if re.fullmatch(r"(?i)default\W?(route|gateway|gw|[46])?|any|all|\*|0(\.0)*/0", text):
         return DEFAULT_ROUTE
     try:

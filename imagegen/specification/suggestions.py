@@ -86,7 +86,7 @@ def suggest_dash(line: int) -> str:
 def explain_duplicate(
     mapping: yaml.Node, key: yaml.Node, value: yaml.Node, *, is_item: bool
 ) -> str:
-    """Return the hint for a key that is in a mapping for the second time."""
+    """Return the hint for a duplicate key in a mapping."""
     keys = [name for name, _ in mapping.value[:SEARCHED_KEYS]]
     names = [str(name.value) for name in keys]
     # A second item without its dash continues the first one, and repeats several of its keys.
@@ -113,7 +113,7 @@ def find_nearest(word: str, words: Iterable[str]) -> str:
 
 
 def suggest_colon(text: str, names: Collection[str]) -> tuple[str, str]:
-    """Return the setting that a text begins with if its colon or the space is missing, and a hint.
+    """Return a setting and a hint, if a text begins with the setting but lacks its colon or space.
 
     In all other cases, both texts are empty.
     """

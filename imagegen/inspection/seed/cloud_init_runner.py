@@ -56,8 +56,8 @@ def ask_cloud_init(seed_source: SeedSource) -> CloudInitVerdict:
     """Process a seed, or one of its documents, with the cloud-init on this machine.
 
     cloud-init runs in a scratch directory and does not change the machine. The image is not
-    mounted: blkid, which cloud-init uses as well, tells whether cloud-init would find it. Of a
-    config drive, it gets only user-data, so its verdict on the whole drive is "not known".
+    mounted: blkid, which cloud-init uses as well, tells whether cloud-init would find it. For a
+    config drive, cloud-init gets only user-data, so the verdict on the whole drive is "not known".
     """
     files = dict(seed_source.documents)
     if seed_source.single_document or seed_source.drive_folder:

@@ -25,7 +25,7 @@ def choose_folder(names: Iterable[str]) -> str:
 
 
 def check_label(label: str, findings: Findings) -> None:
-    """Report a label by which cloud-init does not detect a config drive."""
+    """Report a volume label that cloud-init does not recognize as a config drive."""
     if label not in LABELS:
         findings.add_unknown(
             f"the volume label is {sanitize_text(label) or 'empty'}: cloud-init finds this config "

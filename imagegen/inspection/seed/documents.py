@@ -60,7 +60,7 @@ def read_meta_data(files: Mapping[str, bytes], findings: Findings) -> Mapping[An
 def _check_meta_data(
     values: Mapping[Any, Any], findings: Findings
 ) -> Iterator[tuple[Callable[..., None], str, str, str]]:
-    """Yield the problems of meta-data: how to report each, its key, a message and a hint."""
+    """Yield each problem of meta-data as a reporting function, a key, a message and a hint."""
     warn, reject = findings.add_warning, findings.add_seed_error
     for key, correct in _MISSPELT.items():
         if key in values:
@@ -165,7 +165,7 @@ def check_line_ends(content: bytes, findings: Findings) -> None:
 
 
 def _find_copied_character(text: str) -> str:
-    """Return a hint if spaces, quotes or dashes of a web page are why a text is not a mapping."""
+    """Return a hint if characters copied from a web page keep a text from being a mapping."""
     with suppress(InvalidYamlError, LimitError):
         if isinstance(parse_untrusted_yaml(replace_lookalikes(text)).value, dict):
             for number, line in enumerate(text.splitlines()):

@@ -38,7 +38,7 @@ def combine_outcomes(outcomes: set[SeedOutcome]) -> SeedOutcome:
 class Findings:
     """The problems of a seed in the order of their discovery, and the resulting outcomes.
 
-    A value reports about one document or part, or about the seed itself if ``name`` is empty.
+    Each instance reports on one document or part, or on the seed itself if ``name`` is empty.
     """
 
     def __init__(self, source: str, *, document: str = "") -> None:

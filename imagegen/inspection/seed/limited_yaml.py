@@ -68,7 +68,7 @@ class YamlDocument:
 class InvalidYamlError(Exception):
     """A document that is not valid YAML. The error has the position, but never the text.
 
-    ``escapes`` tells that cloud-init does not catch this error, so that its whole stage fails.
+    ``escapes`` means that cloud-init does not catch this error, so that its whole stage fails.
     """
 
     def __init__(self, mark: Any = None, *, escapes: bool = False) -> None:

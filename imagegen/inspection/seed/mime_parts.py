@@ -61,7 +61,7 @@ _COMPRESSED = tuple(
 
 
 class CloudInitStageError(ImagegenError):
-    """An error with which cloud-init ignores both user-data and vendor-data."""
+    """An error that makes cloud-init ignore both user-data and vendor-data."""
 
 
 @dataclass(frozen=True, slots=True)

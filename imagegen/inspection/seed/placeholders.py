@@ -1,4 +1,4 @@
-"""Find what is left of a template that was not filled in."""
+"""Find template placeholders that were not filled in."""
 
 from __future__ import annotations
 

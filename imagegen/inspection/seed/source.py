@@ -71,7 +71,7 @@ def read_image(path: Path) -> bytes:
 
 
 def read_stream(file: BinaryIO, *, source: str) -> bytes:
-    """Read an image or a document. Refuse a large one as early as its size is known."""
+    """Read an image or a document. Reject oversized input as soon as its size is known."""
     start = file.read(_SEARCHED_BYTES)
     # Only a disk image may be mostly empty.
     limit = SIZE_LIMIT if start.startswith(*_ISO_MARK) else LARGEST_IMAGE
@@ -154,7 +154,7 @@ def _has_drive(folder: Path) -> bool:
 
 
 def guess_document(file_name: str) -> str:
-    """Return the document that a file is probably meant for, or an empty text."""
+    """Guess which document a file is meant to be. Return an empty string if unknown."""
     name = PurePath(file_name).name.lower()
     whole, stem = (re.sub("[^a-z]", "", part) for part in (name, name.partition(".")[0]))
     similar = [word for word in _DOCUMENT_NAMES if word in whole]

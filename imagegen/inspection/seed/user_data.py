@@ -70,7 +70,7 @@ _MISTAKES = (
 
 @dataclass(slots=True)
 class UserDataReader:
-    """Reads one user-data or vendor-data document, and collects what its parts configure."""
+    """A reader of one user-data or vendor-data document, which collects the parts' settings."""
 
     #: The findings for the whole document.
     findings: Findings

@@ -43,7 +43,7 @@ def check_required(
 ) -> None:
     """Report missing documents, and files whose names are similar to them.
 
-    ``is_plain`` tells that the volume cannot have names such as user-data.
+    ``is_plain`` means that the volume cannot have names such as user-data.
     """
     similar = {guess_document(name): sanitize_text(name) for name in names if name not in present}
     for document in NOCLOUD:

@@ -47,7 +47,7 @@ def check_duplicates(draft: Draft) -> Iterator[SettingProblem]:
 
 
 def _list_mac_addresses(draft: Draft) -> list[tuple[Path, str | None]]:
-    """Return each NIC's MAC address, once if it is in both `nics` and a network_config."""
+    """Return each NIC's MAC address only once, even if both `nics` and network_config have it."""
     addresses: list[tuple[Path, str | None]] = [
         *draft.iterate(str, "members", int, "mac"),
         *draft.iterate(str, "members", int, "nics", int, "mac"),
@@ -99,7 +99,7 @@ def _list_addresses(draft: Draft) -> Iterator[tuple[Path, object]]:
 def _find_duplicates(
     values: Iterable[tuple[Path, object]], hint: str, hint_within: str = ""
 ) -> Iterator[SettingProblem]:
-    """Report duplicate values in different entries, and with ``hint_within`` also in one."""
+    """Report duplicate values in different entries, and with ``hint_within`` inside each."""
     first_paths: dict[object, Path] = {}
     for path, value in values:
         if value is None:

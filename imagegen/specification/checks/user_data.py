@@ -90,7 +90,7 @@ def check_module_lists(draft: Draft) -> Iterator[SettingProblem]:
 
 
 def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
-    """Check that cloud-init can write all commands to its script, which also has imagegen's."""
+    """Check that cloud-init can write all commands to one script, together with imagegen's."""
     for key in ("bootcmd", "runcmd"):
         for path, command in draft.iterate(object, "extra_user_data", key, int):
             if not isinstance(command, str | list | None):

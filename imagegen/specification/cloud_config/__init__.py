@@ -1,1 +1,1 @@
-"""What sh, useradd and mkfs do with a cloud-config that cloud-init itself accepts."""
+"""Checks for faults that cloud-init accepts, but that affect sh, useradd or mkfs."""

@@ -1,4 +1,4 @@
-"""Find settings with which cloud-init would format a disk that has etcd's data.
+"""Find settings that would make cloud-init format a disk that has etcd's data.
 
 cloud-init runs `disk_setup` and `fs_setup` again for each new instance-id.
 """

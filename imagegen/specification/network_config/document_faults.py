@@ -22,7 +22,7 @@ ALL = NETPLAN | CONVERTED
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A faulty value, and the renderers that it leaves without a network."""
+    """A faulty value, and the renderers that cannot configure a network because of it."""
 
     path: Path
     what: str
