@@ -38,7 +38,10 @@ STATUS_TIMEOUT = 15
 
 @frozen
 class Backup:
-    """A backup in the repository. ``keys`` is None until a member has restored it as a test."""
+    """A backup in the repository. ``keys`` is None until a member has restored it as a test.
+
+    ``number`` gives the order of one cluster's backups, even if a member's clock was wrong.
+    """
 
     id: str
     path: str
@@ -48,6 +51,7 @@ class Backup:
     revisions: str
     size: int
     keys: int | None
+    number: int = 0
 
 
 def list_backups(
@@ -74,6 +78,7 @@ def list_backups(
             revisions=tags["revisions"],
             size=int(tags["size"]),
             keys=proofs.get(snapshot["id"][:8]),
+            number=int(tags.get("number", 0)),
         )
         for snapshot in snapshots
         if "revisions" in (tags := snapshot["tags"])
@@ -91,11 +96,11 @@ def add_backup_ages(
         backups = list_backups(load_spec(spec, now=report.at), environment, timeout=STATUS_TIMEOUT)
     except ImagegenError as error:
         return replace(report, backups=BackupAges(unknown=" ".join(error.problems[0].what.split())))
-    cluster_id, latest = format_id(report.known.record.cluster_id), report.at + CLOCK_TOLERANCE
-    own = [item for item in backups if item.cluster_id == cluster_id and item.created <= latest]
+    cluster_id = format_id(report.known.record.cluster_id)
+    own = _sort_past([backup for backup in backups if backup.cluster_id == cluster_id], report.at)
+    proven = [backup for backup in own if backup.keys is not None]
     ages = BackupAges(
-        newest=max((backup.created for backup in own), default=None),
-        proven=max((backup.created for backup in own if backup.keys is not None), default=None),
+        newest=own[-1].created if own else None, proven=proven[-1].created if proven else None
     )
     return replace(report, backups=ages)
 
@@ -109,14 +114,12 @@ def choose_backup(
 ) -> Backup:
     """Return the backup with this ID, or the newest one of the cluster.
 
-    Backups from the future are from a wrong clock, and are older than they seem. ``cluster_id`` may
-    be None if the store is lost.
+    ``cluster_id`` may be None if the store is lost.
     """
     if backup_id:
         chosen = [backup for backup in backups if backup.id == backup_id]
     else:
-        latest = now + CLOCK_TOLERANCE
-        chosen = [b for b in backups if cluster_id in (None, b.cluster_id) and b.created <= latest]
+        chosen = _sort_past([b for b in backups if cluster_id in (None, b.cluster_id)], now)
     if len({backup.cluster_id for backup in chosen}) != 1:
         raise ImagegenError(
             "the repository has backups of several clusters with this name"
@@ -125,6 +128,15 @@ def choose_backup(
             hint="Choose one that `imagegen backup list SPEC` shows, with --id ID",
         )
     return chosen[-1]
+
+
+def _sort_past(backups: list[Backup], now: datetime) -> list[Backup]:
+    """Sort backups in the order in which they were made, without those from the future.
+
+    A backup from the future is from a wrong clock, and is older than it seems.
+    """
+    past = [backup for backup in backups if backup.created <= now + CLOCK_TOLERANCE]
+    return sorted(past, key=lambda backup: (backup.number, backup.created))
 
 
 def restore_backup(

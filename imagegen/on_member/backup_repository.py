@@ -1,7 +1,8 @@
 """The restic repository, which is all that the members share about their backups.
 
 A backup has the tag `revisions`. A proof records that a backup was restored as a test, in the tag
-`proof-of`. `imagegen.day2.backup` reads the same tags.
+`proof-of`. Both have the tag `number`, which gives their order even if a member's clock is wrong.
+`imagegen.day2.backup` reads the same tags.
 """
 
 from __future__ import annotations
@@ -32,15 +33,25 @@ class Saved:
         self.tags: dict[str, str] = dict(tag.partition("=")[::2] for tag in entry["tags"])
         # restic writes nanoseconds, and Python 3.10 reads exactly six digits.
         self.time = parse_time(re.sub(r"\.\d+", lambda part: f"{part[0]:0<7.7}", entry["time"]))
+        self.number = int(self.tags.get("number", 0))  # imagegen 0.2.0 wrote none
 
 
 class Listing:
-    """This cluster's backups and proofs, the newest ones last."""
+    """This cluster's backups and proofs, the newest ones last.
+
+    Snapshots from a clock that was ahead are only counted, in ``future``. They are older than they
+    seem, also after their date has come: one that was saved later has an earlier time.
+    """
 
     def __init__(self, everything: Sequence[Saved]) -> None:
-        latest = time.time() + CLOCK_TOLERANCE
-        known = sorted((item for item in everything if item.time < latest), key=lambda s: s.time)
+        known: list[Saved] = []
+        latest = time.time()
+        for item in sorted(everything, key=lambda item: (item.number, item.time), reverse=True):
+            if item.time < latest + CLOCK_TOLERANCE:
+                known.insert(0, item)
+                latest = min(latest, item.time)
         self.future = len(everything) - len(known)
+        self.next_number = 1 + max((item.number for item in everything), default=0)
         self.backups = [item for item in known if "revisions" in item.tags]
         self.proofs = [item for item in known if "proof-of" in item.tags]
 
@@ -94,8 +105,9 @@ class Repository:
         self._add(tags, "--stdin", "--stdin-filename=proof", input=f"{keys}\n")
 
     def _add(self, tags: str, *source: str, **options: Any) -> None:
+        tags = f"{self.tag},number={self.read_listing().next_number},{tags}"
         # Without --force, restic reads the previous snapshot, and fails if that is damaged.
-        arguments = ("backup", "--force", self.host, f"--tag={self.tag},{tags}", *source)
+        arguments = ("backup", "--force", self.host, f"--tag={tags}", *source)
         self._restic("backup", *arguments, **options)
 
     def download(self, backup: Saved, file: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -35,3 +36,10 @@ def test_the_default_needs_a_known_cluster() -> None:
     assert choose_backup(backups, now=NOW, cluster_id="a").id == "one"
     with pytest.raises(ImagegenError, match="several clusters"):
         choose_backup(backups, now=NOW)
+
+
+def test_the_default_is_the_backup_that_was_made_last() -> None:
+    """A clock was three weeks ahead, and that date has come now."""
+    misdated = replace(_make_backup("misdated", 0), number=1)
+    last = replace(_make_backup("last", -1), number=250)
+    assert choose_backup([last, misdated], now=NOW, cluster_id="a").id == "last"

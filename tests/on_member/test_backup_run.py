@@ -73,6 +73,7 @@ class World:
     def add(self, tags: str) -> Saved:
         self.fail_if("locked", "backup")
         at = datetime.fromtimestamp(self.read_clock(), UTC).isoformat()
+        tags += f",number={self.read_listing().next_number}"
         item = Saved({"id": f"{next(self.numbers):08x}ff", "tags": tags.split(","), "time": at})
         self.saved.append(item)
         return item
@@ -242,6 +243,16 @@ def test_backups_from_a_wrong_clock_are_not_recent(world):
     world.pass_hours(4)
     assert world.metrics["b"]["future_snapshots"] > 0
     assert 0 <= world.now - world.metrics["b"]["last_success_timestamp_seconds"] <= 2 * HOUR
+
+
+def test_a_backup_from_a_fast_clock_is_not_the_newest_when_its_date_comes(world):
+    world.cause("fast", "b", days=0.05)
+    world.pass_hours(20 * 24 - 1)
+    for _ in range(4):
+        world.pass_hours(1)
+        newest = world.read_listing().backups[-1]
+        assert world.now - world.made[newest.id] <= 2 * HOUR
+        assert world.find_proven_age() < 7 * DAY
 
 
 def test_a_snapshot_does_not_stay_on_the_disk(world):
