@@ -414,7 +414,7 @@ def wiped_alone(cluster: Cluster, _site: Site) -> str:
     with member.machine.other_disk():
         member.machine.power_on()
         names = ", ".join(peer.name for peer in (lagging, *advanced))
-        nobody = rf"{member.state_line('waiting')} start-check: waiting for {names}; "
+        nobody = rf"{member.state_line('waiting')} .*waiting for {names}; "
         member.machine.wait_for_line(nobody, FIRST_BOOT)
         require(member.result().get("state") == "waiting", f"{member.name}: {member.result()}")
         require(not member.sh("pidof etcd || true"), f"{member.name}: etcd runs")

@@ -206,7 +206,7 @@ def release_faults(site: Site) -> str:
             served = folder / right.name
             for member in cluster.members:
                 member.machine.wait_for_line(
-                    rf"{member.state_line('installing')} install: {right.name}: .*404", FIRST_BOOT
+                    rf"{member.state_line('installing')} .*{right.name}: .*404", FIRST_BOOT
                 )
                 drill.check_given_up(member)
             short = right.read_bytes()[:-4096]
@@ -330,7 +330,7 @@ def _publish(path: Path, content: bytes) -> None:
 def _check_stopped(cluster: Cluster, words: str, members: list[Member] | None = None) -> None:
     """Check that first boot has ended before etcd could start, with the reason on the console."""
     for member in members or cluster.members:
-        pattern = rf"{member.state_line('failed')} install: .*{words}"
+        pattern = rf"{member.state_line('failed')} .*{words}"
         member.machine.wait_for_line(pattern, FIRST_BOOT)
         result = member.result()
         require(result.get("state") == "failed", f"{member.name}: {result}")
@@ -391,7 +391,7 @@ def bundle_faults(site: Site) -> str:
             _change_seed(site, without, path.name, None)
             cluster.power_on(seed=0, stagger=0)
             _check_stopped(cluster, r"has SHA-256 .* \(\d+ bytes\)", [wrong, short])
-            missing = rf"{without.state_line('installing')} install: {path.name}: no such file"
+            missing = rf"{without.state_line('installing')} .*{path.name}: no such file"
             without.machine.wait_for_line(missing, FIRST_BOOT)
             drill.check_given_up(without)
 

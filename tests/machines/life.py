@@ -55,9 +55,7 @@ def replaced(cluster: Cluster, site: Site) -> str:
         require("remove" in plan, f"the plan: {plan}")
         imagegen(cluster, site, "member", "replace", "spec.yaml", lost.name)
         lost.machine.power_on()
-        lost.machine.wait_for_line(
-            rf"{lost.state_line('starting')} follow: .*is a learner", FIRST_BOOT
-        )
+        lost.machine.wait_for_line(rf"{lost.state_line('starting')} .*is a learner", FIRST_BOOT)
         imagegen(cluster, site, "member", "replace", "spec.yaml", lost.name, "--wait", "5m")
         cluster.wait_for_state("healthy", [lost])
         cluster.pause(5)

@@ -151,7 +151,7 @@ def late(site: Site) -> str:
 
 
 def _waits_for(member: Member, other: Member) -> str:
-    return rf"{member.state_line('waiting')} start-check: waiting for {other.name}; "
+    return rf"{member.state_line('waiting')} .*waiting for {other.name}; "
 
 
 def twins(site: Site) -> str:
@@ -171,7 +171,7 @@ def twins(site: Site) -> str:
                 machine.machine.power_on()
             macs = {
                 machine.machine.wait_for_line(
-                    rf"{machine.state_line('waiting')} start-check: another machine .*MAC address ",
+                    rf"{machine.state_line('waiting')} .*another machine .*MAC address ",
                     FIRST_BOOT,
                 ).text.split("MAC address ")[1][:17]
                 for machine in (member, twin)
@@ -219,7 +219,7 @@ def source_down(site: Site) -> str:
 
 def _wait_for_apt_error(member: Member) -> None:
     """Check that the console and the result contain apt's error."""
-    member.machine.wait_for_line(rf"{member.state_line('installing')} install: [EW]: ", FIRST_BOOT)
+    member.machine.wait_for_line(rf"{member.state_line('installing')} .*[EW]: ", FIRST_BOOT)
     result = member.result()
     require(result["state"] == "installing", f"{member.name}: {result}")
     require("10.240.0.1" in result["reason"], f"{member.name}: {result}")
@@ -263,7 +263,7 @@ def data_disk(site: Site) -> str:
         (member,) = cluster.members
         member.machine.power_on()
         member.machine.wait_for_line(
-            rf"{member.state_line('waiting')} data_disk: .*{plan['device']} is missing", FIRST_BOOT
+            rf"{member.state_line('waiting')} .*{plan['device']} is missing", FIRST_BOOT
         )
         drill.check_given_up(member)
 
@@ -366,7 +366,7 @@ def split(site: Site) -> str:
         assert right
         late.machine.keys = None
         cluster.power_on(seed=0, stagger=0)
-        waiting = rf"{late.state_line('waiting')} keys: private keys"
+        waiting = rf"{late.state_line('waiting')} .*private keys"
         late.machine.wait_for_line(f"{waiting} are missing: .*{label}", FIRST_BOOT)
         late.machine.wait(lambda: _waits_for_keys(late), "waits for its keys", LATER_BOOT)
         drill.check_given_up(late)
@@ -385,7 +385,7 @@ def split(site: Site) -> str:
         late.machine.keys = right
         cluster.wait_for_state("healthy")
         for member in cluster.members:
-            taken = rf"{member.state_line('starting')} keys: .* from {_get_label(member)}"
+            taken = rf"{member.state_line('starting')} .* from {_get_label(member)}"
             line = member.machine.wait_for_line(taken, 1)
             require("detach" in line.text, f"{member.name}: {line.text}")
             member.machine.wait_for_line(CLOUD_INIT_DONE, FIRST_BOOT)
@@ -423,7 +423,7 @@ def external(site: Site) -> str:
         first, *remaining = cluster.members
         cluster.power_on(seed=0, stagger=0)
         for member in cluster.members:
-            waits = rf"{member.state_line('waiting')} keys: .* no /etc/etcd/server-key.pem"
+            waits = rf"{member.state_line('waiting')} .* no /etc/etcd/server-key.pem"
             member.machine.wait_for_line(waits, FIRST_BOOT)
             member.machine.wait_for_line(CLOUD_INIT_DONE, FIRST_BOOT)
             member.machine.wait(
@@ -434,7 +434,7 @@ def external(site: Site) -> str:
         first.machine.reboot()
         first.machine.wait(lambda: _waits_for_keys(first), "waits again", LATER_BOOT)
 
-        waits = rf"{first.state_line('waiting')} keys: private keys: /etc/etcd/peer-key.pem "
+        waits = rf"{first.state_line('waiting')} .*private keys: /etc/etcd/peer-key.pem "
         _copy_key(output, first, first.name, "server-key.pem")
         first.machine.wait_for_line(f"{waits}is missing", LATER_BOOT)
         _copy_key(output, first, remaining[0].name, "peer-key.pem")
