@@ -107,7 +107,7 @@ if TYPE_CHECKING:
     from imagegen.live.client import caller_as
     from imagegen.media.encodings import Encoding
     from imagegen.output.build import build_cluster, build_fleet
-    from imagegen.output.build import compare_cluster as compare
+    from imagegen.output.comparison import compare_cluster as compare
     from imagegen.output.load import load_spec
     from imagegen.output.options import Options, Start
     from imagegen.output.prepare import prepare
@@ -124,7 +124,7 @@ _SOURCES = {
     "Problem": ("base.problems", "Problem"),
     "build_cluster": ("output.build", "build_cluster"),
     "build_fleet": ("output.build", "build_fleet"),
-    "compare": ("output.build", "compare_cluster"),
+    "compare": ("output.comparison", "compare_cluster"),
     "load_spec": ("output.load", "load_spec"),
     "Options": ("output.options", "Options"),
     "Start": ("output.options", "Start"),

@@ -33,6 +33,7 @@ def apply(
     CAs and etcd releases, use `imagegen certs` and `imagegen upgrade`.
     """
     from imagegen.day2.apply import apply_settings, record_apply
+    from imagegen.output.applied_settings import record_applied_settings
 
     check_ssh_options(ssh, yes or dry_run, as_json)
     if restart and not ssh:
@@ -63,6 +64,7 @@ def apply(
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(delivery.directory, delivery.members, *arguments)
         record_apply(loaded, options, delivery.members)
+        record_applied_settings(options.output / loaded.spec.cluster, delivery.changes)
         print_rebuild(spec, options)
         return
     print(f"""

@@ -1,9 +1,8 @@
-"""``imagegen certs``: list, renew and revoke certificates, and replace CAs."""
+"""``imagegen certs``: list, renew and revoke certificates."""
 
 import json
 import re
 import sys
-from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -21,7 +20,6 @@ if TYPE_CHECKING:
     from imagegen.day2.certificates import StoredCertificate
     from imagegen.day2.renew import RenewalPlan
     from imagegen.day2.revoke import RevocationPlan
-    from imagegen.day2.rotate_ca import RotationPlan
     from imagegen.output.options import Options
 
 COLUMNS = ("CERTIFICATE", "COMMON NAME", "EXPIRES", "DAYS", "SERIAL", "ISSUER", "")
@@ -343,6 +341,7 @@ def revoke(
         names = [member.name for member in plan.cluster.members]
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(plan.directory, names)
+        revocation.record_crl_settings(plan, options)
         restart = format_command("apply", spec, "--ssh", "--restart", pki=options.pki)
         print(f"etcd does not check open connections again. To close them, run: {restart}")
         print_rebuild(spec, options)
@@ -385,124 +384,3 @@ Next:
   3. Rebuild the seeds, so that they contain the CRLs. This also issues a new certificate with a
      new key for each revoked client that is still in the spec:
        {format_rebuild(spec, options)}{client_note}""")
-
-
-def rotate_ca(
-    spec: parameters.Spec,
-    peer: Annotated[
-        bool, typer.Option("--peer", help="Replace the CA that signs peer certificates.")
-    ] = False,
-    client: Annotated[
-        bool,
-        typer.Option("--client", help="Replace the CA that signs server and client certificates."),
-    ] = False,
-    go_on: Annotated[
-        bool, typer.Option("--next", help="Start the next step, if all members completed this one.")
-    ] = False,
-    offline: Annotated[
-        bool, typer.Option("--offline", help="With --next: do not check the members first.")
-    ] = False,
-    ssh: parameters.Ssh = False,
-    yes: parameters.Yes = False,
-    as_json: parameters.JsonEvents = False,
-    dry_run: parameters.DryRun = False,
-    directory: parameters.ScriptsDirectory = None,
-    pki: parameters.Pki = PKI,
-    output: parameters.Output = OUT,
-    templates: parameters.Templates = None,
-    now: parameters.Now = None,
-    ca_passphrase_file: parameters.PassphraseFile = None,
-) -> None:
-    """Replace a CA of the running cluster in three steps.
-
-    The first run starts step 1. Later runs show the current step, or start the next one with
-    --next.
-    """
-    from imagegen.day2 import rotate_ca as rotation
-    from imagegen.live.client import create_caller
-
-    check_ssh_options(ssh, yes or dry_run, as_json)
-    if peer and client:
-        raise ImagegenError(
-            "--peer and --client cannot be combined", hint="replace one CA after the other"
-        )
-    loaded, options = load_spec_and_options(
-        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates
-    )
-    name = "peer-ca" if peer else "client-ca" if client else None
-    if dry_run:
-        plan = rotation.plan_rotation(
-            loaded, options, name, go_on=go_on, offline=offline, directory=directory
-        )
-        _print_rotation(plan, spec, options, ssh)
-        print(DRY_RUN)
-        return
-    if ssh:
-        from imagegen.cli.rollout import open_rollout
-    while True:
-        opened = open_rollout(loaded, options, yes=yes, as_json=as_json) if ssh else nullcontext()
-        with opened as rollout:
-            plan = rotation.rotate_ca(
-                loaded,
-                options,
-                name,
-                go_on=go_on,
-                offline=offline,
-                directory=directory,
-                announce=lambda plan: _print_rotation(plan, spec, options, ssh),
-                who=rollout.who if rollout else create_caller,
-            )
-            if plan.moved:
-                print(f"saved this step in {options.pki / plan.cluster.name}")
-            if plan.step:
-                print(f"wrote {plan.directory}")
-            if not rollout or not plan.step:
-                break
-            rollout.run_scripts(plan.directory, plan.order)
-        # Clients need the new files before the next step, but they do not use the CA of peers.
-        if plan.name == plan.pki.ca.name:
-            break
-        go_on = yes = True
-
-
-def _print_rotation(plan: "RotationPlan", spec: Path, options: "Options", ssh: bool) -> None:
-    from imagegen.day2.rotate_ca import STEPS
-
-    print_problems(plan.problems)
-    store = options.pki / plan.cluster.name
-    if plan.step is None:
-        print(f"{plan.name}: replaced; older generations of {store} still contain the old CA")
-        return
-    for step, description in STEPS.items():
-        mark = "->" if step == plan.step else "  "
-        print(f"{mark} step {step} of 3: {description}")
-    if not ssh:
-        _print_scripts(plan)
-    if plan.name == plan.pki.ca.name:
-        print(
-            {
-                1: f"Copy both CAs to each client: {store / plan.name}.pem",
-                2: f"Copy its new certificate to each client, from {store / 'clients'}",
-                3: "Members will reject clients that still use a certificate of the old CA.",
-            }[plan.step]
-        )
-    print(f"Rebuild the seeds: {format_rebuild(spec, options)}")
-    if not ssh or plan.name == plan.pki.ca.name:
-        flags = ("--next", "--ssh") if ssh else ("--next",)
-        next_step = format_command("certs", "rotate-ca", spec, *flags, pki=options.pki)
-        print(f"Then start the next step: {next_step}")
-    sys.stdout.flush()
-
-
-def _print_scripts(plan: "RotationPlan") -> None:
-    restart = " Each script restarts etcd."
-    if plan.step == 2:
-        restart = " A script restarts etcd if the member's key is new." if plan.with_keys else ""
-    print(f"Run these scripts, each on its member and one at a time.{restart}")
-    for name in plan.order:
-        remark = "  (leader: run it last)" if name == plan.leader else ""
-        print(f"  {plan.directory / name / SCRIPT}{remark}")
-    if plan.with_keys:
-        print("Copy the whole directory to the member: it also has private keys.")
-    if plan.leader is None and plan.step != 2:
-        print("The leader is unknown. Find it with `imagegen status`, and update it last.")

@@ -59,7 +59,9 @@ COMMANDS: dict[str, Command | Group] = {
             "revoke": Command(
                 "Revoke certificates of members and clients.", "cluster.yaml --client backup"
             ),
-            "rotate-ca": Command("Replace a CA in three steps.", "cluster.yaml --peer"),
+            "rotate-ca": Command(
+                "Replace a CA in three steps.", "cluster.yaml --peer", module="rotate_ca"
+            ),
         },
     ),
     "store": Group(

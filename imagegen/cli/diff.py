@@ -16,8 +16,8 @@ from imagegen.cli.parameters import OUT, PKI
 from imagegen.documents.output_names import MANIFEST
 
 if TYPE_CHECKING:
-    from imagegen.output.build import Comparison
     from imagegen.output.changes import Change
+    from imagegen.output.comparison import Comparison
 
 
 def diff(
@@ -40,7 +40,7 @@ def diff(
     This compares the output of the last build with what a new build with the same options
     would write.
     """
-    from imagegen.output.build import compare_cluster
+    from imagegen.output.comparison import compare_cluster
 
     loaded, options = load_spec_and_options(
         spec,

@@ -26,6 +26,7 @@ from imagegen.documents.templates import Templates
 from imagegen.etcd.variable_combinations import find_renamed_variables
 from imagegen.etcd.variables import SETTINGS
 from imagegen.output import changes
+from imagegen.output.applied_settings import find_unchangeable_settings
 from imagegen.output.changes import Change
 from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
@@ -84,7 +85,7 @@ def apply_settings(
     names = tuple(update.sources.member.name for update in updates)
     if record and not options.dry_run:
         record_apply(loaded, options, names)
-    problems = (*check_templates(templates), *changes.find_unchangeable_settings(differences))
+    problems = (*check_templates(templates), *find_unchangeable_settings(differences))
     return SettingsDelivery(
         directory=target,
         members=names,

@@ -39,6 +39,8 @@ from imagegen.documents.output_names import REVOKE
 from imagegen.documents.templates import Templates
 from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
 from imagegen.live.handshake import fetch_all_certificates
+from imagegen.output.applied_settings import record_applied_settings
+from imagegen.output.changes import compare_settings, read_built_settings
 from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
 from imagegen.pki.leaves import plan_client_leaves
@@ -95,21 +97,34 @@ def revoke(
         announce(plan)
         save()
         cluster = plan.cluster
-        settings = {CRL_SETTINGS[Role.SERVER]: cluster.crl_path}
-        if plan.pki.peer_crl_pem:
-            settings[CRL_SETTINGS[Role.PEER]] = cluster.peer_crl_path
         templates = Templates(options.templates)
         updates = [
             MemberUpdate(
                 purpose="Revoked certificates",
                 sources=Sources(cluster=cluster, member=member, pki=plan.pki, templates=templates),
                 kinds=(FileKind.CRL,),
-                settings=settings,
+                settings=_compose_crl_settings(plan),
             )
             for member in cluster.members
         ]
         scripts.write_scripts(updates, plan.directory)
     return plan
+
+
+def record_crl_settings(plan: RevocationPlan, options: Options) -> None:
+    """Record that all members have run their scripts, so that the next build does not warn."""
+    directory = options.output / plan.cluster.name
+    for member in plan.cluster.members:
+        built = read_built_settings(directory, member.name)
+        changes = compare_settings(member.name, built, built | _compose_crl_settings(plan))
+        record_applied_settings(directory, changes)
+
+
+def _compose_crl_settings(plan: RevocationPlan) -> dict[str, str]:
+    settings = {CRL_SETTINGS[Role.SERVER]: plan.cluster.crl_path}
+    if plan.pki.peer_crl_pem:
+        settings[CRL_SETTINGS[Role.PEER]] = plan.cluster.peer_crl_path
+    return settings
 
 
 @contextmanager

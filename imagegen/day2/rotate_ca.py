@@ -74,6 +74,11 @@ class RotationPlan(ResultWithProblems):
     with_keys: tuple[str, ...]
     directory: Path
 
+    @property
+    def concerns_clients(self) -> bool:
+        """Tell whether clients use this CA, and so need new files between the steps."""
+        return self.name == self.pki.ca.name
+
 
 def plan_rotation(
     loaded: LoadedSpec,

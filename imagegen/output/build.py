@@ -1,13 +1,10 @@
-"""Build clusters, from spec files to written artifacts, or compare a build with existing output."""
+"""Build clusters, from loaded specs to a saved store and written artifacts."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import nullcontext
-from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from imagegen.base.parallel import map_parallel
 from imagegen.base.problems import (
@@ -22,28 +19,23 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.documents.template_faults import check_templates
 from imagegen.documents.templates import Templates
 from imagegen.output.artifacts import (
+    Artifact,
     FileChanges,
     check_changes,
     check_output_space,
-    compare_files,
     write_artifacts,
-)
-from imagegen.output.changes import (
-    Change,
-    compare_client_files,
-    compare_member,
-    find_unapplied_settings,
 )
 from imagegen.output.client_files import check_served_software
 from imagegen.output.load import LoadedSpec, check_exposed_keys, collect_notes
 from imagegen.output.manifest import read_manifest
 from imagegen.output.options import Options
 from imagegen.output.packaging import assemble_output, package_members
-from imagegen.output.prepare import prepare_with_store
-from imagegen.output.previous_options import add_previous_targets, read_previous_options
+from imagegen.output.prepare import PreparedCluster, prepare_with_store
+from imagegen.output.previous_options import add_previous_targets
 from imagegen.output.store_guard import check_store_matches, check_store_may_be_created
 from imagegen.store.identity import build_record
 from imagegen.store.member_programs import check_member_programs
+from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
 
 
@@ -65,6 +57,19 @@ class FailedBuild:
     error: ImagegenError
 
 
+@frozen
+class _BuildPlan:
+    """Everything that a build saves and writes, in memory."""
+
+    prepared: PreparedCluster
+    record: ClusterRecord
+    directory: Path
+    artifacts: list[Artifact]
+    #: Files of an earlier build that this one removes.
+    obsolete: set[str]
+    problems: tuple[Problem, ...]
+
+
 def build_cluster(loaded: LoadedSpec, options: Options) -> BuiltCluster:
     """Build one cluster and write its artifacts, all or none.
 
@@ -72,51 +77,90 @@ def build_cluster(loaded: LoadedSpec, options: Options) -> BuiltCluster:
     IDs are then generated for this run only. A failed build leaves the artifacts unchanged, and a
     refused one also the store.
     """
-    spec, directory = loaded.spec, options.output / loaded.spec.cluster
-    store, templates = Store(options.pki, spec.cluster), Templates(options.templates)
+    store = Store(options.pki, loaded.spec.cluster)
     check_store_may_be_created(store, options, loaded)
-    # The store stays locked until the end, so that a simultaneous build waits for the result.
-    with nullcontext() if options.dry_run else store.lock():
-        new_store = list(_note_new_store(store, options))
-        previous = read_manifest(directory)
-        check_store_matches(previous, store, options)
-        stored = store.load()
-        record = stored.record if stored else None
-        prepared = prepare_with_store(loaded, options, stored)
-        cluster = prepared.cluster
-        options = add_previous_targets(spec, directory, previous, options)
-        raise_errors(check_exposed_keys(spec, options))
-        packaged = package_members(prepared, options, templates)
-        artifacts, obsolete = assemble_output(prepared, packaged, previous, options, templates)
-        has_run = options.force and previous and record and record.has_run
-        files = {str(artifact.path): artifact.data for artifact in artifacts} if has_run else {}
-        unapplied = list(find_unapplied_settings(cluster, files, directory))
-        changes = check_changes(artifacts, directory, obsolete, force=options.force)
-        if not options.dry_run:
-            if options.new_cluster or options.reissue:
-                check_output_space(directory, sum(len(artifact.data) for artifact in artifacts))
-            # The store is saved last, so that a failed check leaves it unchanged.
-            store.save(build_record(cluster, record), prepared.pki)
-            pending = artifacts if changes else ()  # without changes, do not compare again
-            changes = write_artifacts(
-                pending, options.output, cluster.name, obsolete=obsolete, force=options.force
-            )
-    return BuiltCluster(
-        cluster=cluster,
+    if options.dry_run:
+        plan = _plan_build(loaded, options, store)
+        return _describe_result(plan, _check_output(plan, options))
+    with store.lock():  # a simultaneous build waits for the result
+        plan = _plan_build(loaded, options, store)
+        changes = _check_output(plan, options)
+        # The store comes first: artifacts with keys that it lacks could not be built again.
+        store.save(plan.record, plan.prepared.pki)
+        changes = _write_output(plan, changes, options)
+    return _describe_result(plan, changes)
+
+
+def _plan_build(loaded: LoadedSpec, options: Options, store: Store) -> _BuildPlan:
+    """Sign the missing certificates, and render and package all files. Nothing is written."""
+    directory, templates = options.output / store.cluster, Templates(options.templates)
+    previous = read_manifest(directory)
+    check_store_matches(previous, store, options)
+    stored = store.load()
+    prepared = prepare_with_store(loaded, options, stored)
+    record = build_record(prepared.cluster, stored.record if stored else None)
+
+    options = add_previous_targets(loaded.spec, directory, previous, options)
+    raise_errors(check_exposed_keys(loaded.spec, options))
+    packaged = package_members(prepared, options, templates)
+    artifacts, obsolete = assemble_output(prepared, packaged, previous, options, templates)
+
+    replaces_seeds = options.force and previous is not None and record.has_run
+    return _BuildPlan(
+        prepared=prepared,
+        record=record,
         directory=directory,
-        changes=changes,
-        notes=prepared.notes,
+        artifacts=artifacts,
+        obsolete=obsolete,
         problems=(
-            *new_store,
+            *_note_new_store(store, options),
             *prepared.problems,
             *packaged.warnings,
-            *unapplied,
+            *(_note_running_members(prepared, artifacts, directory) if replaces_seeds else ()),
             *check_templates(templates),
-            *check_member_programs(spec, build_record(cluster, record)),
-            *check_served_software(cluster, prepared.pki, options.served),
+            *check_member_programs(loaded.spec, record),
+            *check_served_software(prepared.cluster, prepared.pki, options.served),
             *collect_notes(loaded, options.now),
         ),
     )
+
+
+def _check_output(plan: _BuildPlan, options: Options) -> FileChanges:
+    """Return the files that change. Refuse to replace files without ``options.force``."""
+    changes = check_changes(plan.artifacts, plan.directory, plan.obsolete, force=options.force)
+    # New IDs or keys in the store would not match the old seeds that stay on a full disk.
+    if (options.new_cluster or options.reissue) and not options.dry_run:
+        check_output_space(plan.directory, sum(len(artifact.data) for artifact in plan.artifacts))
+    return changes
+
+
+def _write_output(plan: _BuildPlan, changes: FileChanges, options: Options) -> FileChanges:
+    """Write the artifacts, and remove what an interrupted build has left."""
+    artifacts = plan.artifacts if changes else ()  # without changes, do not compare them again
+    name = plan.directory.name
+    return write_artifacts(
+        artifacts, options.output, name, obsolete=plan.obsolete, force=options.force
+    )
+
+
+def _describe_result(plan: _BuildPlan, changes: FileChanges) -> BuiltCluster:
+    return BuiltCluster(
+        cluster=plan.prepared.cluster,
+        directory=plan.directory,
+        changes=changes,
+        notes=plan.prepared.notes,
+        problems=plan.problems,
+    )
+
+
+def _note_running_members(
+    prepared: PreparedCluster, artifacts: Sequence[Artifact], directory: Path
+) -> Iterator[Problem]:
+    """Return notes on changed settings that reach only new machines."""
+    from imagegen.output.applied_settings import find_unapplied_settings  # not for a first build
+
+    files = {str(artifact.path): artifact.data for artifact in artifacts}
+    return find_unapplied_settings(prepared.cluster, files, directory)
 
 
 def _note_new_store(store: Store, options: Options) -> Iterator[Problem]:
@@ -149,69 +193,3 @@ def _build_or_report(loaded: LoadedSpec, options: Options) -> BuiltCluster | Fai
         return build_cluster(loaded, options)
     except ImagegenError as error:
         return FailedBuild(path=loaded.path, error=error)
-
-
-@frozen
-class Comparison:
-    """The differences between a build and the existing output."""
-
-    #: Differences in documents and client files, each described in the terms of its format.
-    changes: tuple[Change, ...]
-    #: Members and clients that were built but are no longer in the spec.
-    removed_members: tuple[str, ...]
-    removed_clients: tuple[str, ...]
-    #: Every file that a build would write or remove.
-    files: FileChanges
-
-    def __bool__(self) -> bool:
-        return bool(self.files)
-
-    def to_json(self) -> dict[str, Any]:
-        """Return the comparison as ``diff --json`` prints it."""
-        return {
-            "changes": [change.to_json() for change in self.changes],
-            "removed_members": list(self.removed_members),
-            "removed_clients": list(self.removed_clients),
-            "files": {name: list(paths) for name, paths in asdict(self.files).items()},
-        }
-
-
-def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
-    """Return what a build would change if it had the same options as the last build.
-
-    Nothing is written. Certificates that a build would reissue are signed in memory, and differ in
-    every run.
-    """
-    store = Store(options.pki, loaded.spec.cluster)
-    stored = store.load_existing()
-    directory = options.output / loaded.spec.cluster
-    if not directory.is_dir():
-        raise ImagegenError(
-            f"{loaded.spec.cluster} was not built into this directory",
-            where=str(directory),
-            hint="pass the parent of the cluster directory as OUT (default: out), and the same "
-            "--pki as for the build",
-        )
-    previous = read_manifest(directory)
-    check_store_matches(previous, store, options)
-    prepared = prepare_with_store(
-        loaded, replace(options, reissue=True, for_running_cluster=True), stored
-    )
-    cluster, templates = prepared.cluster, Templates(options.templates)
-    member_options = read_previous_options(cluster.spec, directory, previous, options)
-    packaged = package_members(prepared, options, templates, member_options)
-    artifacts, obsolete = assemble_output(prepared, packaged, previous, options, templates)
-    files = {str(artifact.path): artifact.data for artifact in artifacts}
-    changes = [
-        change
-        for member in cluster.members
-        for change in compare_member(cluster, member.name, files, directory)
-    ]
-    built = {path.parent.name for path in directory.glob("members/*/user-data")}
-    previous_clients = {str(client.get("name")) for client in (previous or {}).get("clients", ())}
-    return Comparison(
-        changes=(*changes, *compare_client_files(files, obsolete, directory)),
-        removed_members=tuple(sorted(built - {member.name for member in cluster.members})),
-        removed_clients=tuple(sorted(previous_clients - prepared.pki.client_credentials.keys())),
-        files=compare_files(artifacts, directory, obsolete),
-    )

@@ -12,7 +12,6 @@ import difflib
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import asdict, replace
 from enum import StrEnum
 from pathlib import Path
@@ -20,7 +19,7 @@ from typing import Any
 
 import yaml
 
-from imagegen.base.problems import ImagegenError, Problem, create_note
+from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.base.yaml import load_untrusted_mapping
 from imagegen.cluster.cluster import Cluster
@@ -113,44 +112,6 @@ def compare_member(
         changes += _compare_texts("network-config", text, texts[1], ChangeEffect.IGNORED)
     changes += _compare_user_data(cluster, old_user, new_user)
     yield from (replace(change, member=name) for change in changes)
-
-
-def find_unapplied_settings(
-    cluster: Cluster, files: Mapping[str, bytes], directory: Path
-) -> Iterator[Problem]:
-    """Return notes on settings that a build changes and running members do not receive."""
-    unapplied: list[Change] = []
-    for name in (member.name for member in cluster.members):
-        user_data = f"{get_member_folder(name)}/user-data"
-        old = directory / user_data
-        if user_data in files and old.is_file() and old.read_bytes() != files[user_data]:
-            with suppress(ImagegenError):  # the build replaces an unreadable file
-                changes = list(compare_member(cluster, name, files, directory))
-                if ChangeEffect.FIRST_BOOT in {change.effect for change in changes}:
-                    continue  # With a new instance-id, first boot applies the new settings.
-                unapplied += (change for change in changes if change.what.startswith("ETCD_"))
-    hint = "run imagegen apply SPEC to update them; it also lists files that you have to delete"
-    yield from _report_old_values(unapplied, ChangeEffect.RESTART, hint)
-    yield from find_unchangeable_settings(unapplied)
-
-
-def find_unchangeable_settings(changes: Iterable[Change]) -> Iterator[Problem]:
-    """Return a note on changed settings that have no effect while the member exists."""
-    hint = "replace the member to change them, or restore the old values in the spec"
-    yield from _report_old_values(changes, ChangeEffect.REPLACE, hint)
-
-
-def _report_old_values(
-    changes: Iterable[Change], effect: ChangeEffect, hint: str
-) -> Iterator[Problem]:
-    unapplied = [change for change in changes if change.effect is effect]
-    if unapplied:
-        yield create_note(
-            ", ".join(dict.fromkeys(change.member for change in unapplied)),
-            "running members still use the old values of: "
-            + ", ".join(dict.fromkeys(change.what for change in unapplied)),
-            hint,
-        )
 
 
 def read_built_settings(directory: Path, name: str) -> dict[str, str]:

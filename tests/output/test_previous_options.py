@@ -12,7 +12,8 @@ import pytest
 
 from imagegen.media.encodings import Encoding
 from imagegen.output.artifacts import FileChanges
-from imagegen.output.build import build_cluster, compare_cluster
+from imagegen.output.build import build_cluster
+from imagegen.output.comparison import compare_cluster
 from imagegen.output.load import load_spec
 from imagegen.output.options import Options
 from imagegen.output.previous_options import guess_options

@@ -113,6 +113,18 @@ def test_changed_setting(site: Site) -> None:
     assert all(m.settings["ETCD_QUOTA_BACKEND_BYTES"] == str(4 << 30) for m in site.members)
 
 
+def test_a_build_knows_what_the_members_have(site: Site) -> None:
+    """It reports only the setting that was not applied over SSH."""
+    build = ("build", "cluster.yaml", "--force", "--dry-run")
+    assert site.lab.imagegen("status", "cluster.yaml").returncode == 0
+    site.run("certs", "revoke", "cluster.yaml", "--serial", "1234")
+    assert "old values" not in site.lab.imagegen(*build).stderr
+    applied = site.spec.read_text()
+    site.spec.write_text(applied.replace("4GiB", "5GiB"))
+    assert "old values of: ETCD_QUOTA_BACKEND_BYTES\n" in site.lab.imagegen(*build).stderr
+    site.spec.write_text(applied)
+
+
 def test_question(site: Site) -> None:
     """On a terminal, imagegen asks before it changes a member."""
     command = f"{sys.executable} -m imagegen certs renew cluster.yaml --ssh"

@@ -1,0 +1,208 @@
+"""``imagegen certs rotate-ca``: replace a CA in three steps, and say what clients need."""
+
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from imagegen.base.problems import ImagegenError
+from imagegen.cli import parameters
+from imagegen.cli.inputs import check_ssh_options, load_spec_and_options
+from imagegen.cli.output import DRY_RUN, print_problems
+from imagegen.cli.parameters import OUT, PKI, format_command, format_rebuild
+from imagegen.documents.output_names import CLIENT, SCRIPT, Software
+
+if TYPE_CHECKING:
+    from imagegen.day2.rotate_ca import RotationPlan
+    from imagegen.output.load import LoadedSpec
+    from imagegen.output.options import Options
+
+#: What clients need after each step, before the next one.
+_CLIENT_TASKS = {
+    1: "give each client ca.pem, which has both CAs. Restart clients that read it only at startup",
+    2: "give each client its new certificate",
+    3: "give each client ca.pem, which has only the new CA",
+}
+_API_SERVER_TASKS = {
+    1: "copy ca.crt, and restart the API server",
+    2: "copy apiserver-etcd-client.crt and its key",
+    3: "copy ca.crt",
+}
+#: The steps that cut off a client that is not ready.
+_QUESTIONS = {
+    1: "Clients that do not trust the new CA will reject the members. Do all clients use the new "
+    "ca.pem?",
+    2: "Members will reject certificates of the old CA. Do all clients use their new certificates?",
+}
+
+
+def rotate_ca(
+    spec: parameters.Spec,
+    peer: Annotated[
+        bool, typer.Option("--peer", help="Replace the CA that signs peer certificates.")
+    ] = False,
+    client: Annotated[
+        bool,
+        typer.Option("--client", help="Replace the CA that signs server and client certificates."),
+    ] = False,
+    go_on: Annotated[
+        bool, typer.Option("--next", help="Start the next step, if all members completed this one.")
+    ] = False,
+    offline: Annotated[
+        bool, typer.Option("--offline", help="With --next: do not check the members first.")
+    ] = False,
+    ssh: parameters.Ssh = False,
+    yes: Annotated[
+        bool,
+        typer.Option("--yes", help="Do not ask whether clients are ready, or before changes."),
+    ] = False,
+    as_json: parameters.JsonEvents = False,
+    dry_run: parameters.DryRun = False,
+    directory: parameters.ScriptsDirectory = None,
+    pki: parameters.Pki = PKI,
+    output: parameters.Output = OUT,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+) -> None:
+    """Replace a CA of the running cluster in three steps.
+
+    The first run starts step 1. Later runs show the current step, or start the next one with
+    --next. Each step says what clients need before the next one.
+    """
+    from imagegen.day2 import rotate_ca as rotation
+
+    check_ssh_options(ssh, yes or dry_run, as_json)
+    if peer and client:
+        raise ImagegenError(
+            "--peer and --client cannot be combined", hint="replace one CA after the other"
+        )
+    loaded, options = load_spec_and_options(
+        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates
+    )
+    name = "peer-ca" if peer else "client-ca" if client else None
+    if dry_run:
+        plan = rotation.plan_rotation(
+            loaded, options, name, go_on=go_on, offline=offline, directory=directory
+        )
+        _print_step(plan, ssh)
+        _print_next_steps(plan, spec, options, ssh)
+        print(DRY_RUN)
+        return
+    if go_on and not yes and sys.stdin.isatty():
+        _ask_whether_clients_are_ready(loaded, options)
+    take_step = partial(
+        rotation.rotate_ca,
+        loaded,
+        options,
+        name,
+        offline=offline,
+        directory=directory,
+        announce=partial(_print_step, ssh=ssh),
+    )
+    if ssh:
+        plan = _rotate_over_ssh(take_step, loaded, options, go_on=go_on, yes=yes, as_json=as_json)
+    else:
+        plan = take_step(go_on=go_on)
+        _print_saved(plan, options)
+    _print_next_steps(plan, spec, options, ssh)
+
+
+def _ask_whether_clients_are_ready(loaded: "LoadedSpec", options: "Options") -> None:
+    """Ask before a step that cuts off clients, because imagegen can check only the members."""
+    from imagegen.store.store import Store
+
+    pki = Store(options.pki, loaded.spec.cluster).load_existing().pki
+    if pki.rotation and pki.rotation.name == pki.ca.name and pki.rotation.step in _QUESTIONS:
+        typer.confirm(_QUESTIONS[pki.rotation.step], abort=True, err=True)
+
+
+def _rotate_over_ssh(
+    take_step: "Callable[..., RotationPlan]",
+    loaded: "LoadedSpec",
+    options: "Options",
+    *,
+    go_on: bool,
+    yes: bool,
+    as_json: bool,
+) -> "RotationPlan":
+    """Take one step, or all remaining ones if clients do not use this CA. Return the last one."""
+    from imagegen.cli.rollout import open_rollout
+
+    while True:
+        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            plan = take_step(go_on=go_on, who=rollout.who)
+            _print_saved(plan, options)
+            if plan.step:
+                rollout.run_scripts(plan.directory, plan.order)
+        if not plan.step or plan.concerns_clients:
+            return plan
+        go_on = yes = True
+
+
+def _print_step(plan: "RotationPlan", ssh: bool) -> None:
+    from imagegen.day2.rotate_ca import STEPS
+
+    print_problems(plan.problems)
+    if plan.step is None:
+        return
+    for step, description in STEPS.items():
+        mark = "->" if step == plan.step else "  "
+        print(f"{mark} step {step} of 3: {description}")
+    if not ssh:
+        _print_scripts(plan)
+    sys.stdout.flush()
+
+
+def _print_scripts(plan: "RotationPlan") -> None:
+    restart = " Each script restarts etcd."
+    if plan.step == 2:
+        restart = " A script restarts etcd if the member's key is new." if plan.with_keys else ""
+    print(f"Run these scripts, each on its member and one at a time.{restart}")
+    for name in plan.order:
+        remark = "  (leader: run it last)" if name == plan.leader else ""
+        print(f"  {plan.directory / name / SCRIPT}{remark}")
+    if plan.with_keys:
+        print("Copy the whole directory to the member: it also has private keys.")
+    if plan.leader is None and plan.step != 2:
+        print("The leader is unknown. Find it with `imagegen status`, and update it last.")
+
+
+def _print_saved(plan: "RotationPlan", options: "Options") -> None:
+    if plan.moved:
+        print(f"saved this step in {options.pki / plan.cluster.name}")
+    if plan.step:
+        print(f"wrote {plan.directory}")
+
+
+def _print_next_steps(plan: "RotationPlan", spec: Path, options: "Options", ssh: bool) -> None:
+    if plan.step is None:
+        store = options.pki / plan.cluster.name
+        print(f"{plan.name}: replaced; older generations of {store} still contain the old CA")
+        if ssh and not plan.concerns_clients:
+            print(f"Next: rebuild the seeds:\n  {format_rebuild(spec, options)}")
+        return
+    flags = ("--next", "--ssh") if ssh else ("--next",)
+    next_command = format_command("certs", "rotate-ca", spec, *flags, pki=options.pki)
+    steps = [f"Rebuild the seeds and the clients' files:\n       {format_rebuild(spec, options)}"]
+    if plan.concerns_clients:
+        steps.append(_describe_client_tasks(plan.step, options.output / plan.cluster.name / CLIENT))
+    action = "End the rotation" if plan.step == 3 else f"Only then start step {plan.step + 1}"
+    steps.append(f"{action}:\n       {next_command}")
+    print("\nNext:" if ssh else "\nNext, after the scripts:")
+    for number, step in enumerate(steps, 1):
+        print(f"  {number}. {step}")
+
+
+def _describe_client_tasks(step: int, folder: Path) -> str:
+    """Return what clients need after a step. ``folder`` has their files."""
+    text = f"From {folder}, {_CLIENT_TASKS[step]}."
+    if (folder / Software.KUBEADM).is_dir():
+        text += (
+            f"\n     On each control-plane machine, from {folder / Software.KUBEADM}: "
+            f"{_API_SERVER_TASKS[step]}.\n     The commands are in `imagegen docs kubernetes`."
+        )
+    return text
