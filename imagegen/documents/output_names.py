@@ -20,6 +20,8 @@ MANIFEST = "manifest.json"
 MEMBERS = "members"
 CLIENT = "client"
 MONITORING = "monitoring"
+#: The folder with the Terraform module.
+TERRAFORM = "terraform"
 
 
 class Software(StrEnum):

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 from imagegen.base.problems import Problem, raise_errors
@@ -14,7 +14,14 @@ from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
-from imagegen.documents.output_names import BUNDLE_DISC, KEYS, KEYS_DISC, MANIFEST, SNAPSHOT_DISC
+from imagegen.documents.output_names import (
+    BUNDLE_DISC,
+    KEYS,
+    KEYS_DISC,
+    MANIFEST,
+    SNAPSHOT_DISC,
+    TERRAFORM,
+)
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
@@ -33,7 +40,6 @@ from imagegen.output.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.pinned_files import read_bundle
 from imagegen.output.prepare import PreparedCluster
 from imagegen.output.previous_options import record_options
-from imagegen.output.terraform_module import check_module
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki
 from imagegen.specification.model import Spec
@@ -114,13 +120,23 @@ def package_members(
         label = guest.get_bundle_label([file.sha256 for file in cluster.spec.install.bundled_files])
         image = build_image(bundle, when=cluster.identity.created, label=label)
         bundle_iso = create_artifact(BUNDLE_DISC, image)
-    module_warnings = check_module(cluster, selected, artifacts, options.output / cluster.name)
+    module_warnings = _check_terraform(cluster, selected, artifacts, options.output / cluster.name)
     return PackagedMembers(
         artifacts=artifacts,
         entries=entries,
         warnings=[*problems, *check_capabilities(cluster.spec, payloads), *module_warnings],
         bundle_iso=bundle_iso,
     )
+
+
+def _check_terraform(
+    cluster: Cluster, selected: Sequence[Member], artifacts: Sequence[Artifact], directory: Path
+) -> Iterator[Problem]:
+    """Check the Terraform module, if this build or an earlier one has written it."""
+    if (directory / TERRAFORM).is_dir() or any(a.path.parts[0] == TERRAFORM for a in artifacts):
+        from imagegen.output.terraform_module import check_module
+
+        yield from check_module(cluster, selected, artifacts, directory)
 
 
 def assemble_output(

@@ -24,14 +24,67 @@ from imagegen.specification.model import FORMAT, MemberPlan, Spec
 from imagegen.specification.schema import Section, SpecReader, convert_lines
 from imagegen.specification.yaml_nodes import Path
 
-#: Checks that involve several settings: every function check_* in these modules. They ignore
-#: invalid values.
-CHECKS: list[Callable[[Draft], Iterator[SettingProblem]]] = [
-    check
-    for module in (members, network, install, servers, etcd, pki, user_data, backup)
-    for name, check in vars(module).items()
-    if name.startswith("check_") and check.__module__ == module.__name__
-]
+#: Checks that involve several settings, in the order in which they run. They ignore invalid values.
+CHECKS: tuple[Callable[[Draft], Iterator[SettingProblem]], ...] = (
+    members.check_cluster_size,
+    members.check_duplicates,
+    members.check_dns_names,
+    members.check_address_families,
+    members.check_client_names,
+    members.check_host_names,
+    network.check_nics,
+    network.check_route_destinations,
+    network.check_routes,
+    network.check_mtu,
+    network.check_interface_names,
+    network.check_vlan_names,
+    network.check_duplicate_routes,
+    network.check_members_network,
+    network.check_listening_addresses,
+    network.check_renderer_losses,
+    network.check_network_config,
+    install.check_install_mode,
+    install.check_plain_settings,
+    install.check_versions_agree,
+    install.check_package_names,
+    install.check_time_client,
+    install.check_pins,
+    install.check_source_components,
+    install.check_source_keys,
+    install.check_mirrors,
+    install.check_release_download,
+    install.check_name_servers,
+    servers.check_loopback_addresses,
+    servers.check_renewal_directory,
+    etcd.check_distribution_support,
+    etcd.check_pinned_etcd,
+    etcd.check_each_setting,
+    etcd.check_authentication,
+    etcd.check_limited_clients,
+    etcd.check_privileged_ports,
+    etcd.check_listen_urls,
+    etcd.check_client_certificates,
+    etcd.check_conflicting_settings,
+    etcd.check_settings_together,
+    etcd.check_directories,
+    etcd.check_data_directory_on_disk,
+    etcd.check_device_name,
+    etcd.check_wal_directory,
+    etcd.check_log_outputs,
+    pki.check_layout,
+    pki.check_lifetimes,
+    pki.check_imports,
+    user_data.check_extra_keys,
+    user_data.check_module_lists,
+    user_data.check_extra_commands,
+    user_data.check_shell_syntax,
+    user_data.check_formatted_disks,
+    user_data.check_extra_files,
+    user_data.check_logins,
+    user_data.check_extra_users,
+    user_data.check_group_names,
+    backup.check_backup,
+)
 
 
 def parse_spec(text: str, *, source: str) -> tuple[Spec, tuple[Problem, ...]]:

@@ -1,18 +1,16 @@
 """Define what a target is, and check that a platform supports what the spec needs.
 
-All other modules of this package list their targets in ``TARGETS``.
+All other modules of this package list their targets in ``TARGETS``. ``MODULES`` names them.
 """
 
 from __future__ import annotations
 
 import importlib
-import pkgutil
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field, replace
 from enum import StrEnum
 from functools import cache
-from pathlib import Path
 from typing import TypeAlias
 
 from imagegen.base.problems import ImagegenError, Problem, Severity, create_note, create_warning
@@ -26,6 +24,25 @@ from imagegen.specification.nics import list_network_settings
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.suggestions import find_nearest
 
+#: The targets that each module of this package defines, so that a build imports only its own.
+MODULES = {
+    "config_drive": ("config-drive",),
+    "ec2": ("ec2",),
+    "generic": (
+        *("azure", "cloudstack", "digitalocean", "gce", "generic", "hetzner", "linode"),
+        *("multipass", "nutanix", "oci"),
+    ),
+    "incus": ("incus",),
+    "kubevirt": ("kubevirt",),
+    "libvirt": ("libvirt",),
+    "nocloud": ("hyper-v", "nocloud-dir", "nocloud-iso", "xcp-ng"),
+    "openstack": ("openstack",),
+    "proxmox": ("proxmox",),
+    "qemu": ("qemu",),
+    "terraform": ("terraform",),
+    "vsphere": ("vsphere",),
+}
+TARGET_NAMES = sorted(name for names in MODULES.values() for name in names)
 #: Warn if less than this share of a limit is free.
 SIZE_WARNING_MARGIN = 0.10
 #: The algorithm with the smallest certificates that all clients support.
@@ -171,23 +188,21 @@ class Target:
         }
 
 
-@cache
 def list_targets() -> dict[str, Target]:
     """Return all targets by name, in alphabetical order."""
-    names = {info.name for info in pkgutil.iter_modules([str(Path(__file__).parent)])} - {"target"}
-    modules = (importlib.import_module(f"{__package__}.{name}") for name in names)
-    targets: list[Target] = [target for module in modules for target in module.TARGETS]
-    return {target.name: target for target in sorted(targets, key=lambda target: target.name)}
+    return {name: load_target(name) for name in TARGET_NAMES}
 
 
+@cache
 def load_target(name: str) -> Target:
     """Return the target with this name."""
-    targets = list_targets()
-    if name not in targets:
-        nearest = find_nearest(name, targets)
-        hint = f"did you mean {nearest}?" if nearest else f"choose one of {', '.join(targets)}"
+    if name not in TARGET_NAMES:
+        nearest = find_nearest(name, TARGET_NAMES)
+        hint = f"did you mean {nearest}?" if nearest else f"choose one of {', '.join(TARGET_NAMES)}"
         raise ImagegenError(f"unknown target {name!r}", hint=hint)
-    return targets[name]
+    [module] = (module for module, names in MODULES.items() if name in names)
+    targets: Iterable[Target] = importlib.import_module(f"{__package__}.{module}").TARGETS
+    return next(target for target in targets if target.name == name)
 
 
 def choose_secrets_by_target(

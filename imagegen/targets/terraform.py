@@ -33,13 +33,13 @@ from typing import Any
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.hardware import list_mac_addresses
 from imagegen.documents.node_documents import NodeDocuments
-from imagegen.documents.output_names import KEYS_DISC
+from imagegen.documents.output_names import KEYS_DISC, TERRAFORM
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import Exposure, Payload, PayloadOptions, Target
 
 #: The module's folder in the cluster's directory, and the ending of each member's file in it.
-MODULE, ENDING = "terraform", ".tf.json"
+MODULE, ENDING = TERRAFORM, ".tf.json"
 
 #: Makes Terraform replace a machine only when the member's instance-id changes. Creating the
 #: terraform_data does not trigger a replacement, so existing machines are kept. The trigger is its
