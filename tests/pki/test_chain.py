@@ -348,6 +348,7 @@ def find_refusals(chains: list[Chain]) -> list[str]:
     ]
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("case", ACCEPTED)
 def test_accepts_what_go_and_openssl_accept(case):
     chain = ACCEPTED[case]()
@@ -355,6 +356,7 @@ def test_accepts_what_go_and_openssl_accept(case):
     assert chain.find_errors() == []
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("case", REJECTED)
 def test_rejects_what_one_of_them_rejects(case):
     build, *words = REJECTED[case]
@@ -365,6 +367,7 @@ def test_rejects_what_one_of_them_rejects(case):
     assert all(word in error for word in words)
 
 
+@pytest.mark.programs
 def test_clients_of_openssl_need_digital_signature_in_their_key_usage():
     """OpenSSL is the server between members at first boot; later it is etcd, written in Go."""
     root = make("root", None, ca_true())
@@ -451,6 +454,7 @@ def create_random_chain(chance: random.Random) -> Chain:
     return Chain((member, *sent), tuple(trusted))
 
 
+@pytest.mark.programs
 def test_random_chains_have_the_same_result_as_in_go_and_openssl():
     """About six in ten are rejected, usually for only one reason."""
     chance = random.Random(20261201)

@@ -564,6 +564,7 @@ TWO_FILES = {
 }
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("case", TWO_FILES)
 @pytest.mark.parametrize("imported", ["CAs", "certificates"])
 def test_a_peer_port_that_accepts_clients_causes_a_warning(case, imported, make, tmp_path):

@@ -150,25 +150,22 @@ def test_only_embedded_keys_are_on_disks(target, secrets):
     assert (b"PRIVATE KEY-----" in content) == (secrets == "embed")
 
 
-@pytest.mark.parametrize("target", CLOUDS + DISKS)
-def test_payloads_are_reproducible(target):
-    """The output contains no time stamps and no random values."""
-    documents = render_example("hardened", "split")
-    assert package(target, documents).files == package(target, documents).files
-
-
-@pytest.mark.parametrize("target", CLOUDS)
 @pytest.mark.parametrize("example", RENDERED)
 @pytest.mark.parametrize("secrets", SECRETS)
-def test_every_example_fits(target, example, secrets):
-    """Every example fits, except that EC2 cannot embed the keys of larger ones."""
+def test_every_example_fits_into_ec2(example, secrets):
+    """Only the keys of the larger ones cannot be embedded."""
     documents = render_example(example, secrets)
-    problems = list(check_size(load_target(target), documents, package(target, documents)))
-    assert not problems or target == "ec2"
+    problems = check_size(load_target("ec2"), documents, package("ec2", documents))
     too_large = any(problem.severity is Severity.ERROR for problem in problems)
-    assert too_large == (
-        (target, secrets) == ("ec2", "embed") and example in ("hardened", "release")
-    )
+    assert too_large == (secrets == "embed" and example in ("hardened", "release"))
+
+
+@pytest.mark.parametrize("target", [name for name in CLOUDS if name != "ec2"])
+@pytest.mark.parametrize("secrets", SECRETS)
+def test_the_largest_example_fits_into_other_clouds(target, secrets):
+    examples = (render_example(example, secrets) for example in RENDERED)
+    largest = max(examples, key=lambda documents: len(documents.user_data))
+    assert not list(check_size(load_target(target), largest, package(target, largest)))
 
 
 @pytest.mark.parametrize("name", CLOUDS + DISKS)

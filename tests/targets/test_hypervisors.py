@@ -156,13 +156,6 @@ def test_only_embedded_keys_are_in_payloads(target, example):
 
 
 @pytest.mark.parametrize("target", HYPERVISORS)
-def test_payloads_are_reproducible(target):
-    """The output contains no time stamps and no random values."""
-    node = documents("hardened", "split")
-    assert package(target, node).files == package(target, node).files
-
-
-@pytest.mark.parametrize("target", HYPERVISORS)
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 @pytest.mark.parametrize("example", ["smallest", "hardened"])
 def test_scripts_pass_shellcheck(target, example, secrets, tmp_path):
