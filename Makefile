@@ -5,8 +5,8 @@ VENV := .venv
 BIN := $(VENV)/bin
 
 .PHONY: help venv demo test test-programs test-oldest test-newest test-crashes test-etcd \
-  test-etcd-full fuzz fuzz-short bench boot-test docs lab-up lab-test boot-test-full packer-test \
-  boot-platform boot-platforms lint audit airgap dist pins clean
+  test-etcd-full test-kubernetes test-kubernetes-full fuzz fuzz-short bench boot-test docs lab-up \
+  lab-test boot-test-full packer-test boot-platform boot-platforms lint audit airgap dist pins clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
@@ -50,7 +50,7 @@ DOUBLE = --numprocesses $$(($$(nproc) * 2))
 # One process more than processors, because some tests wait. Each one gets neighbouring tests, which
 # share fixtures and caches.
 test: venv  ## run the unit tests; tests that need a missing program are skipped
-	$(BIN)/pytest -m 'not etcd and not crashes and not programs' \
+	$(BIN)/pytest -m 'not etcd and not crashes and not kubernetes and not programs' \
 	  --numprocesses $$(($$(nproc) + 1)) --dist worksteal
 
 test-programs: venv  ## compare with cloud-init, netplan and etcd; needs .ci/tools
@@ -70,7 +70,7 @@ define test_with
 	$(PIP) --target $(VENV)/$@ $(1)
 	PYTHONPATH=$(VENV)/$@ $(BIN)/pytest --numprocesses auto $(VERSION_TESTS)
 endef
-VERSION_TESTS = tests/cli/test_cli.py tests/live/test_grpc.py
+VERSION_TESTS = tests/cli/test_cli.py tests/cli/test_docs_command.py tests/live/test_grpc.py
 
 test-crashes: venv  ## interrupt every command at each system call; needs strace
 	$(BIN)/pytest -m crashes --numprocesses auto
@@ -84,6 +84,12 @@ test-etcd-full: venv  ## the same, all tests with all versions; ETCD_VERSIONS=3.
 	$(ETCD) --etcd $(or $(ETCD_VERSIONS),all)
 
 ETCD = $(BIN)/pytest -m etcd $(DOUBLE) --dist loadgroup
+
+test-kubernetes: venv  ## change a cluster while Kubernetes runs on it; needs root and .ci/tools
+	$(BIN)/pytest -m 'kubernetes and not full' -rPfE
+
+test-kubernetes-full: venv  ## the same with all changes, and a second control-plane machine
+	$(BIN)/pytest -m kubernetes -rPfE
 
 # Logs and failing inputs are in out/fuzz/.
 fuzz: $(VENV)/.fuzz  ## fuzz with a million specs and 200,000 ISOs; takes an hour or more

@@ -17,7 +17,7 @@ from imagegen.cluster.identity import Identity
 from imagegen.specification.read import parse_spec
 from tests.helpers.network_guard import install_network_guard
 
-pytest_plugins = ["tests.real_etcd.versions"]
+pytest_plugins = ["tests.helpers.skip_summary", "tests.real_etcd.versions"]
 
 ROOT = Path(__file__).parents[1]
 EXAMPLES = ROOT / "examples"
@@ -63,7 +63,7 @@ def require_namespace(*options: str) -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Move tests to `make test-programs` if they need root, or start QEMU or real etcd."""
     for item in items:
-        if item.get_closest_marker("etcd") or item.get_closest_marker("crashes"):
+        if any(map(item.get_closest_marker, ("crashes", "etcd", "kubernetes"))):
             continue
         fixtures = set(getattr(item, "fixturenames", ()))
         if fixtures & (MEMBER_FIXTURES | QEMU_FIXTURES) or _needs_root(item):

@@ -9,8 +9,7 @@ from pathlib import Path
 
 from tests.conftest import ROOT, require_program
 
-from .booted import Booted
-from .lab import PATH, Lab, eventually
+from .lab import PATH, Lab, Machine, eventually
 
 _SERVER = """\
 HostKey {folder}/host-key
@@ -58,13 +57,13 @@ class Ssh:
         program.write_text(f"#!/bin/sh\n{script}\n")
         program.chmod(0o755)
 
-    def start_server(self, member: Booted) -> None:
-        """Start sshd on a member, and trust its key."""
+    def start_server(self, member: Machine, host: str = "") -> None:
+        """Start sshd on a member, or on another machine with this host name, and trust its key."""
         folder = member.folder / "etc/ssh"
         if not folder.exists():
             folder.mkdir()
             key = create_key(folder / "host-key")
-            address = member.client_url.split("/")[2].rpartition(":")[0]
+            address = host or member.client_url.split("/")[2].rpartition(":")[0]
             with self.known_hosts.open("a") as file:
                 file.write(f"{address} {key}")
             (folder / "authorized").write_text((self.folder / "key.pub").read_text())

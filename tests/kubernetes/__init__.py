@@ -1,0 +1,1 @@
+"""Run real Kubernetes on a cluster with real systemd and etcd, without containers."""

@@ -1,0 +1,119 @@
+"""A control-plane machine on the LAN of a lab, with sshd and a stand-in for the kubelet."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.conftest import require_program
+from tests.real_etcd.lab import PATH, Lab, Machine, eventually
+
+#: Seconds for a step that takes less than a minute on an idle machine.
+PATIENCE = 600
+#: The addresses of the machines, by their names.
+ADDRESSES = {"cp-1": "10.240.0.51", "cp-2": "10.240.0.52"}
+HOSTS = "127.0.0.1 localhost\n" + "".join(f"{a} {name}\n" for name, a in ADDRESSES.items())
+#: kubeadm's checks of the machine need a container runtime, and the addons need a kubelet.
+_KUBEADM = """#!/bin/sh
+case $1 in
+init) [ "$2" = phase ] || set -- "$@" --skip-phases=preflight,addon ;;
+join) set -- "$@" --skip-phases=preflight ;;
+esac
+exec {program} "$@"
+"""
+
+
+def find_kubernetes() -> Path:
+    """Return the directory with the programs of Kubernetes, or skip the test."""
+    return Path(require_program("kubeadm-1.34")).resolve().parent
+
+
+class ControlPlane(Machine):
+    """A machine without systemd. All its processes end with it."""
+
+    SPACES = ("--net", "--mount", "--uts", "--pid", "--mount-proc", "--fork", "--kill-child")
+    #: kube-controller-manager creates a directory in /usr/libexec. The shell reaps orphans.
+    INIT = """
+        mount -t tmpfs tmpfs /run
+        mount -t tmpfs tmpfs /usr/libexec
+        echo on
+        sleep infinity & wait"""
+
+    def __init__(self, name: str, folder: Path, lab: Lab, closing: ExitStack) -> None:
+        super().__init__(folder, ("etc", "usr/local/sbin", "var/lib", "var/log"))
+        closing.callback(self.close)
+        self.name, self.address = name, ADDRESSES[name]
+        for file in ("group", "login.defs", "nsswitch.conf", "passwd", "shadow"):
+            shutil.copy(f"/etc/{file}", folder / "etc")
+        (folder / "etc/hosts").write_text(HOSTS)
+        self.install("kubeadm", _KUBEADM.format(program=find_kubernetes() / "kubeadm"))
+        self.run("hostname", name)
+        lab.operator.ip(
+            f"link add name {name} type veth peer name eth0 netns {self.pid}",
+            f"link set {name} master lan0 up",
+        )
+        self.ip(
+            f"address add {self.address}/24 dev eth0",
+            "link set eth0 up",
+            "route add default via 10.240.0.1",
+        )
+        kubelet = (sys.executable, str(Path(__file__).with_name("kubelet.py")))
+        self.type(f"{shlex.join(kubelet)} </dev/null >/var/log/kubelet.log 2>&1 &")
+
+    @property
+    def pid(self) -> int:
+        """Return the process ID of its init, as seen from the host."""
+        return int(Path(f"/proc/{self._keeper.pid}/task/{self._keeper.pid}/children").read_text())
+
+    def inside(self, *command: str) -> tuple[str, ...]:
+        """Return the command line that runs a command on this machine."""
+        return ("nsenter", f"--target={self.pid}", "--all", *command)
+
+    def install(self, name: str, script: str) -> None:
+        """Put a script on this machine's PATH."""
+        path = self.folder / "usr/local/sbin" / name
+        path.write_text(script)
+        path.chmod(0o755)
+
+    def try_typing(self, command: str) -> subprocess.CompletedProcess[str]:
+        """Run a command in a shell of root, and return its output and exit status."""
+        settings = (
+            f"PATH=/usr/local/sbin:{find_kubernetes()}:{PATH}",
+            "HOME=/var/lib",
+            "KUBECONFIG=/etc/kubernetes/admin.conf",
+        )
+        return self.run("env", *settings, "sh", "-ec", command, timeout=PATIENCE)
+
+    def type(self, command: str) -> str:
+        """Run a command, which must succeed, and return its output."""
+        done = self.try_typing(command)
+        assert done.returncode == 0, f"{done.stdout}{done.stderr}\n{self.log}"
+        return done.stdout
+
+    @property
+    def log(self) -> str:
+        """Return the end of the API server's log."""
+        path = self.folder / "var/log/kube-apiserver.log"
+        return path.read_text()[-3000:] if path.exists() else ""
+
+    @property
+    def api_server(self) -> str:
+        """Return the process ID of the API server."""
+        return self.run("pidof", "kube-apiserver").stdout
+
+    def wait_until_ready(self) -> None:
+        """Wait until this machine's API server can use etcd."""
+        probe = ("curl", "--fail", "--silent", "--insecure", "--max-time", "20")
+
+        def is_ready() -> bool:
+            return self.run(*probe, f"https://{self.address}:6443/readyz").returncode == 0
+
+        try:
+            eventually(is_ready, f"the API server of {self.name} is ready", seconds=PATIENCE)
+        except AssertionError as error:
+            error.add_note(self.log)
+            raise

@@ -1,0 +1,201 @@
+"""Follow docs/kubernetes.md, and change the etcd cluster while Kubernetes writes and watches.
+
+The tests share one cluster, and run in their order.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import yaml
+
+from imagegen.output.pinned_files import pin_file
+from tests.helpers.releases import real_archive
+from tests.real_etcd.booted import Booted
+from tests.real_etcd.lab import Lab, require_lab
+
+from .control_plane import find_kubernetes
+from .site import Site, read_blocks
+
+pytestmark = [pytest.mark.kubernetes, pytest.mark.xdist_group("kubernetes")]
+
+ETCD = "3.5.36"
+URL = "http://10.240.0.1:8080/etcd-v{version}-linux-{architecture}.tar.gz"
+#: The operator's changes in kubeadm.yaml. Without a version, kubeadm would look one up online.
+EDITOR = """#!/bin/sh
+sed -i 's/^# controlPlaneEndpoint: .*/controlPlaneEndpoint: cp-1:6443/' "$1"
+echo 'kubernetesVersion: v1.34.3' >>"$1"
+"""
+
+
+def build_seeds(folder: Path) -> None:
+    """Create and build the page's spec. Members download etcd from the operator's machine."""
+    archive, _ = real_archive(folder, ETCD)
+    [[(_, init), (_, build)]] = read_blocks("Create the etcd cluster")
+
+    def run(command: str) -> None:
+        arguments = re.sub(r"etcd-v\S+", archive.name, command).split()
+        subprocess.run(
+            ("unshare", "--net", sys.executable, "-m", *arguments), cwd=folder, check=True
+        )
+
+    run(init)
+    spec = yaml.safe_load((folder / "cluster.yaml").read_text())
+    spec["install"]["release"]["url"] = URL
+    spec["clients"].append({"name": "stolen"})
+    (folder / "cluster.yaml").write_text(yaml.safe_dump(spec))
+    run(build)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    require_lab(ETCD)
+    find_kubernetes()
+    folder = tmp_path_factory.mktemp("site")
+    build_seeds(folder)
+    with ExitStack() as closing:
+        closing.callback(shutil.rmtree, folder / "lab", ignore_errors=True)
+        lab = Lab(folder / "out/kube", ETCD, folder / "lab", closing, machine=Booted)
+        web = (sys.executable, "-m", "http.server", "8080", "--directory", str(folder))
+        closing.enter_context(lab.operator.while_running(*web))
+        lab.form()
+        site = Site(lab, folder, closing)
+        site.install("editor", EDITOR)
+        site.add_machine("cp-1")
+        [block] = read_blocks("Start Kubernetes")
+        (folder / "kubeadm.log").write_text(site.play(block))
+        yield site
+
+
+def edit_spec(site: Site, **sections: object) -> None:
+    path = site.folder / "cluster.yaml"
+    path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | sections))
+
+
+def restart_api_server(site: Site) -> None:
+    site.play(*read_blocks("Restart the API server"))
+    site.machines["cp-1"].wait_until_ready()
+
+
+def test_kubeadm_accepts_the_cluster(site):
+    """Its other checks fail here, because the machine has no container runtime."""
+    command = "kubeadm init phase preflight --config /etc/kubernetes/kubeadm.yaml --v=1"
+    report = site.machines["cp-1"].try_typing(command).stderr
+    assert "validating the external etcd version" in report
+    assert not re.search(r"ERROR ExternalEtcd|ERROR \w*Certificates", report), report
+    assert site.machines["cp-1"].type("kubectl get nodes --output=name") == "node/cp-1\n"
+
+
+def test_rolling_restart(site):
+    before = [member.etcd for member in site.lab.members]
+    with site.losing_nothing():
+        site.type("imagegen apply cluster.yaml --ssh --restart")
+    assert all(
+        member.etcd not in ([], old) for member, old in zip(site.lab.members, before, strict=True)
+    )
+
+
+def test_power_cut_and_replacement(site):
+    lost = site.lab.members[0]
+    with site.losing_nothing():
+        lost.cut_power()
+        site.boot_member(f"imagegen member replace cluster.yaml {lost.name} --wait 10m", lost.name)
+
+
+def test_replacement_of_the_ca(site):
+    first, second, third = read_blocks("Replace the CA")
+    with site.losing_nothing(restarts=True):
+        assert "copy ca.crt, and restart the API server" in site.play(first)
+        restart_api_server(site)
+    with site.losing_nothing():
+        assert "copy apiserver-etcd-client.crt and its key" in site.play(second)
+        assert "client-ca: replaced" in site.play(third)
+
+
+def test_restored_snapshot(site):
+    """The watch drops the objects that the restore has removed, and reports all later ones."""
+    [[save, restore]] = read_blocks("Restore a snapshot")
+    process = site.machines["cp-1"].api_server
+    with site.loaded() as load:
+        saved = set(load.acknowledged)
+        site.play([save])
+        site.wait_for_writes(load, 50)
+        removed = load.acknowledged[-1]
+        site.play([restore])
+        earlier = set(load.acknowledged)
+        site.wait_for_writes(load)
+        site.check_writes(load, saved | set(load.acknowledged) - earlier)
+        assert removed not in load.watched
+    assert site.machines["cp-1"].api_server == process
+
+
+@pytest.mark.full
+def test_renewal_and_revocation(site):
+    """The API server uses its new certificate without a restart: the old one is revoked."""
+    certificate = "out/kube/client/kubeadm/apiserver-etcd-client.crt"
+    site.type(f"cp {certificate} old.crt")
+    with site.losing_nothing():
+        site.play(*read_blocks("Renew certificates"))
+        site.type("imagegen certs revoke cluster.yaml --certificate old.crt --client stolen --ssh")
+    assert "old values" not in site.type("imagegen build cluster.yaml --force")
+
+
+@pytest.mark.full
+def test_upgrades(site):
+    via, _ = real_archive(site.folder, "3.6")
+    archive, version = real_archive(site.folder, "3.7")
+    release = {"version": version, "url": URL, "sha256": {"amd64": pin_file(archive).sha256}}
+    edit_spec(site, install={"mode": "release", "release": release})
+    with site.losing_nothing():
+        site.type(f"imagegen upgrade cluster.yaml --via {via.name} --ssh")
+    assert {member.ask("/version")["etcdserver"] for member in site.lab.members} == {version}
+    site.type("imagegen build cluster.yaml --force")
+
+
+@pytest.mark.full
+def test_restore_without_a_raised_revision(site):
+    """The page says that the API server then needs a restart; so the checks above can fail."""
+    with site.loaded() as load:
+        site.type("imagegen snapshot save cluster.yaml plain.db")
+        site.wait_for_writes(load, 200)
+        site.type("imagegen snapshot restore cluster.yaml plain.db --bump-revision 0 --ssh")
+        earlier = set(load.acknowledged)
+        site.wait_for_writes(load)
+        later = set(load.acknowledged) - earlier
+        site.wait_for_writes(load)
+        assert later - load.watched
+    restart_api_server(site)
+    with site.loaded() as load:
+        site.check_writes(load, later)
+
+
+@pytest.mark.full
+def test_authentication(site):
+    edit_spec(site, clients=[{"name": "kube-apiserver", "for": "kube-apiserver"}])
+    site.type("imagegen build cluster.yaml --force")
+    with site.losing_nothing():
+        site.type("imagegen auth apply cluster.yaml")
+    assert "Authentication Status: true" in site.lab.etcdctl("auth", "status")
+
+
+@pytest.mark.full
+def test_second_control_plane_machine(site):
+    """Upload the certificates again, because the CA has changed since `kubeadm init`."""
+    first, second = site.machines["cp-1"], site.add_machine("cp-2")
+    printed = (site.folder / "kubeadm.log").read_text()
+    names = {"TOKEN": "token", "HASH": "discovery-token-ca-cert-hash", "KEY": "certificate-key"}
+    values = {word: re.findall(rf"--{name} (\S+)", printed)[0] for word, name in names.items()}
+    upload = "kubeadm init phase upload-certs --upload-certs --config /etc/kubernetes/kubeadm.yaml"
+    values |= {"KEY": first.type(upload).split()[-1], "ENDPOINT": "cp-1:6443"}
+    with site.losing_nothing():
+        site.play(*read_blocks("Add a control-plane machine"), values)
+        second.wait_until_ready()
+    second.type(f"kubectl --server=https://{second.address}:6443 create configmap from-cp-2")
+    assert "from-cp-2" in site.list_stored_objects()
