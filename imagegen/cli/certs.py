@@ -44,8 +44,8 @@ def list_(
 ) -> None:
     """List the certificates in the clusters' stores, with serial, issuer and expiry date.
 
-    Exit status 1 means that a certificate that is in use has expired. For clients, the one in the
-    build's output counts too, because they do not have a newer one before the next build.
+    Exit status 1 means that a certificate that is in use has expired. A client's certificate in the
+    build output also counts, because the client gets a newer one only with the next build.
     """
     from imagegen.day2.certificates import list_certificates
     from imagegen.day2.handover import Handover

@@ -26,6 +26,7 @@ COMMANDS: dict[str, Command | Group] = {
         "Reboot the members' machines, one after another.", "cluster.yaml --ssh --if-required"
     ),
     "reclaim": Command("Compact and defragment the members' databases.", "cluster.yaml"),
+    "docs": Command("List, print and search the pages of the manual.", "recovery"),
     "schema": Command(
         "Print the JSON Schema of the spec or of --json output.", "> cluster.schema.json"
     ),

@@ -209,7 +209,7 @@ def _run_restic(
 
 @contextmanager
 def _limit_time(process: subprocess.Popen[bytes], seconds: float | None) -> Iterator[None]:
-    """Kill a process with its own session after this time, and the ssh that it has started."""
+    """Kill a process and its ssh after this time. The process must have its own session."""
 
     def kill() -> None:
         with suppress(ProcessLookupError):

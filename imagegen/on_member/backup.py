@@ -91,7 +91,7 @@ def publish(config: dict[str, Any], state: Path) -> None:
 
 
 def read_facts(state: Path) -> dict[str, float]:
-    """Return the metrics that the last run has saved, although user backup controls their file."""
+    """Return the metrics of the last run. Their file is untrusted: user backup can write it."""
     try:
         with os.fdopen(open_path(state / "facts.json"), "rb") as file:
             saved = json.loads(file.read(4096) or b"{}")

@@ -1,4 +1,4 @@
-"""One run of the backup program: do what the repository shows to be due, and nothing else."""
+"""One run of the backup program, which reads from the repository which tasks are due."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class BackupRun:
             raise describe_loss(loss)
 
     def open_repository(self, *, may_create: bool) -> Listing:
-        """Return what the repository has. Create it only if this member has never seen one."""
+        """List the repository. Create it only if this member has never seen one."""
         known, found = self.memory.get("id"), self.repository.read_id()
         if not found and known:
             self.remember(loss="the repository is gone")

@@ -34,7 +34,7 @@ def read_hash(revision: int, url: str = "") -> tuple[int, int]:
 
 
 def has_same_data(url: str, *, may_hash: bool) -> bool | None:
-    """Tell whether the member at a URL seems to have this member's data; None if it is silent."""
+    """Tell whether the member at a URL seems to have this member's data; None without an answer."""
     try:
         before, theirs, after = read_revision(), read_revision(url), read_revision()
     except BackupError:

@@ -10,7 +10,7 @@ from imagegen.on_member.openssl import PEM_CERTIFICATE, list_certificates
 
 
 def read_file(path: str | Path) -> bytes:
-    """Return the content of a file, or nothing if it is missing. Do not follow a user's link."""
+    """Return a file's content, which is empty if it is missing. Do not follow a user's link."""
     if not os.path.lexists(path):
         return b""
     with os.fdopen(open_path(path), "rb") as file:

@@ -1,4 +1,4 @@
-"""Collect the answers that the rule in `rule` needs, from the other members and the operator."""
+"""Collect the answers of the other members and the operator, for the module `rule`."""
 
 from __future__ import annotations
 

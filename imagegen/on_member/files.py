@@ -46,7 +46,7 @@ def open_path(path: str | Path, *, create: bool = False) -> int:
 
 @contextmanager
 def replacing(path: Path) -> Iterator[tuple[str, int]]:
-    """Yield a free name and its open directory; then rename what has this name to ``path``.
+    """Yield a temporary name and its open directory; then rename that file to ``path``.
 
     A power cut leaves either the old file or the new one.
     """

@@ -1,4 +1,4 @@
-"""The files that a script brings to a member, and the checks that they belong there."""
+"""The files that a script installs on a member, and checks that they fit the member."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from imagegen.on_member.script import is_forced
 #: The hint for a script whose CA is older than the member's.
 OLDER_STORE = (
     "this script is from a copy of the store that is older than the cluster. Use the newest copy. "
-    'If it is lost, follow "The store is lost" in docs/recovery.md'
+    'If it is lost, follow "The store is lost" in `imagegen docs recovery`'
 )
 
 
@@ -51,7 +51,7 @@ class NewFile:
 
     @property
     def is_new(self) -> bool:
-        """Tell whether the member has another content, or lacks this file."""
+        """Tell whether the member lacks this file, or has a different version."""
         if self.content is None:
             return False
         return self.path.is_symlink() or read_file(self.path) != self.content

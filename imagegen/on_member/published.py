@@ -27,7 +27,7 @@ Files = dict[str, str]
 
 
 class RejectedError(Exception):
-    """A published file cannot be used. The message is the reason in the metrics."""
+    """A published file cannot be used. The message becomes the metric label `reason`."""
 
 
 def is_newer_certificate(new: bytes, present: Files) -> bool:

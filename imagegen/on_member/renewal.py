@@ -83,7 +83,7 @@ def try_update(config: dict[str, Any], state: Path, name: str, present: Files) -
 
 
 def fetch_published(url: str) -> bytes:
-    """Download a file. Its content is public and signed, so the server need not be known."""
+    """Download a file. Its content is public and signed, so the server need not be trusted."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname = False
     tls.verify_mode = ssl.CERT_NONE

@@ -100,7 +100,7 @@ def copy_data_files(files: dict[str, Path], copy: Path) -> None:
 
 
 def open_without_links(path: Path) -> BinaryIO:
-    """Open a file of etcd's user, who must not make root read another file."""
+    """Open a file of etcd's user, and prevent that user from redirecting root to another file."""
     return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb")
 
 

@@ -1,4 +1,4 @@
-"""Restart etcd after a script has changed what it reads only at its start."""
+"""Restart etcd after a script has changed files that etcd reads only at startup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What all scripts share: their arguments, the check of the machine, and their output."""
+"""Code that all scripts share: arguments, the check of the machine, and output."""
 
 from __future__ import annotations
 

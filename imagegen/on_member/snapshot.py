@@ -98,7 +98,7 @@ def activate_snapshot(config: dict[str, Any]) -> None:
 
 
 def remove_leftover(path: Path) -> None:
-    """Remove what an interrupted restore has left, or a link that etcd's user has put there."""
+    """Remove the leftovers of an interrupted restore, or a link that etcd's user has created."""
     if path.is_symlink():
         path.unlink()
     shutil.rmtree(path, ignore_errors=True)

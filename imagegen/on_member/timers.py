@@ -39,7 +39,7 @@ def install_restic(config: dict[str, Any]) -> None:
 
 
 def update_timers(config: dict[str, Any]) -> None:
-    """Make systemd run the timers of the spec with their new files, and no others."""
+    """Make systemd load the new files, and run only the timers in the spec."""
     timers = config["timers"]
     if config["needs_restic"]:
         install_restic(config)

@@ -88,7 +88,7 @@ def upgrade(config: dict[str, Any], folder: Path, back: bool) -> None:
 
 
 def report_ignored_settings(config: dict[str, Any], release: str) -> None:
-    """List the settings that a release ignores, because etcd only logs them."""
+    """List the settings that a release ignores, which etcd mentions only in its log."""
     names = re.findall(r"^(ETCD_\w+)=", Path(config["settings"]).read_text(), re.MULTILINE)
     if ignored := [name for name in names if name in config["unknown"]]:
         say(

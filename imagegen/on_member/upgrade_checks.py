@@ -72,7 +72,7 @@ def check_others(etcd: Etcd, rejected: Container[str] = ()) -> tuple[str, str]:
 
 
 def ask_patiently(ask: Callable[[], Answer]) -> Answer:
-    """Repeat a request for some seconds, because of an election or a busy disk."""
+    """Repeat a request for some seconds, in case of an election or a busy disk."""
     end = time.monotonic() + PATIENCE / 2
     while True:
         try:

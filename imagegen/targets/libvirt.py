@@ -190,8 +190,7 @@ TARGETS = (
         " domain.xml",
         source="https://libvirt.org/formatdomain.html;"
         " https://github.com/virt-manager/virt-manager/blob/main/man/virt-install.rst",
-        unverified="etcd started with libvirt 9.0 and QEMU 7.2, but a healthy cluster and a reboot"
-        " were not tested; domain.xml was checked only with libvirt's schema and parser",
+        unverified="domain.xml was checked only with libvirt's schema and parser",
         makes_data_disk=True,
         package=package,
     ),

@@ -143,7 +143,6 @@ TARGETS = (
         " lines describe more settings)",
         source="https://www.qemu.org/docs/master/system/invocation.html;"
         " https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
-        unverified="a member became healthy with QEMU 7.2; its reboot was not tested",
         makes_data_disk=True,
         package=package,
     ),

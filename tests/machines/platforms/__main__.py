@@ -39,8 +39,6 @@ SINGLE_MEMBERS: Mapping[str, Callable[[Site], str]] = {
     "vsphere": hypervisors.boot_vsphere,
 }
 TARGETS = sorted({*CLUSTERS, *SINGLE_MEMBERS})
-#: These have never passed, so a failure would not show that a change has broken them.
-UNPROVEN = ("libvirt", "qemu")
 #: These targets get the unchanged image, so that their members install etcd at first boot.
 INSTALLING = ("hetzner", "libvirt")
 
@@ -81,8 +79,7 @@ def parse_arguments() -> argparse.Namespace:
     arguments.targets = arguments.targets or TARGETS
     if arguments.today:
         today = datetime.datetime.now(datetime.UTC).date().toordinal()
-        daily = [target for target in arguments.targets if target not in UNPROVEN]
-        arguments.targets = select_scheduled(daily, 1, today)
+        arguments.targets = select_scheduled(arguments.targets, 1, today)
     return arguments
 
 
