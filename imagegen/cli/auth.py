@@ -8,7 +8,7 @@ import typer
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import choose_caller, load_spec_and_options
-from imagegen.cli.output import print_problems
+from imagegen.cli.output import print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI, format_command
 
 if TYPE_CHECKING:
@@ -30,7 +30,9 @@ def plan(
     made = plan_authentication(loaded.spec, pki, now=options.now, who=caller)
     _print_plan(made)
     if made.changes:
-        print(f"To make these changes, run: {format_command('auth', 'apply', spec, pki=pki)}")
+        print_message(
+            f"To make these changes, run: {format_command('auth', 'apply', spec, pki=pki)}"
+        )
 
 
 def apply(
@@ -72,7 +74,7 @@ def apply(
         now=options.now,
         who=caller,
         announce=announce,
-        say=lambda text: print(f"done: {text}", flush=True),
+        say=lambda text: print_message(f"done: {text}", flush=True),
     )
 
 
@@ -91,7 +93,9 @@ def disable(
     loaded, _ = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)
     was_enabled = disable_authentication(loaded.spec, pki, who=caller)
-    print("disabled authentication" if was_enabled else "authentication is already disabled")
+    print_message(
+        "disabled authentication" if was_enabled else "authentication is already disabled"
+    )
 
 
 def rotate(
@@ -115,21 +119,21 @@ def rotate(
         spec, now=now, output=output, pki=pki, templates=templates
     )
     for path in rotate_password(loaded, options, name, who=choose_caller(user, password_file)):
-        print(f"wrote {path}")
+        print_message(f"wrote {path}")
 
 
 def _print_plan(made: "AccessPlan") -> None:
     print_problems(made.problems)
-    print(f"authentication is {'enabled' if made.is_enabled else 'disabled'}")
+    print_message(f"authentication is {'enabled' if made.is_enabled else 'disabled'}")
     for number, change in enumerate(made.changes, 1):
-        print(f"  {number}. {change.description}")
+        print_message(f"  {number}. {change.description}")
     if not made.changes:
-        print("users and permissions match the spec")
+        print_message("users and permissions match the spec")
     if made.without_access:
-        print(f"cannot read or write keys: {', '.join(made.without_access)}")
+        print_message(f"cannot read or write keys: {', '.join(made.without_access)}")
     if made.unknown_users:
-        print(f"not in the spec, and not changed: {', '.join(made.unknown_users)}")
+        print_message(f"not in the spec, and not changed: {', '.join(made.unknown_users)}")
     if made.removal_commands:
-        print("They keep their access. To delete those that are no longer needed, run:")
+        print_message("They keep their access. To delete those that are no longer needed, run:")
         for command in made.removal_commands:
-            print(f"  {command}")
+            print_message(f"  {command}")

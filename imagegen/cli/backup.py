@@ -7,9 +7,10 @@ from typing import Annotated
 
 import typer
 
+from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.inputs import load_spec_and_options
-from imagegen.cli.output import print_table
+from imagegen.cli.output import print_message, print_table
 from imagegen.cli.parameters import PKI, format_command
 from imagegen.documents.guest import BACKUP_PROGRAM
 
@@ -35,7 +36,7 @@ def list_(spec: parameters.Spec) -> None:
                 backup.member,
                 backup.revisions.partition("-")[0],
                 f"{backup.size:,}",
-                "not yet" if backup.keys is None else f"yes, {backup.keys} keys",
+                "not yet" if backup.keys is None else f"yes, {format_count(backup.keys, 'key')}",
             )
             for backup in list_backups(loaded, os.environ)
         ),
@@ -92,10 +93,14 @@ def restore(
     now = datetime.now(UTC)
     backup = choose_backup(backups, now=now, cluster_id=cluster_id, backup_id=backup_id)
     snapshot = restore_backup(loaded, os.environ, backup, file)
-    print(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
-    print(f"  backup {backup.id} of {backup.created:%Y-%m-%d %H:%M %Z}, from {backup.member}")
+    print_message(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
+    print_message(
+        f"  backup {backup.id} of {backup.created:%Y-%m-%d %H:%M %Z}, from {backup.member}"
+    )
     options = ("--from-snapshot", file, "--new-cluster", "--force")
-    print("To put this data onto the running machines:")
-    print(f"  {format_command('snapshot', 'restore', spec, file, '--ssh', pki=pki)}")
-    print("To start a new cluster with it on new machines, stop etcd on all members, then run:")
-    print(f"  {format_command('build', spec, *options, pki=pki)}")
+    print_message("To put this data onto the running machines:")
+    print_message(f"  {format_command('snapshot', 'restore', spec, file, '--ssh', pki=pki)}")
+    print_message(
+        "To start a new cluster with it on new machines, stop etcd on all members, then run:"
+    )
+    print_message(f"  {format_command('build', spec, *options, pki=pki)}")

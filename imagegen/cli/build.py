@@ -18,8 +18,9 @@ from imagegen.base.problems import ImagegenError, Problem, create_warning, raise
 from imagegen.cli import parameters
 from imagegen.cli.build_report import format_next_steps, print_build_report
 from imagegen.cli.inputs import parse_now, read_passphrase
-from imagegen.cli.output import DRY_RUN, print_problems, show_progress
+from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI
+from imagegen.cli.progress import show_progress
 from imagegen.documents.output_names import Software
 from imagegen.media.encodings import Encoding
 
@@ -144,9 +145,9 @@ def build(
         print_build_report(result, printed, quiet=quiet, verbose=verbose, dry_run=dry_run)
         printed.update(result.problems)
     if dry_run and results and not quiet:
-        print(DRY_RUN)
+        print_message(DRY_RUN)
     elif (written := [r for r in results if r.changes or verbose]) and not quiet:
-        print(format_next_steps(written, options, specs, verbose=verbose))
+        print_message(format_next_steps(written, options, specs, verbose=verbose))
     _print_failures(failures, len(loaded), pki)
     if failures:
         raise typer.Exit(1)
@@ -176,14 +177,14 @@ def _print_failures(failures: "list[FailedBuild]", clusters: int, pki: Path) -> 
     """Print which clusters were not built and why, with complete commands in the hints."""
     sys.stdout.flush()
     for failed in failures:
-        print(f"{failed.path}: not built", file=sys.stderr)
+        print_message(f"{failed.path}: not built", file=sys.stderr)
         spec = shlex.join(map(str, (failed.path, *(() if pki == PKI else ("--pki", pki)))))
         print_problems(
             replace(problem, hint=spec.join(re.split(r"\bSPEC\b", problem.hint)))
             for problem in failed.error.problems
         )
     if failures and clusters > 1:
-        print(f"{len(failures)} of {clusters} clusters not built", file=sys.stderr)
+        print_message(f"{len(failures)} of {clusters} clusters not built", file=sys.stderr)
 
 
 def _check_old_clusters_stopped(
@@ -207,7 +208,7 @@ def _check_old_clusters_stopped(
 
 def _announce_requests(urls: Iterable[str]) -> None:
     hosts = ", ".join(dict.fromkeys(urlsplit(url).netloc for url in urls))
-    print(f"asking {hosts} for an old cluster; --offline prevents this", file=sys.stderr)
+    print_message(f"asking {hosts} for an old cluster; --offline prevents this", file=sys.stderr)
 
 
 def _read_start(

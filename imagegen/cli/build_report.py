@@ -7,7 +7,8 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from imagegen.base.problems import Problem
-from imagegen.cli.output import format_count, print_notes, print_problems, print_table
+from imagegen.base.wording import format_count
+from imagegen.cli.output import print_message, print_notes, print_problems, print_table
 from imagegen.cli.parameters import format_command
 from imagegen.documents.output_names import BUNDLE_DISC, CLIENT, KEYS, KEYS_DISC, SNAPSHOT_DISC
 from imagegen.specification.secrets import Secrets
@@ -47,8 +48,8 @@ def print_build_report(
     if verbose:
         print_notes(built.notes)
     if not dry_run and (changes or verbose):  # the IDs of a new cluster are not final in a dry run
-        print(
-            f"{cluster.name}: {len(cluster.members)} members, cluster ID "
+        print_message(
+            f"{cluster.name}: {format_count(len(cluster.members), 'member')}, cluster ID "
             f"{format_id(cluster.cluster_id)}, token {cluster.token}"
         )
         rows = (
@@ -57,14 +58,14 @@ def print_build_report(
         )
         print_table(("MEMBER", "ID", "CLIENT URL", "MAC"), rows)
     if built.notes and not verbose:
-        print(_summarize_certificates(built.notes))
+        print_message(_summarize_certificates(built.notes))
     if not changes:
-        print(f"{built.directory}: up to date, nothing written")
+        print_message(f"{built.directory}: up to date, nothing written")
         return
     for line in format_changed_files(replace(changes, added=())):
-        print(line)
+        print_message(line)
     counts = ", ".join(f"{len(getattr(changes, verb))} {verb}" for verb in CHANGES)
-    print(f"{built.directory}: files {counts}")
+    print_message(f"{built.directory}: files {counts}")
 
 
 def _summarize_notes(problems: Iterable[Problem], *, is_first: bool) -> Iterator[Problem]:

@@ -1,15 +1,17 @@
 """``imagegen check``: report every problem in specs, build output and seeds."""
 
 import json
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from imagegen.base.problems import ImagegenError, Severity, explain_os_errors
+from imagegen.base.problems import ImagegenError, Problem, Severity, explain_os_errors
+from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.inputs import parse_now
-from imagegen.cli.output import format_count, print_problems
+from imagegen.cli.output import print_message, print_problems
 
 
 def check(
@@ -25,28 +27,45 @@ def check(
     jobs: parameters.Jobs = 1,
 ) -> None:
     """Report every problem in specs, build output and seeds."""
-    from imagegen.inspection.path_check import find_problems
-
     passed, results = True, []
     for path in paths:
-        try:
-            with explain_os_errors(path):
-                problems = find_problems(path, now=parse_now(now), jobs=jobs)
-        except ImagegenError as error:  # report it, then check the other paths
-            problems = list(error.problems)
-        errors = sum(problem.severity is Severity.ERROR for problem in problems)
-        warnings = sum(problem.severity is Severity.WARNING for problem in problems)
-        passed &= not errors and not (strict and warnings)
+        problems = _check_path(path, now, jobs)
+        passed &= not _count(problems, Severity.ERROR)
+        passed &= not (strict and _count(problems, Severity.WARNING))
         if as_json:
             results.append({"path": str(path), "problems": [item.to_json() for item in problems]})
         else:
-            print_problems(problems, quiet=not verbose)
-            if not quiet:
-                counts = [format_count(errors, "error"), format_count(warnings, "warning")]
-                if (notes := len(problems) - errors - warnings) and not verbose:
-                    counts.append(f"{format_count(notes, 'note')} (to read: --verbose)")
-                print(f"{path}: {', '.join(counts)}")
+            _print_result(path, problems, quiet=quiet, verbose=verbose)
     if as_json:
         print(json.dumps(results, indent=2))
     if not passed:
         raise typer.Exit(1)
+
+
+def _check_path(path: Path, now: str | None, jobs: int) -> Sequence[Problem]:
+    """Return the problems of a path. An error is one of them, so that other paths are checked."""
+    from imagegen.inspection.path_check import find_problems
+
+    try:
+        with explain_os_errors(path):
+            return find_problems(path, now=parse_now(now), jobs=jobs)
+    except ImagegenError as error:
+        return error.problems
+
+
+def _print_result(path: Path, problems: Sequence[Problem], *, quiet: bool, verbose: bool) -> None:
+    """Print the problems of a path, and how many there are."""
+    print_problems(problems, quiet=not verbose)
+    if quiet:
+        return
+    counts = [
+        format_count(_count(problems, severity), severity)
+        for severity in (Severity.ERROR, Severity.WARNING)
+    ]
+    if (notes := _count(problems, Severity.NOTE)) and not verbose:
+        counts.append(f"{format_count(notes, 'note')} (to read: --verbose)")
+    print_message(f"{path}: {', '.join(counts)}")
+
+
+def _count(problems: Sequence[Problem], severity: Severity) -> int:
+    return sum(problem.severity is severity for problem in problems)

@@ -11,7 +11,7 @@ import typer
 from imagegen.cli import parameters
 from imagegen.cli.build_report import format_changed_files
 from imagegen.cli.inputs import load_spec_and_options
-from imagegen.cli.output import print_problems
+from imagegen.cli.output import print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI
 from imagegen.documents.output_names import MANIFEST
 
@@ -61,7 +61,7 @@ def diff(
     elif comparison:
         _print_comparison(comparison, len(loaded.spec.members))
     else:
-        print(f"{output / loaded.spec.cluster}: a build would change nothing")
+        print_message(f"{output / loaded.spec.cluster}: a build would change nothing")
     if comparison and exit_code:
         raise typer.Exit(2)
 
@@ -70,21 +70,21 @@ def _print_comparison(comparison: "Comparison", members: int) -> None:
     from imagegen.output.changes import ChangeEffect
 
     for name in comparison.removed_members:
-        print(f"{name}: no longer a member; `imagegen build --force` removes its files")
+        print_message(f"{name}: no longer a member; `imagegen build --force` removes its files")
     members_by_change: dict[Change, list[str]] = {}
     for change in comparison.changes:
         members_by_change.setdefault(replace(change, member=""), []).append(change.member)
     for effect in ChangeEffect:
         changes = [change for change in members_by_change if change.effect is effect]
         if changes:
-            print(f"Effect: {effect}")
+            print_message(f"Effect: {effect}")
         for change in changes:
             names = members_by_change[change]
             affected = "all" if len(names) == members > 1 else ", ".join(names)
-            print("\n".join(_format_change(change, affected)))
-    print("Files that a build would write or remove:")
+            print_message("\n".join(_format_change(change, affected)), wrap=False)
+    print_message("Files that a build would write or remove:")
     for line in format_changed_files(comparison.files):
-        print(line)
+        print_message(line)
 
 
 def _format_change(change: "Change", members: str) -> Iterator[str]:

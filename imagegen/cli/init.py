@@ -1,13 +1,16 @@
 """``imagegen init``: write a cluster spec for the user to edit."""
 
+import shlex
 import sys
 from collections.abc import Sequence
+from itertools import pairwise
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from imagegen.base.problems import ImagegenError, explain_os_errors
+from imagegen.cli.output import print_message
 from imagegen.cli.parameters import format_command
 from imagegen.documents.output_names import Software
 
@@ -21,6 +24,11 @@ QUESTIONS = {
     "distribution": "Operating system of the VMs, by default the stable Debian",
     "for": "Program that will use the cluster: kubeadm, patroni, or none for any other",
 }
+#: Printed if the user has not said which program will use the cluster.
+OTHER_PROGRAMS = (
+    "For Kubernetes or Patroni, delete it and repeat this command with `--for kubeadm` or "
+    "`--for patroni`: kubeadm rejects the etcd of most distributions."
+)
 
 
 def init(
@@ -87,15 +95,16 @@ def init(
         "first_address": first_address,
         "distribution": distribution,
     }
-    arguments: list[object] = [*sys.argv[2:]]
-    if sys.stdin.isatty() and not _has_options(context):
+    arguments = _drop_option("--etcd", sys.argv[2:])
+    is_interactive = sys.stdin.isatty() and not _has_options(context)
+    if is_interactive:
         for name, question in QUESTIONS.items():
             site[name] = _ask(question, name, site)
         ssh_key = _find_own_key()
         answers = {**site, "ssh_key": ssh_key and ssh_key[0]}
         served = site.pop("for")
         for name, answer in answers.items():
-            arguments += [f"--{name.replace('_', '-')}", answer] if answer else []
+            arguments += [f"--{name.replace('_', '-')}", str(answer)] if answer else []
     install = ""
     if etcd:
         from imagegen.output.pinned_files import format_install_section, pin_file
@@ -120,7 +129,19 @@ def init(
     with explain_os_errors(output, "cannot write", hint), open_new_file(output, mode=0o666) as file:
         file.write(text.encode())
     program = ("--for", served) if served else ()
-    print(f"wrote {output}\nEdit it, then: {format_command('build', output, *program)}")
+    print_message(f"wrote {output}")
+    if not served and not is_interactive:
+        print_message(OTHER_PROGRAMS)
+    print_message(f"Edit it, then: {format_command('build', output, *program)}")
+
+
+def _drop_option(name: str, arguments: Sequence[str]) -> list[str]:
+    """Return the arguments of a command without an option and its values."""
+    return [
+        word
+        for previous, word in pairwise(("", *arguments))
+        if name not in (previous, word.partition("=")[0])
+    ]
 
 
 def _has_options(context: typer.Context) -> bool:
@@ -153,16 +174,41 @@ def _ask(question: str, name: str, site: dict[str, Any]) -> Any:
 
 def _find_own_key() -> list[Path]:
     """Return the file of the user's own SSH public key, if there is one."""
-    files = (Path.home() / ".ssh" / name for name in KEYS)
-    found = [path for path in files if path.exists()][:1]
-    for path in found:
-        print(f"{path} may log in to the members")
+    found = _list_public_keys(Path.home() / ".ssh")[:1]
+    if found:
+        print_message(f"{found[0]} may log in to the members")
+    else:
+        print_message(
+            "You do not have an SSH key, which later maintenance needs. Create one with "
+            "`ssh-keygen -t ed25519`, and add it to ssh_authorized_keys in the spec."
+        )
     return found
+
+
+def _list_public_keys(directory: Path) -> list[Path]:
+    return [directory / name for name in KEYS if (directory / name).exists()]
+
+
+def _suggest_key(missing: Path) -> str:
+    """Return how to get a public key whose file does not exist."""
+    private = missing.with_name(missing.name.removesuffix(".pub"))
+    quoted = shlex.quote(str(private))
+    if private.exists():
+        return f"derive it from the private key: ssh-keygen -y -f {quoted} > {quoted}.pub"
+    kind = next((kind for kind in ("ecdsa", "rsa") if kind in missing.name), "ed25519")
+    create = f"create a key: ssh-keygen -t {kind} -f {quoted}"
+    if private == missing:
+        create = f"pass the path of a .pub file, or {create}"
+    if others := _list_public_keys(missing.parent):
+        return f"pass `--ssh-key {shlex.quote(str(others[0]))}`, or {create}"
+    return create
 
 
 def _read_public_keys(path: Path) -> list[str]:
     try:
         with explain_os_errors(path):
+            if not path.exists():
+                raise ImagegenError("does not exist", where=str(path), hint=_suggest_key(path))
             lines = path.read_text(encoding="utf-8").splitlines()
     except UnicodeDecodeError:
         raise ImagegenError("is not a text file", where=str(path)) from None
@@ -171,7 +217,7 @@ def _read_public_keys(path: Path) -> list[str]:
     return [line.strip() for line in lines if line.strip() and not line.startswith("#")]
 
 
-def _require_kubeadm_minimum(text: str, arguments: Sequence[object]) -> None:
+def _require_kubeadm_minimum(text: str, arguments: Sequence[str]) -> None:
     """Raise an error if kubeadm would reject the etcd version of the new spec."""
     from imagegen.output.client_files import EXAMPLE_URL, check_kubeadm_minimum
     from imagegen.specification.read import parse_spec
@@ -181,6 +227,7 @@ def _require_kubeadm_minimum(text: str, arguments: Sequence[object]) -> None:
         command = format_command("init", *arguments, "--etcd", EXAMPLE_URL.rpartition("/")[2])
         raise ImagegenError(
             problem.what,
-            hint=f"download a newer release, then repeat the command with it:\n"
+            hint="download a newer release, then repeat the command with it. For ARM machines, "
+            "replace amd64 with arm64:\n"
             f"  curl -LO {EXAMPLE_URL}\n  {command}",
         )

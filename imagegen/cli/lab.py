@@ -20,8 +20,9 @@ import typer
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import load_spec_and_options, parse_duration
-from imagegen.cli.output import show_waiting
+from imagegen.cli.output import print_message
 from imagegen.cli.parameters import PKI
+from imagegen.cli.progress import show_steps, show_waiting
 
 if TYPE_CHECKING:
     from imagegen.lab.lab import LabOptions
@@ -115,7 +116,9 @@ def up(
     with start_lab(loaded, options, _prepare_image(lab_options, progress), directory) as lab:
         started = time.monotonic()
         names = ", ".join(machine.name for machine in lab.machines)
-        print(f"started {names}; to stop the lab: imagegen lab down", file=progress, flush=True)
+        print_message(
+            f"started {names}; to stop the lab: imagegen lab down", file=progress, flush=True
+        )
         with show_waiting(progress) as show:
             while True:
                 states = {machine.name: machine.get_state() for machine in lab.machines}
@@ -126,7 +129,9 @@ def up(
                     break
                 time.sleep(1)
         if healthy:
-            print(f"healthy {time.monotonic() - started:.0f} s after power-on", file=progress)
+            print_message(
+                f"healthy {time.monotonic() - started:.0f} s after power-on", file=progress
+            )
     arguments = ["--json"] if as_json else []
     if _run(lab.build_imagegen_command("status", *arguments)) or not healthy:
         raise typer.Exit(1)
@@ -145,9 +150,13 @@ def _prepare_image(options: "LabOptions", progress: TextIO) -> "LabOptions":
             hint=f"download an image (`imagegen lab images` lists URLs) and pass --image FILE, or "
             f"let imagegen create one: --image {' or '.join(RELEASES)}",
         )
-    if not (path := get_image_path(release)).exists():
-        print(f"creating {path} from Debian packages", file=progress, flush=True)
-    return replace(options, image=make_image(release))
+    if (path := get_image_path(release)).exists():
+        return replace(options, image=path)
+    print_message(
+        f"creating {path} from Debian packages; later labs reuse it", file=progress, flush=True
+    )
+    with show_steps(progress) as show_step:
+        return replace(options, image=make_image(release, show_step))
 
 
 def _run(command: Sequence[str]) -> int:
@@ -280,11 +289,13 @@ def drill(
     lab = open_running_lab(directory)
     results: list[DrillResult] = []
     for name in names:
-        print(name, flush=True)
-        result = run_drill(lab, name, lambda s: print(f"{s.seconds:5} s  {s.what}", flush=True))
+        print_message(name, flush=True)
+        result = run_drill(
+            lab, name, lambda s: print_message(f"{s.seconds:5} s  {s.what}", flush=True)
+        )
         results.append(result)
-        print(f"{name}: {'passed' if result.passed else 'failed'}")
-        print(f"In production: {result.in_production}")
+        print_message(f"{name}: {'passed' if result.passed else 'failed'}")
+        print_message(f"In production: {result.in_production}")
         if not result.passed:
             break
     if report:

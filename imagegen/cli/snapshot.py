@@ -12,6 +12,7 @@ import typer
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import choose_caller, load_spec_and_options, read_spec
+from imagegen.cli.output import print_message
 from imagegen.cli.parameters import OUT, PKI
 
 SnapshotFile = Annotated[Path, typer.Argument(metavar="FILE", help="File to write.")]
@@ -49,18 +50,22 @@ def save(
     status, url = saved.source.status, saved.source.url
     cluster_id = format_id(status.cluster_id)
     names = ", ".join(saved.source.members) + (" (as recorded)" if saved.source.as_recorded else "")
-    print(f"wrote {file}: {saved.snapshot.size} bytes, SHA-256 {saved.snapshot.sha256}")
-    print(f"  source: {saved.source.name}, {url}, etcd {status.version}, cluster ID {cluster_id}")
+    print_message(f"wrote {file}: {saved.snapshot.size} bytes, SHA-256 {saved.snapshot.sha256}")
+    print_message(
+        f"  source: {saved.source.name}, {url}, etcd {status.version}, cluster ID {cluster_id}"
+    )
     if version := read_storage_version(file):
-        print(f"  can be restored with etcd {version.branch} or newer")
+        print_message(f"  can be restored with etcd {version.branch} or newer")
     if saved.source.alarms.is_bad:
-        print(f"warning: the cluster has alarms: {saved.source.alarms.why}", file=sys.stderr)
+        print_message(
+            f"warning: the cluster has alarms: {saved.source.alarms.why}", file=sys.stderr
+        )
     data, is_alone = saved.source.data, len(saved.source.members) == 1
     if data.is_bad:
-        print(f"warning: {data.why}", file=sys.stderr)
+        print_message(f"warning: {data.why}", file=sys.stderr)
     elif not (data.is_known or saved.source.as_recorded or is_alone):
-        print(f"  the data of the members was not compared: {data.why}")
-    print(f"  revision {status.revision} or later; members: {names}")
+        print_message(f"  the data of the members was not compared: {data.why}")
+    print_message(f"  revision {status.revision} or later; members: {names}")
 
 
 def rescue(
@@ -90,11 +95,11 @@ def rescue(
     if ssh:
         owner = describe_owner(os.environ.get("USER", str(os.getuid())), datetime.now(UTC))
         snapshot = fetch_rescued_snapshot(
-            script, file, owner=owner, interactive=sys.stdin.isatty(), say=print
+            script, file, owner=owner, interactive=sys.stdin.isatty(), say=print_message
         )
-        print(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
+        print_message(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
         return
-    print(f"""wrote {script.path}; the data is not saved yet
+    print_message(f"""wrote {script.path}; the data is not saved yet
 
 Next, or run this command again with --ssh:
   1. Copy the script to the machine of {source}.

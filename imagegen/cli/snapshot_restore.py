@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from imagegen.base.problems import ImagegenError
+from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.inputs import load_spec_and_options
-from imagegen.cli.output import DRY_RUN, print_problems
+from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI, format_command
 from imagegen.documents.output_names import SCRIPT
 
@@ -48,11 +49,11 @@ def restore(
     )
     start = read_start(loaded.spec, options, file, bump_revision)
     names = ", ".join(member.name for member in loaded.spec.members)
-    print(f"{file}: {start.snapshot.size} bytes, SHA-256 {start.snapshot.sha256}")
-    print(f"This replaces the data on {names}. Clients lose all writes after the snapshot.")
+    print_message(f"{file}: {start.snapshot.size} bytes, SHA-256 {start.snapshot.sha256}")
+    print_message(f"This replaces the data on {names}. Clients lose all writes after the snapshot.")
     if dry_run:
         print_problems(prepare_restore(loaded, options, start).warnings)
-        print(DRY_RUN)
+        print_message(DRY_RUN)
         return
     if not yes:
         typer.confirm("Continue?", abort=True, err=True)
@@ -76,10 +77,9 @@ def _restore_over_ssh(loaded: "LoadedSpec", options: "Options", start: "Start") 
         names = list(rollout.hosts)
         reached = rollout.connect(names)
         if len(reached) <= len(names) // 2:
-            message = (
-                f"only {len(reached)} of {len(names)} machines are reachable: too few for a quorum"
-            )
-            hint = "start the others, or use new machines: see docs/recovery.md"
+            machines = format_count(len(names), "machine")
+            message = f"imagegen reaches only {len(reached)} of {machines}: too few for a quorum"
+            hint = "start the others, or use new machines: see `imagegen docs recovery`"
             raise ImagegenError(message, hint=hint)
         scripts = prepare_restore(loaded, options, start)
         print_problems(scripts.problems)
@@ -92,15 +92,15 @@ def _restore_over_ssh(loaded: "LoadedSpec", options: "Options", start: "Start") 
         save_observation(
             check_health(rollout.expected, datetime.now(UTC), rollout.who), options.pki
         )
-    print(f"restored {start.snapshot.path}: all members serve its data")
+    print_message(f"restored {start.snapshot.path}: all members serve its data")
 
 
 def _print_next_steps(
     scripts: "RestoreScripts", spec: Path, file: Path, options: "Options"
 ) -> None:
     for member in scripts.cluster.members:
-        print(f"wrote {scripts.directory / member.name / SCRIPT}")
-    print(f"""
+        print_message(f"wrote {scripts.directory / member.name / SCRIPT}")
+    print_message(f"""
 The store now describes the new cluster. The members have not changed yet.
 
 Next:

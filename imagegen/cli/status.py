@@ -14,14 +14,17 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from imagegen.base.problems import ImagegenError, Problem
+from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.inputs import choose_caller, parse_duration, read_spec
-from imagegen.cli.output import format_table, print_problems, show_waiting
+from imagegen.cli.output import format_table, print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI
+from imagegen.cli.progress import show_waiting
 
 if TYPE_CHECKING:
     from imagegen.live.client import CallerFactory
-    from imagegen.live.cluster_state import Facts
+    from imagegen.live.cluster_state import ClusterState, Facts
+    from imagegen.live.expected import ExpectedCluster
     from imagegen.live.report import StatusReport
 
 #: Seconds between two checks while waiting.
@@ -86,20 +89,16 @@ def status(
     The highest revision, the raft index and the member list are saved in the store's
     cluster.json, for comparison with the next check.
     """
-    from imagegen.day2.backup import add_backup_ages
-    from imagegen.day2.status import add_clients, compare_data
-    from imagegen.live.hash_check import HASHED_SIZE
-
     caller = choose_caller(user, password_file)
-    end = None if wait is None else time.monotonic() + parse_duration(wait)
+    deadline = None if wait is None else time.monotonic() + parse_duration(wait)
     unhealthy, unknown = [], []
     for spec in specs:
         try:
-            report = _create_report(spec, pki, caller, end, accept=accept)
-            size = math.inf if compare else HASHED_SIZE
-            report = compare_data(report, who=caller, hashed_size=size)
-            report = add_clients(report, output)
-            report = add_backup_ages(report, spec, os.environ)
+            expected = _load_cluster(spec, pki)
+            if accept:
+                expected = _accept_loss(expected, pki, caller)
+            report = _check_until_healthy(expected, caller, deadline)
+            report = _complete_report(report, spec, output, caller, compare_all=compare)
         except ImagegenError as error:
             print_problems(error.problems)
             unknown.append(str(spec))
@@ -113,7 +112,7 @@ def status(
         if not report.healthy:
             unhealthy.append(report.known.cluster.name)
     if len(specs) > 1 and not as_json:
-        print(f"\n{_summarize(len(specs), unhealthy, unknown)}")
+        print_message(f"\n{_summarize(len(specs), unhealthy, unknown)}")
     if unhealthy or unknown:
         raise typer.Exit(1)
 
@@ -125,33 +124,61 @@ def _summarize(clusters: int, unhealthy: list[str], unknown: list[str]) -> str:
     return "; ".join((*parts, f"healthy: {healthy} of {clusters} clusters"))
 
 
-def _create_report(
-    spec: Path, pki: Path, caller: "CallerFactory", end: float | None, *, accept: bool
-) -> "StatusReport":
-    """Check the cluster of a spec, once or until it is healthy or the time is ``end``."""
-    from imagegen.day2.status import check_status, load_expected
-    from imagegen.live.expected import ExpectedCluster
-    from imagegen.live.report import accept_loss, save_observation
+def _load_cluster(spec: Path, pki: Path) -> "ExpectedCluster":
+    """Return the cluster as its spec and its store describe it."""
+    from imagegen.day2.status import load_expected
 
-    get_time = partial(datetime.now, UTC)
-    check = partial(check_status, clock=get_time, who=caller)
     parsed = read_spec(spec)  # load_spec fails if an imported certificate has expired
     expected = load_expected(parsed, pki)
     print_problems(expected.stored.warnings)
-    if accept:
-        if expected.data_loss is None:  # only `imagegen status` records a loss of data
-            save_observation(check(expected), pki)
-            expected = ExpectedCluster.load(parsed, pki)
-        expected = accept_loss(expected, at=get_time())
-    if end is None:
-        return check(expected)
+    return expected
+
+
+def _accept_loss(
+    expected: "ExpectedCluster", pki: Path, caller: "CallerFactory"
+) -> "ExpectedCluster":
+    """Record that the operator accepts a loss of data, and return the cluster without it."""
+    from imagegen.live.expected import ExpectedCluster
+    from imagegen.live.report import accept_loss, save_observation
+
+    if expected.data_loss is None:  # only `imagegen status` records a loss of data
+        save_observation(_check_once(expected, caller), pki)
+        expected = ExpectedCluster.load(expected.cluster.spec, pki)
+    return accept_loss(expected, at=datetime.now(UTC))
+
+
+def _check_until_healthy(
+    expected: "ExpectedCluster", caller: "CallerFactory", deadline: float | None
+) -> "StatusReport":
+    """Check the cluster until it is healthy or the deadline is near; once, without a deadline."""
+    if deadline is None:
+        return _check_once(expected, caller)
     with show_waiting(sys.stderr) as show:
         while True:
-            report = check(expected)
+            report = _check_once(expected, caller)
             show(format_tables(report), [_format_line(report)])
-            if report.healthy or time.monotonic() + CHECK_INTERVAL > end:
+            if report.healthy or time.monotonic() + CHECK_INTERVAL > deadline:
                 return report
             time.sleep(CHECK_INTERVAL)
+
+
+def _check_once(expected: "ExpectedCluster", caller: "CallerFactory") -> "StatusReport":
+    from imagegen.day2.status import check_status
+
+    return check_status(expected, clock=partial(datetime.now, UTC), who=caller)
+
+
+def _complete_report(
+    report: "StatusReport", spec: Path, output: Path, caller: "CallerFactory", *, compare_all: bool
+) -> "StatusReport":
+    """Add the checks that are not repeated while waiting: data, clients and backups."""
+    from imagegen.day2.backup import add_backup_ages
+    from imagegen.day2.status import add_clients, compare_data
+    from imagegen.live.hash_check import HASHED_SIZE
+
+    report = compare_data(report, who=caller, hashed_size=math.inf if compare_all else HASHED_SIZE)
+    report = add_clients(report, output)
+    return add_backup_ages(report, spec, os.environ)
 
 
 def _save_observation(report: "StatusReport", pki: Path) -> None:
@@ -161,7 +188,7 @@ def _save_observation(report: "StatusReport", pki: Path) -> None:
     try:
         save_observation(report, pki)
     except ImagegenError as error:
-        print(f"warning: cannot save this status in the store: {error}", file=sys.stderr)
+        print_message(f"warning: cannot save this status in the store: {error}", file=sys.stderr)
 
 
 def _format_line(report: "StatusReport") -> str:
@@ -185,14 +212,23 @@ def print_report(report: "StatusReport", *, verbose: bool = False) -> None:
         print_problems((*others, *notes), file=sys.stdout)
         return
     view, data = report.view, describe_data(report.view)
-    print("\n".join(format_tables(report)))
-    print(
+    print_message("\n".join(format_tables(report)), wrap=False)
+    print_message(
         f"\n{report.known.cluster.name}: {report.health}; "
-        f"cluster ID {format_id(view.cluster_id)}; {len(view.serving)} of {view.voter_count} "
-        f"voting members are serving, {view.quorum_size} are needed for a quorum"
+        f"cluster ID {format_id(view.cluster_id)}; {_format_quorum(view)}"
         f"{f'; {data.why}' if data.is_good else ''}"
     )
     print_problems((*report.findings, *notes), file=sys.stdout)
+
+
+def _format_quorum(view: "ClusterState") -> str:
+    """Return how many members serve, and how many a quorum needs."""
+    serving, needed = len(view.serving), view.quorum_size
+    return (
+        f"{serving} of {format_count(view.voter_count, 'voting member')} "
+        f"{'is' if 1 in (serving, view.voter_count) else 'are'} serving, "
+        f"{format_count(needed, 'is', 'are')} needed for a quorum"
+    )
 
 
 def _print_unreachable(report: "StatusReport") -> None:
@@ -201,11 +237,12 @@ def _print_unreachable(report: "StatusReport") -> None:
 
     probes = report.view.probes
     for probe in probes:
-        print(f"{probe.name}: unreachable at {probe.client_url}")
+        print_message(f"{probe.name}: unreachable at {probe.client_url}")
     causes = dict.fromkeys(describe_error(probe.error) for probe in probes)
     hints = dict.fromkeys(item.hint for item in report.findings if item.kind == "unreachable")
     message = f"{report.health}; no member answers: {', '.join(causes)}"
-    print(Problem(where=report.known.cluster.name, what=message, hint=" ".join(hints)))
+    problem = Problem(where=report.known.cluster.name, what=message, hint=" ".join(hints))
+    print_problems([problem], file=sys.stdout)
 
 
 def format_tables(report: "StatusReport") -> "Iterator[str]":

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
-from imagegen.cli.output import print_table
+from imagegen.cli.output import print_message, print_table
 from imagegen.cli.parameters import check_targets
 
 
@@ -35,10 +35,10 @@ def targets(
         )
         return
     for target in platforms:
-        print(f"{target.name}: {target.output}")
-        print(f"  use: {target.instructions}")
-        print(f"  encoding: {target.encoding}; size limit: {target.limit or 'none'}")
-        print(f"  readable by: {target.readers}; default for --secrets: {target.secrets}")
-        print(f"  source: {target.source}")
+        print_message(f"{target.name}: {target.output}")
+        print_message(f"  use: {target.instructions}")
+        print_message(f"  encoding: {target.encoding}; size limit: {target.limit or 'none'}")
+        print_message(f"  readable by: {target.readers}; default for --secrets: {target.secrets}")
+        print_message(f"  source: {target.source}")
         if target.unverified:
-            print(f"  not verified: {target.unverified}")
+            print_message(f"  not verified: {target.unverified}")

@@ -1,6 +1,7 @@
 """``imagegen templates export``: copy the templates of the cloud-init documents."""
 
 from imagegen.cli import parameters
+from imagegen.cli.output import print_message
 from imagegen.cli.parameters import format_command
 
 
@@ -11,4 +12,4 @@ def export(directory: parameters.ExportDirectory) -> None:
     for path in export_templates(directory):
         print(path)
     command = format_command("build", "SPEC", "--templates", directory)
-    print(f"Delete the templates that you do not change, then: {command}")
+    print_message(f"Delete the templates that you do not change, then: {command}")

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -42,6 +43,8 @@ SCRIPT = Path(__file__).with_name("debian.sh")
 RELEASES: Mapping[str, str] = {"debian-12": "bookworm", "debian-13": "trixie"}
 
 _PROGRAMS = ("e2fsck", "genext2fs", "mmdebstrap", "resize2fs", "setpriv", "sfdisk", "tune2fs")
+#: The line with which mmdebstrap begins a step, such as "I: extracting archives...".
+_STEP = re.compile(r"I: (.+)\.\.\.")
 #: Prefix of temporary directories for new images.
 _PREFIX = "new-"
 #: Start of the partition, in MiB. The space before it contains GRUB.
@@ -104,31 +107,39 @@ def get_image_path(release: str) -> Path:
     return Path(cache, "imagegen", f"{release}-amd64.raw")
 
 
-def make_image(release: str) -> Path:
-    """Return the image of a Debian release. Create it if it is not cached."""
+def make_image(release: str, announce: Callable[[str], None] = lambda _: None) -> Path:
+    """Return the image of a Debian release. Create it if it is not cached.
+
+    ``announce`` gets each step of the work when it begins.
+    """
     if (image := get_image_path(release)).exists():
         return image
     require_programs(_PROGRAMS)
     image.parent.mkdir(parents=True, exist_ok=True)
-    with _lock_cache(image.parent):
+    with _lock_cache(image.parent, announce):
         if image.exists():
             return image
         with tempfile.TemporaryDirectory(dir=image.parent, prefix=_PREFIX) as folder:
             # mmdebstrap also runs as a subordinate user, which needs access to this directory.
             Path(folder).chmod(0o755)
             system = Path(folder, "system.ext2")
-            _install_system(RELEASES[release], system)
+            _install_system(RELEASES[release], system, announce)
+            announce("creating the disk")
             disk = _create_disk(system)
             disk.replace(image)
     return image
 
 
 @contextmanager
-def _lock_cache(cache: Path) -> Iterator[None]:
+def _lock_cache(cache: Path, announce: Callable[[str], None]) -> Iterator[None]:
     """Lock the cache, and remove incomplete images of processes that were killed."""
     directory = os.open(cache, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        fcntl.flock(directory, fcntl.LOCK_EX)
+        try:
+            fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            announce("waiting for another lab that is creating an image")
+            fcntl.flock(directory, fcntl.LOCK_EX)
         for incomplete in cache.glob(f"{_PREFIX}*"):
             shutil.rmtree(incomplete, ignore_errors=True)
         yield
@@ -136,7 +147,7 @@ def _lock_cache(cache: Path) -> Iterator[None]:
         os.close(directory)
 
 
-def _install_system(codename: str, system: Path) -> None:
+def _install_system(codename: str, system: Path, announce: Callable[[str], None]) -> None:
     boot_packages = ("grub-pc-bin", "linux-image-cloud-amd64")
     packages = (*PACKAGES, *boot_packages, "netplan.io", "systemd-resolved")
     grub = "/boot/core.img /usr/lib/grub/i386-pc/boot.img"
@@ -150,12 +161,34 @@ def _install_system(codename: str, system: Path) -> None:
     )
     settings = {"DEVICE": "/dev/vda1", "DATASOURCES": "NoCloud, None"}
     settings |= {"PATH": get_search_path(), "TMPDIR": str(system.parent)}
-    result = subprocess.run(
-        command, env=os.environ | settings, capture_output=True, text=True, check=False
-    )
-    if result.returncode:
-        output = "\n".join(result.stderr.splitlines()[-5:])
+    status, log = _run_mmdebstrap(command, os.environ | settings, announce)
+    if status:
+        output = "\n".join(log[-5:])
         raise ImagegenError(f"mmdebstrap cannot create an image of {codename}: {output}")
+
+
+def _run_mmdebstrap(
+    command: Sequence[str], environment: Mapping[str, str], announce: Callable[[str], None]
+) -> tuple[int, list[str]]:
+    """Run mmdebstrap, announce its steps, and return its exit status and the lines of its log."""
+    log = []
+    with subprocess.Popen(
+        command,
+        env=environment,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+        errors="replace",
+    ) as process:
+        try:
+            for line in process.stderr or ():
+                log.append(line.rstrip())
+                if step := _STEP.fullmatch(log[-1]):
+                    announce(step[1])
+        except BaseException:
+            process.terminate()
+            raise
+    return process.returncode, log
 
 
 def _create_disk(system: Path) -> Path:

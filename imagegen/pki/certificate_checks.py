@@ -10,6 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from imagegen.base.problems import Problem, Severity
+from imagegen.base.wording import format_count
 from imagegen.pki import pem
 from imagegen.pki.certificate_rules import (
     check_dates,
@@ -229,7 +230,7 @@ def find_differences(
     # Certificates have dates in whole seconds, so lifetimes can be compared exactly.
     lifetime = certificate.not_valid_after_utc - certificate.not_valid_before_utc
     if lifetime > timedelta(days=leaf.days) + BACKDATED:
-        yield f"is valid for {lifetime.days} days instead of {leaf.days}"
+        yield f"is valid for {format_count(lifetime.days, 'day')} instead of {leaf.days}"
     if (key_algorithm := pem.get_key_algorithm(key.public_key())) != algorithm:
         yield f"has an {key_algorithm} key instead of {algorithm}"
     if key.public_key() != certificate.public_key():

@@ -19,6 +19,7 @@ from cryptography.x509.oid import ExtensionOID, SignatureAlgorithmOID
 
 from imagegen.base.problems import Problem, create_warning
 from imagegen.base.timestamps import SOON
+from imagegen.base.wording import format_count
 from imagegen.etcd.variables import ReleaseRange
 from imagegen.pki.model import CLIENT_AUTH, SERVER_AUTH
 from imagegen.pki.pem import get_extension, get_key_algorithm
@@ -94,7 +95,8 @@ def check_dates(
     elif now < begin:
         yield make_error(f"is not valid before {begin:%Y-%m-%d %H:%M} UTC", "check the clock")
     elif end - now < SOON:
-        yield make_warning(f"expires on {end:%Y-%m-%d}, in {(end - now).days} days", renewal_hint)
+        days = format_count((end - now).days, "day")
+        yield make_warning(f"expires on {end:%Y-%m-%d}, in {days}", renewal_hint)
 
 
 def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:

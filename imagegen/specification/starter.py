@@ -9,6 +9,7 @@ from ipaddress import ip_network
 import yaml
 
 from imagegen.base.problems import ImagegenError
+from imagegen.base.wording import format_count
 from imagegen.base.yaml import format_yaml_scalar, load_untrusted_mapping
 from imagegen.specification.model import MOST_MEMBERS
 from imagegen.specification.read import parse_spec
@@ -36,7 +37,8 @@ def build_starter_spec(
     """
     addresses, lan, router = _plan_network(members, first_address, prefix, gateway)
     if macs and len(macs) != members:
-        message = f"--mac: {len(macs)} addresses for {members} members"
+        given = format_count(len(macs), "address", "addresses")
+        message = f"--mac: {given} for {format_count(members, 'member')}"
         raise ImagegenError(message, hint="give one for each member, in order")
     blocks = [
         f"  - name: {_quote(f'{cluster}-{index}')}\n    address: {_quote(str(address))}\n"
@@ -74,9 +76,9 @@ def _plan_network(
         first = parse_address(first_address)
         last = first + members - 1
     except ValueError:
+        fault = f"and the {members - 1} after it are not all valid addresses"
         raise ImagegenError(
-            f"--first-address: {first_address!r} and the {members - 1} after it are not all valid "
-            "addresses",
+            f"--first-address: {first_address!r} {fault if members > 1 else 'is not an address'}",
             hint="use an address such as 10.240.0.11",
         ) from None
     try:
@@ -90,7 +92,8 @@ def _plan_network(
         # The network also contains the gateway, and its first and last address are reserved.
         if lan.num_addresses >= members + 3:
             hint = f"use an address from {lan[2]} to {lan[-1 - members]}"
-        message = f"--first-address: {members} members from {first} on do not fit in {lan}"
+        fault = f"{members} members from {first} on do not" if members > 1 else f"{first} does not"
+        message = f"--first-address: {fault} fit in {lan}"
         raise ImagegenError(message, hint=hint)
     router = explicit_gateway or lan[1]
     if int(router) in used:
@@ -113,7 +116,7 @@ def _quote(text: str) -> str:
 
 
 _TEXT = """\
-# An etcd cluster for imagegen. All settings: docs/spec.md, or `imagegen schema`.
+# An etcd cluster for imagegen. All settings: `imagegen docs spec`.
 cluster: {cluster}
 
 # Each member needs a fixed address.{mac_comment}
@@ -122,16 +125,21 @@ members:
 network:
   prefix: {prefix}
   gateway: {gateway}
+  # The gateway or another DNS server, to find the package mirror.
   dns:
-    - {gateway}  # or another DNS server, to find the package mirror
+    - {gateway}
 
-# The operating system of the VMs. Members install its etcd package, unless `install` is set.
+# The operating system of the VMs. Members install its etcd package, unless
+# `install` is set. That package is often too old for Kubernetes: see
+# `imagegen docs kubernetes`.
 distribution: {distribution}
 {sections}"""
-_MAC_COMMENT = """ If a VM has several network interfaces, add the MAC
-# address of the one to use: `mac: "52:54:00:12:34:56"` (on the VM: ip -brief link)."""
+_MAC_COMMENT = """ If a VM has several network interfaces, add
+# the MAC address of the one to use: `mac: "52:54:00:12:34:56"`. On the VM,
+# `ip -brief link` lists them."""
 _NO_KEY = """
-# SSH keys of the image's default user, who can become root. Later maintenance needs one.
+# SSH keys of the image's default user, who can become root. Later maintenance
+# needs one.
 # ssh_authorized_keys:
 #   - ssh-ed25519 AAAA... you@example.org
 """

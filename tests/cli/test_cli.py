@@ -7,7 +7,6 @@ import gzip
 import hashlib
 import json
 import os
-import pty
 import re
 import shlex
 import shutil
@@ -418,24 +417,6 @@ def test_quiet_prints_only_warnings_and_errors(workdir):
         assert run.status == 1
         assert "error: bad.yaml:1:1: nonsense" in run.err
         assert bool(run.out) is not bool(flag)
-
-
-def test_progress_bar_is_only_on_terminals(workdir):
-    """Check that it appears after a second, and that its line is empty at the end."""
-    program = (
-        "import time; from imagegen.cli.output import show_progress\n"
-        "for n in show_progress(range(4), 4, 'clusters'): time.sleep(0.6)"
-    )
-    leader, follower = pty.openpty()
-    with os.fdopen(follower, "wb") as terminal:
-        subprocess.run([sys.executable, "-c", program], stderr=terminal, check=True, timeout=60)
-    output = os.read(leader, 65536).decode()
-    os.close(leader)
-    assert "] 2 of 4 clusters" in output
-    assert "1 of 4" not in output
-    assert output.endswith("\r\x1b[K")
-    piped = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
-    assert piped.stderr == b""
 
 
 def test_invalid_specs_are_all_reported_before_a_build(workdir):

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from imagegen.base.problems import Severity
 from imagegen.base.timestamps import SOON
+from imagegen.base.wording import format_count
 from imagegen.specification.draft import Draft, SettingProblem, create_warning
 from imagegen.specification.model import Import, PkiPlan, Renewal
 
@@ -36,13 +37,14 @@ def check_lifetimes(draft: Draft) -> Iterator[SettingProblem]:
     """Check that certificates do not outlast their CA, and leave time to renew them by hand."""
     plan = draft.get(PkiPlan, "pki") or PkiPlan()
     if plan.leaf_days > plan.ca_days:
-        message = f"certificates expire with their CA, after {plan.ca_days} days"
+        message = f"certificates expire with their CA, after {format_count(plan.ca_days, 'day')}"
         yield create_warning(("pki", "leaf_days"), message, "raise ca_days")
     renewal = draft.get(Renewal, "renewal")
     if plan.leaf_days < SOON.days and not (renewal and renewal.url):
         yield create_warning(
             ("pki", "leaf_days"),
-            f"certificates expire after {plan.leaf_days} days and are not renewed automatically",
+            f"certificates expire after {format_count(plan.leaf_days, 'day')} and are not "
+            "renewed automatically",
             f"use {SOON.days} or more, or schedule `imagegen certs renew`",
         )
 

@@ -10,7 +10,7 @@ from tests.specification.specs import PLAIN, Fault, assert_reported, find_proble
 FAULTS = {
     "short lifetime": Fault(
         PLAIN + "pki: {leaf_days: 1}\n",
-        ("pki.leaf_days: ", "1 days", "imagegen certs renew"),
+        ("pki.leaf_days: ", "1 day ", "imagegen certs renew"),
         Severity.WARNING,
     ),
     "layout shared without allow_shared_key": Fault(
