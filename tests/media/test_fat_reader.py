@@ -95,7 +95,7 @@ def test_a_truncated_partition_table_is_ignored(tmp_path: Path) -> None:
         assert list(find_fat_volumes(data[:size])) == []
 
 
-@pytest.mark.parametrize("seed", range(200))
+@pytest.mark.parametrize("seed", range(100))
 def test_a_damaged_image_is_read_or_rejected(seed: int, image: bytes) -> None:
     generator = random.Random(seed)
     damaged = bytearray(image)

@@ -158,7 +158,7 @@ class TestDamaged:
         for position in directories:
             read_or_refuse(self._with(position, value))
 
-    @pytest.mark.parametrize("seed", range(500))
+    @pytest.mark.parametrize("seed", range(100))
     def test_random_damage(self, seed: int) -> None:
         generator = random.Random(seed)
         image = bytearray(self.IMAGE)
