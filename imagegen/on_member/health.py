@@ -46,7 +46,8 @@ def probe(config: dict[str, Any]) -> tuple[str, str]:
     url = config.get("http_url") or config["client_url"]  # seeds of 0.1.0 have only client_url
     with closing(connect(url, create_client_tls(config["tls"], "client"))) as connection:
         return (
-            f"member {member_id} of cluster {cluster_id}, {len(members)} members",
+            f"this is member {member_id} of cluster {cluster_id}, which has {len(members)} "
+            + ("members" if len(members) > 1 else "member"),
             get_alarm(connection, config),
         )
 

@@ -36,7 +36,7 @@ class Progress:
         self.step, self.began = step, time.monotonic()
 
     def read(self) -> dict[str, Any]:
-        """Return the result so far, or an empty one if it is of an earlier instance-id."""
+        """Return the result so far, or an empty one if it belongs to an earlier instance-id."""
         try:
             result: dict[str, Any] = json.loads(self.path.read_text())
         except (FileNotFoundError, ValueError):
@@ -93,7 +93,7 @@ class Progress:
 
     def say(self, state: str, reason: str, hint: str = "") -> None:
         """Print a state with its reason and hint."""
-        line = f"{self.config['member']}: {state}: {self.step}: {reason}"
+        line = f"{self.config['member']}: {state}: {reason}"
         tell(f"{line} ({hint})" if hint else line, self.config["console"])
 
 

@@ -37,7 +37,7 @@ def run(config: dict[str, Any], progress: Progress) -> None:
         answer_until_data_returns(config, progress)
     if not progress.read():
         check_files(config, progress)
-    progress.report("waiting", "first boot started")
+    progress.report("waiting", "first boot has started")
     ignore_missing_seed(config)
     steps = {
         "address": wait_for_addresses,
@@ -65,7 +65,7 @@ def run(config: dict[str, Any], progress: Progress) -> None:
 
 
 def answer_until_data_returns(config: dict[str, Any], progress: Progress) -> None:
-    """Answer "no data" while refused, because other members may need this answer to start."""
+    """Keep answering "no data" after a refusal, because other members may need it to start."""
     port = PeerPort(config, refused=progress.read()["reason"])
     while not has_data(config):
         port.open()
@@ -96,7 +96,7 @@ def start(config: dict[str, Any], progress: Progress) -> None:
     # The file that allows etcd to start (the gate) is written last, in case of a power cut.
     os.sync()
     # Report this before etcd starts, because the start check then writes its own reports.
-    progress.report("starting", f"starting {service}")
+    progress.report("starting", f"{service} is starting")
     write_file(gate, "imagegen: etcd may start\n")
     # If etcd is already running, it was started without imagegen's settings.
     run_systemctl("restart" if is_running else "start", "--no-block", service)

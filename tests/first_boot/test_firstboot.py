@@ -186,7 +186,7 @@ def test_the_package_of_etcd_is_held(alone: Member) -> None:
     )
     alone.configure(install={**PACKAGES, "minimum_version": None, "hold": "etcd-server"})
     run_until(alone, "install")
-    assert "install: E: dpkg is locked" in alone.console
+    assert "installing: E: dpkg is locked" in alone.console
     assert [call for call in alone.calls if "apt-mark" in call] == ["apt-mark hold etcd-server"] * 2
 
 
@@ -1024,9 +1024,9 @@ def test_a_full_disk(alone: Member, firstboot: ModuleType, monkeypatch: pytest.M
     progress = firstboot.Progress(json.loads(alone.config_path.read_text()), "snapshot")
     for reason in ("no room", "no room", "no snapshot"):
         progress.report("waiting", reason)
-    assert [line.rpartition(": ")[2] for line in alone.console.splitlines()] == [
-        "no room",
-        "no snapshot",
+    assert alone.console.splitlines() == [
+        f"imagegen: {alone.name}: waiting: no room",
+        f"imagegen: {alone.name}: waiting: no snapshot",
     ]
 
 
@@ -1296,7 +1296,7 @@ def test_first_boot_of_a_cluster(lab: Lab) -> None:
     for member in lab.members:
         result = member.result
         assert result["state"] == "healthy"
-        assert f"of cluster {lab.cluster_id:x}, 3 members" in result["reason"]
+        assert f"of cluster {lab.cluster_id:x}, which has 3 members" in result["reason"]
         assert result["uptime_seconds"] > 0
         steps = {"address", "clock", "install", "data_disk", "keys", "hand_over", "start", "follow"}
         assert steps <= result["seconds"].keys()

@@ -56,8 +56,8 @@ def is_healthy(member: Member) -> bool:
 def test_without_the_json_gateway(member: Member) -> None:
     starts(member, "--enable-grpc-gateway=false")
     assert is_healthy(member)
-    ids = f"member {member.member_id:x} of cluster {member.lab.cluster_id:x}, 1 members"
-    assert member.result["reason"] == ids
+    ids = f"member {member.member_id:x} of cluster {member.lab.cluster_id:x}"
+    assert member.result["reason"] == f"this is {ids}, which has 1 member"
     assert "alarm" not in member.result
 
 
