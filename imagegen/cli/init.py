@@ -82,8 +82,8 @@ def init(
 ) -> None:
     """Write a commented cluster spec for you to edit.
 
-    Without options, it asks for the most important settings if it runs on a terminal. Your own
-    SSH key may then log in.
+    Without options, it asks for the most important settings if it runs on a terminal. It then adds
+    your own SSH key to the spec.
     """
     from imagegen.base.files import open_new_file
     from imagegen.output.client_files import CLIENT_NAMES

@@ -35,8 +35,8 @@ def restore(
 ) -> None:
     """Replace the data of the running machines with a snapshot.
 
-    The machines form a new cluster with new IDs and the same certificates; it needs no quorum of
-    the old one. Writes after the snapshot are not in it. Each machine keeps its old data until you
+    The machines form a new cluster with new IDs and the same certificates; the old cluster does not
+    need a quorum. Writes after the snapshot are lost. Each machine keeps its old data until you
     delete it. If this command is interrupted, run it again.
     """
     from imagegen.day2.restore import prepare_restore

@@ -199,10 +199,10 @@ def check_lab_requirements(spec: Spec, lab_options: LabOptions, directory: Path)
 def start_lab(
     loaded: LoadedSpec, options: Options, lab_options: LabOptions, directory: Path
 ) -> Iterator[Lab]:
-    """Start a lab and its machines. It keeps running after the ``with`` block without an error.
+    """Start a lab and its machines. The lab keeps running if the ``with`` block succeeds.
 
-    It is also removed if this process is killed. Its machines get exactly the seeds that a build
-    with these ``options`` writes for target nocloud-iso.
+    It is removed after an error, or if this process is killed. Its machines get exactly the seeds
+    that a build with these ``options`` writes for target nocloud-iso.
     """
     check_lab_requirements(loaded.spec, lab_options, directory)
     qemu = virtualization.build_qemu_command(lab_options.architecture)

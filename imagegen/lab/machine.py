@@ -75,8 +75,8 @@ class VirtualMachine:
     def power_on(self, *, at: datetime | None = None) -> None:
         """Start the machine without waiting until it has booted.
 
-        ``at`` sets its clock. Its disks are then restored at power-off, because a system does not
-        set its clock back to before the last time that it saved (systemd-timesyncd.service(8)).
+        ``at`` sets its clock. Its disks are then restored at power-off, because systemd never sets
+        the clock earlier than the time that it last saved (systemd-timesyncd.service(8)).
         """
         clock_options = ("-snapshot", "-rtc", f"base={at:%Y-%m-%dT%H:%M:%S}") if at else ()
         # QEMU runs in this directory, because paths of sockets must be short.

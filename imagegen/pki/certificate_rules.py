@@ -131,7 +131,7 @@ def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:
 
 
 def check_release_support(certificate: x509.Certificate, spec: Spec) -> Iterator[Problem]:
-    """Report what the spec's etcd release cannot parse, because of the Go that built it.
+    """Report what the spec's etcd release cannot parse because of its Go version.
 
     The etcd 3.4 of Debian and Ubuntu is built with Go 1.22 or older, their 3.5 with 1.24 or newer.
     All are built without module mode, so GODEBUG keeps the defaults of older Go versions.
