@@ -1,0 +1,87 @@
+"""Follow docs/backups.md as typed, with members that run systemd, restic and an S3 server.
+
+Only the address of the repository differs from the page.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import require_program
+from tests.docs.pages import list_blocks, read, split_sections
+
+from .booted import Packaged, booted, offer, package
+from .lab import Lab
+from .recovery import format_spec
+from .sshd import Ssh
+from .typist import Typist
+
+pytestmark = pytest.mark.etcd
+
+SERVER = "192.0.2.1:7070"
+PAGE = read(Path("docs/backups.md")).replace("https://s3.example.org", f"http://{SERVER}")
+PROGRAMS = {"restic": "restic-0.18"} | {
+    name: f"{name}-3.5.36" for name in ("etcd", "etcdctl", "etcdutl")
+}
+
+
+@contextmanager
+def run_cluster_and_server(folder: Path) -> Iterator[Lab]:
+    """Form a cluster without backups, and start an S3 server whose key is in restic.env."""
+    for name in ("served", "buckets", "metadata"):
+        (folder / name).mkdir()
+    programs = Path(require_program("restic-0.14")).resolve().parents[2]
+    [restic] = programs.glob("packages/restic_*.deb")
+    offer(folder / "served", package("3.4"), package("3.4", "etcd-client"), restic)
+    (folder / "restic.env").write_text("AWS_ACCESS_KEY_ID=etcd\nAWS_SECRET_ACCESS_KEY=secret\n")
+    server = (
+        *("env", "ROOT_ACCESS_KEY=etcd", "ROOT_SECRET_KEY=secret"),
+        *(require_program("versitygw"), f"--port={SERVER}"),
+        *("posix", f"--sidecar={folder}/metadata", f"{folder}/buckets"),
+    )
+    spec = format_spec(prefix="192.0.2.1") + "distribution: debian-12\n"
+    with (
+        booted(spec, "3.4", folder, folder / "served", Packaged) as lab,
+        lab.operator.while_running(*server),
+    ):
+        Ssh(lab, folder / "ssh")
+        yield lab
+
+
+def test_the_page(tmp_path: Path) -> None:
+    sections = split_sections(PAGE)
+    repository = tmp_path / "buckets/etcd-backups"
+    with run_cluster_and_server(tmp_path) as lab:
+        typist = Typist(lab, tmp_path, PROGRAMS)
+        lab.etcdctl("put", "/app/setting", "kept")
+
+        assert "saved a backup" in typist.follow(sections.pop("Set up"))
+        typist.follow(sections.pop("Save one snapshot"))
+        assert b"/app/setting" in (tmp_path / "snapshot.db").read_bytes()
+        assert "yes, 1 key" in typist.follow(sections.pop("Restore"))
+        assert b"/app/setting" in (tmp_path / "demo.db").read_bytes()
+
+        lab.etcdctl("del", "/app/setting")
+        typist.follow(sections.pop("Get one key back"))
+        assert lab.etcdctl("get", "/app/setting", "--print-value-only") == "kept"
+
+        damaged, lost = sections.pop("A damaged or lost repository").split("With the reason `gone`")
+        max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size).unlink()
+        assert "saved a backup" in typist.follow(damaged)
+        typist.type("imagegen backup restore cluster.yaml repaired.db")
+        assert b"/app/setting" in (tmp_path / "repaired.db").read_bytes()
+        shutil.rmtree(repository)
+        shutil.rmtree(tmp_path / "metadata/etcd-backups")
+        assert "saved a backup" in typist.follow(lost)
+        typist.type("imagegen backup restore cluster.yaml new.db")
+        assert b"/app/setting" in (tmp_path / "new.db").read_bytes()
+
+        # Debian 12's etcd is too old for `authentication`, so this checks only the spec.
+        typist.follow(sections.pop("With authentication"))
+        typist.type("imagegen check cluster.yaml")
+    assert not [heading for heading, text in sections.items() if any(list_blocks(text))]
