@@ -1,5 +1,5 @@
-# Three members with your own certificates, created here with cfssl:
-#   examples/cfssl/make-certificates.sh examples/certificates
+# Three members with your own certificates, created with cfssl. In the directory of this file:
+#   sh cfssl/make-certificates.sh certificates
 # Before a build, imagegen checks their names, usages, chain, keys and dates.
 # It does not sign any certificates for this cluster and does not need the CA key.
 cluster: brought

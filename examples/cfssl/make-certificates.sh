@@ -1,5 +1,5 @@
 #!/bin/sh
-# Create the certificates for examples/own-certificates.yaml in DIR, with cfssl.
+# Create the certificates for ../own-certificates.yaml in DIR, with cfssl.
 # Unlike in the lab, each member has its own key, and a certificate with its address and
 # localhost. All members have the same common name, which clients do not have, so that etcd can
 # distinguish members from clients on the peer port.

@@ -106,7 +106,7 @@ def list_contents() -> list[tuple[str, str]]:
 
 
 def load_page(name: str) -> Page:
-    """Read a page. Its name may also be given as in a checkout, such as docs/recovery.md."""
+    """Read a page, given by its name or by its path in a checkout."""
     known_name = name.lower().removeprefix("docs/").removesuffix(".md")
     if known_name not in find_pages():
         similar = get_close_matches(known_name, [*find_pages(), *find_examples()], n=1, cutoff=0.7)

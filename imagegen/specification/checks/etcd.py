@@ -106,7 +106,7 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
             ("authentication",),
             f"etcd {version} has known authentication bypasses",
             f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older ones: install a release, as "
-            "docs/etcd-versions.md describes",
+            "`imagegen docs etcd-versions use-a-release` describes",
         )
     plan = draft.get(BackupPlan, "backup")
     clients = [client for _, client in draft.iterate(Client, "clients", int)]
