@@ -82,11 +82,18 @@ Members = Annotated[
 ExportDirectory = Annotated[
     Path, typer.Argument(metavar="DIR", help="Directory to write the files to.")
 ]
+# Typer must not check these two directories: the commands report who owns them, and the remedy.
 Pki = Annotated[
-    Path, typer.Option("--pki", help="Directory with each cluster's store of CAs and keys.")
+    Path,
+    typer.Option(
+        "--pki", help="Directory with each cluster's store of CAs and keys.", readable=False
+    ),
 ]
 Output = Annotated[
-    Path, typer.Option("-o", "--output", help="Directory for the build output of all clusters.")
+    Path,
+    typer.Option(
+        "-o", "--output", help="Directory for the build output of all clusters.", readable=False
+    ),
 ]
 ScriptsDirectory = Annotated[
     Path | None,
