@@ -183,7 +183,7 @@ if [ "$(wc -c <"$block")" -gt 524288 ]; then
   echo "keys.iso is too large: this script can write only 512 KiB" >&2
   exit 1
 fi
-truncate --size 524288 "$block"
+dd if=/dev/null of="$block" bs=524288 seek=1 2>/dev/null # pad it with zeros
 snapshot=$(aws ebs start-snapshot --volume-size 1 --description INSTANCE \\
   --query SnapshotId --output text)
 aws ebs put-snapshot-block --snapshot-id "$snapshot" --block-index 0 --data-length 524288 \\

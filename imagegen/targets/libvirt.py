@@ -36,7 +36,7 @@ has() { virsh --quiet vol-info --pool "$pool" "$1" >/dev/null 2>&1; }
 
 upload() { # FILE VOLUME FORMAT
   local size
-  size=$(stat -L -c %s -- "$1")
+  size=$(($(wc -c <"$1")))
   virsh --quiet vol-create-as "$pool" "$2" "${size}B" --format "$3"
   if ! virsh --quiet vol-upload --pool "$pool" "$2" "$1"; then
     virsh --quiet vol-delete --pool "$pool" "$2"
@@ -65,7 +65,7 @@ if ! virsh --quiet pool-info "$pool" >/dev/null; then
 fi
 if ! has "$root"; then
   : "${IMAGE:?set it to a cloud image in qcow2 format}"
-  if [ "$(head -c 3 -- "$IMAGE" | tr -d '\0')" != QFI ]; then
+  if [ "$(head -c 3 -- "$IMAGE" | LC_ALL=C tr -d '\0')" != QFI ]; then
     echo "$IMAGE is not in qcow2 format: convert it with qemu-img convert -O qcow2" >&2
     exit 1
   fi

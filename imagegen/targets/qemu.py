@@ -43,13 +43,24 @@ umask 077
 mkdir -p -- "$disks"
 disk=$disks/root.qcow2
 if [ ! -e "$disk" ]; then
-  image=$(realpath -e -- "${IMAGE:?set it to a cloud image, qcow2 or raw}")
+  if [ ! -e "${IMAGE:?set it to a cloud image, qcow2 or raw}" ]; then
+    echo "$name: IMAGE does not exist: $IMAGE" >&2
+    exit 1
+  fi
+  # The disk refers to the image itself, because a link to it could change later.
+  image=$IMAGE
+  while [ -L "$image" ]; do
+    link=$(readlink -- "$image")
+    [[ $link == /* ]] || link=$(dirname -- "$image")/$link
+    image=$link
+  done
+  image=$(CDPATH='' cd -P -- "$(dirname -- "$image")" && pwd)/${image##*/}
   if [ "$split" = yes ] && [ ! -e "$keys" ]; then
     echo "$name: $keys is missing: the member cannot start etcd without its keys" >&2
     exit 1
   fi
   format=raw
-  if [ "$(head -c 3 -- "$image" | tr -d '\0')" = QFI ]; then
+  if [ "$(head -c 3 -- "$image" | LC_ALL=C tr -d '\0')" = QFI ]; then
     format=qcow2
   fi
   qemu-img create -q -f qcow2 -F "$format" -b "$image" "$disk.new"

@@ -84,14 +84,14 @@ fi
 
 # When the member has its keys, remove this ISO: govc device.cdrom.eject, then govc datastore.rm.
 if [ "$split" = yes ]; then
-  datastore=(${DATASTORE:+-ds "$DATASTORE"})
   folder=${FOLDER:-imagegen}
-  govc datastore.mkdir "${datastore[@]}" -p "$folder"
-  govc datastore.upload "${datastore[@]}" "$here/../keys.iso" "$folder/$prefix.keys.iso"
+  govc datastore.mkdir ${DATASTORE:+-ds "$DATASTORE"} -p "$folder"
+  govc datastore.upload ${DATASTORE:+-ds "$DATASTORE"} "$here/../keys.iso" \
+    "$folder/$prefix.keys.iso"
   drives=$(govc device.info -vm "$VM" 'cdrom-*' 2>/dev/null || true)
   if [[ $drives != *"$folder/$prefix.keys.iso"* ]]; then
     drive=$(govc device.cdrom.add -vm "$VM" ${CONTROLLER:+-controller "$CONTROLLER"})
-    govc device.cdrom.insert -vm "$VM" "${datastore[@]}" -device "$drive" \
+    govc device.cdrom.insert -vm "$VM" ${DATASTORE:+-ds "$DATASTORE"} -device "$drive" \
       "$folder/$prefix.keys.iso"
   fi
 fi
