@@ -5,12 +5,23 @@ import sys
 
 def main() -> None:
     """Run the command line, as the ``imagegen`` program does."""
+    if not _is_unix():
+        sys.exit("error: imagegen does not run on Windows; use it in WSL (wsl --install)")
     try:
         from imagegen.cli.entry import main as run
 
         run()
     except KeyboardInterrupt:
         sys.exit(130)
+
+
+def _is_unix() -> bool:
+    """Tell whether this system has the locks, modes and links that protect a store."""
+    try:
+        import fcntl  # noqa: F401
+    except ImportError:
+        return False
+    return sys.platform != "win32"
 
 
 if __name__ == "__main__":
