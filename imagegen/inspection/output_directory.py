@@ -13,6 +13,7 @@ from typing import Any
 
 from cryptography.x509 import Certificate
 
+from imagegen.base.files import has_modes
 from imagegen.base.parallel import map_parallel
 from imagegen.base.problems import ImagegenError, Problem, Severity, create_warning
 from imagegen.documents import guest
@@ -150,6 +151,11 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
 
 
 def _check_modes(directory: Path) -> Iterator[Problem]:
+    if directory.stat().st_mode & 0o077 and not has_modes(directory):
+        message = "is on a file system without modes: other users may be able to read keys"
+        hint = "build to another disk with --output, and copy only the seeds that you need"
+        yield make_error(directory, message, hint)
+        return
     for path in [directory, *sorted(directory.rglob("*"))]:
         mode = stat.S_IMODE(path.lstat().st_mode)
         if path.is_symlink():

@@ -20,12 +20,15 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 
 from imagegen.base import files
-from imagegen.base.problems import Problem, ProblemsError, explain_os_errors
+from imagegen.base.ownership import copy_owner, explain_access_errors
+from imagegen.base.problems import Problem, ProblemsError
 from imagegen.base.values import frozen
 from imagegen.documents.output_names import MANIFEST
 
+PUBLIC_DIRECTORY = 0o755
+
 _explain_errors = partial(
-    explain_os_errors,
+    explain_access_errors,
     action="cannot write",
     hint="check free space and permissions of --output. Existing files were kept",
 )
@@ -52,13 +55,15 @@ class FileChanges:
     added: tuple[str, ...] = ()
     changed: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
+    #: Files and directories of which only the mode differs. These files are also in ``changed``.
+    modes: tuple[str, ...] = ()
 
     def __bool__(self) -> bool:
-        return bool(self.added or self.changed or self.removed)
+        return bool(self.added or self.changed or self.removed or self.modes)
 
 
 def compare_files(
-    artifacts: Iterable[Artifact], directory: Path, obsolete: Iterable[str] = ()
+    artifacts: Sequence[Artifact], directory: Path, obsolete: Iterable[str] = ()
 ) -> FileChanges:
     """Compare the content and modes of ``artifacts`` with the files in ``directory``.
 
@@ -68,7 +73,7 @@ def compare_files(
     added, changed = [], []
     for artifact in artifacts:
         path = directory / artifact.path
-        with _explain_errors(path):
+        with _explain_errors(directory):
             try:
                 content = path.read_bytes()
             except FileNotFoundError:
@@ -76,12 +81,50 @@ def compare_files(
                 continue
             if files.is_truncated(content, artifact.data):
                 added.append(str(artifact.path))
-            elif content != artifact.data or path.stat().st_mode & 0o777 != artifact.mode:
+            elif content != artifact.data:
                 changed.append(str(artifact.path))
     removed = [name for name in obsolete if (directory / name).exists()]
+    with _explain_errors(directory):
+        modes = _find_wrong_modes(artifacts, directory).keys() - {*added, *changed, *removed}
+    changed += modes & {str(artifact.path) for artifact in artifacts}
     return FileChanges(
-        added=tuple(sorted(added)), changed=tuple(sorted(changed)), removed=tuple(sorted(removed))
+        added=tuple(sorted(added)),
+        changed=tuple(sorted(changed)),
+        removed=tuple(sorted(removed)),
+        modes=tuple(sorted(modes)),
     )
+
+
+def _find_wrong_modes(artifacts: Sequence[Artifact], directory: Path) -> dict[str, int]:
+    """Return the right mode of each existing file and directory that has another one."""
+    if not directory.is_dir():
+        return {}
+    modes = {}
+    # Only a build has its directory to itself. Scripts can be written to any directory.
+    if any(artifact.path.name == MANIFEST for artifact in artifacts):
+        modes = _list_folder_modes(artifacts, directory)
+    modes |= {str(artifact.path): artifact.mode for artifact in artifacts}
+    wrong = {name: mode for name, mode in modes.items() if _has_other_mode(directory / name, mode)}
+    return wrong if wrong and files.has_modes(directory) else {}
+
+
+def _list_folder_modes(artifacts: Sequence[Artifact], directory: Path) -> dict[str, int]:
+    """Return the modes of a build's folders.
+
+    If other users can enter the directory, it is a copy that has lost its modes. Then also return
+    private modes for the files of other commands, such as scripts with keys.
+    """
+    modes = {}
+    if directory.stat().st_mode & 0o077:
+        paths = (path for path in directory.rglob("*") if not path.is_symlink())
+        modes = {str(path.relative_to(directory)): path.stat().st_mode & 0o700 for path in paths}
+    folders = {folder for artifact in artifacts for folder in artifact.path.parents}
+    modes |= dict.fromkeys(map(str, folders), files.PRIVATE_DIRECTORY)
+    return modes | {str(a.path.parent): PUBLIC_DIRECTORY for a in artifacts if a.is_public}
+
+
+def _has_other_mode(path: Path, mode: int) -> bool:
+    return path.exists() and path.stat().st_mode & 0o777 != mode
 
 
 def check_changes(
@@ -90,8 +133,9 @@ def check_changes(
     """Return what :func:`write_artifacts` would change. Nothing is written."""
     changes = compare_files(artifacts, directory, obsolete)
     # The manifest lists all files, so it also changes if files are only added.
-    if ({*changes.changed} - {MANIFEST} or changes.removed) and not force:
-        reasons = dict.fromkeys(changes.changed, "exists with different content")
+    different = [name for name in changes.changed if name not in changes.modes]
+    if ({*different} - {MANIFEST} or changes.removed) and not force:
+        reasons = dict.fromkeys(different, "exists with different content")
         reasons |= dict.fromkeys(changes.removed, "is no longer part of this build")
         *problems, last = (
             Problem(where=str(directory / path), what=reason) for path, reason in reasons.items()
@@ -111,9 +155,9 @@ def write_artifacts(
 ) -> FileChanges:
     """Write one cluster's artifacts to its directory in ``root``, and return what changed.
 
-    Files with identical content are not written. With ``force``, ``obsolete`` files of an earlier
-    build are removed, and the directories that are then empty. Existing files are kept if the file
-    system reports an error.
+    Files with identical content are not written; only their modes are corrected. With
+    ``force``, ``obsolete`` files of an earlier build are removed, and the directories that are then
+    empty. Existing files are kept if the file system reports an error.
     """
     artifacts = sorted(
         artifacts, key=lambda artifact: (artifact.path.name == MANIFEST, artifact.path)
@@ -126,19 +170,25 @@ def write_artifacts(
             changes = check_changes(artifacts, directory, obsolete, force=force)
             if not changes:
                 return changes
-            different = {*changes.added, *changes.changed}
+            for name, mode in _find_wrong_modes(artifacts, directory).items():
+                if name in changes.modes:
+                    (directory / name).chmod(mode)
+            different = {*changes.added, *changes.changed} - {*changes.modes}
             artifacts = [artifact for artifact in artifacts if str(artifact.path) in different]
             for artifact in artifacts:
                 path = staging / artifact.path
                 _make_folder(path.parent, artifact)
                 files.write_new_file(path, artifact.data, mode=artifact.mode, durable=False)
             if not directory.is_dir():
+                _keep_owner(staging, directory)
                 staging.rename(directory)
                 return changes
             for artifact in artifacts:
                 final = directory / artifact.path
+                new_folders = [folder for folder in final.parents if not folder.exists()]
                 _make_folder(final.parent, artifact)
                 (staging / artifact.path).replace(final)
+                _keep_owner(min([final, *new_folders]), directory)
             for name in changes.removed:
                 (directory / name).unlink(missing_ok=True)
                 with suppress(OSError):  # the directories up to one that is not empty are removed
@@ -150,7 +200,18 @@ def _make_folder(folder: Path, artifact: Artifact) -> None:
     """Create the folder of an artifact. The cluster's directory around it stays private."""
     files.make_private_directory(folder)
     if artifact.is_public:
-        folder.chmod(0o755)
+        with suppress(PermissionError):  # some file systems do not have modes
+            folder.chmod(PUBLIC_DIRECTORY)
+
+
+def _keep_owner(path: Path, directory: Path) -> None:
+    """Give what root has added to a build to the owner of that build, who could not read it."""
+    if os.geteuid() == 0:
+        for build in (directory, directory.parent):
+            if (build / MANIFEST).exists():
+                with suppress(PermissionError):  # a network share assigns the owner itself
+                    copy_owner(build, path)
+                return
 
 
 def check_output_space(directory: Path, size: int) -> None:

@@ -20,6 +20,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Any
 
+from imagegen.base.ownership import explain_access_errors
 from imagegen.base.problems import ImagegenError
 from imagegen.cluster.identity import is_instance_id_of
 from imagegen.documents.output_names import CLIENT, MANIFEST, MEMBERS
@@ -45,7 +46,8 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
         message = f"overlaps with the store {store.path}; the output needs a directory of its own"
         raise ImagegenError(message, where=str(directory), hint="choose another --output or --pki")
     # Read the output before the store: a simultaneous build saves them in the opposite order.
-    built = any((directory / name).exists() for name in (MANIFEST, MEMBERS, CLIENT))
+    with explain_access_errors(directory, "cannot read", "check the permissions of --output"):
+        built = any((directory / name).exists() for name in (MANIFEST, MEMBERS, CLIENT))
     if not store.is_empty:
         return
     if not options.new_cluster:

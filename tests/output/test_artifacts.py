@@ -89,14 +89,42 @@ def test_a_build_of_one_member_keeps_the_others(tmp_path):
     assert (tmp_path / "c/members/b/user-data").exists()
 
 
-def test_a_changed_mode_counts_as_different(tmp_path):
-    """A key that other users can read is reported as a change."""
+def test_a_changed_mode_is_reported_and_corrected(tmp_path):
+    """Nothing is lost by this, so it does not need force."""
     write_artifacts(FIRST, tmp_path, "c")
     (tmp_path / "c/members/a/user-data").chmod(0o644)
-    with pytest.raises(ImagegenError):
-        write_artifacts(FIRST, tmp_path, "c")
-    write_artifacts(FIRST, tmp_path, "c", force=True)
+    (tmp_path / "c/members").chmod(0o755)
+    changes = write_artifacts(FIRST, tmp_path, "c")
+    assert changes.changed == ("members/a/user-data",)
+    assert changes.modes == ("members", "members/a/user-data")
     assert stat.S_IMODE((tmp_path / "c/members/a/user-data").stat().st_mode) == 0o600
+    assert stat.S_IMODE((tmp_path / "c/members").stat().st_mode) == 0o700
+    assert not write_artifacts(FIRST, tmp_path, "c")
+
+
+def test_only_files_with_other_content_need_force(tmp_path):
+    write_artifacts(FIRST, tmp_path, "c")
+    (tmp_path / "c/members/a/user-data").chmod(0o644)
+    (tmp_path / "c/members/b/user-data").write_text("edited")
+    with pytest.raises(ImagegenError) as caught:
+        write_artifacts(FIRST, tmp_path, "c")
+    assert [Path(problem.where).parent.name for problem in caught.value.problems] == ["b"]
+
+
+def test_a_directory_for_scripts_keeps_its_mode(tmp_path):
+    """It can be any directory of the user."""
+    (tmp_path / "mine").mkdir()
+    (tmp_path / "mine").chmod(0o755)
+    write_artifacts([make_artifact("a/run.sh")], tmp_path, "mine")
+    assert stat.S_IMODE((tmp_path / "mine").stat().st_mode) == 0o755
+
+
+def test_modes_are_ignored_on_a_file_system_without_them(tmp_path, monkeypatch):
+    """exFAT shows the same mode for every file."""
+    fchmod = os.fchmod
+    monkeypatch.setattr(os, "fchmod", lambda descriptor, _: fchmod(descriptor, 0o755))
+    write_artifacts(FIRST, tmp_path, "c")
+    assert not write_artifacts(FIRST, tmp_path, "c")
 
 
 def test_files_of_an_interrupted_run_are_removed(tmp_path):
