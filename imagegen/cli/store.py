@@ -86,33 +86,59 @@ def use(
     print(f"Then rebuild the seeds: {format_command('build', spec, '--force', pki=pki)}")
 
 
-def backup(file: FileArgument, pki: parameters.Pki = PKI) -> None:
-    """Back up the stores of all clusters to one file, and verify it.
+def backup(
+    file: FileArgument,
+    pki: parameters.Pki = PKI,
+    spec: Annotated[
+        list[Path] | None,
+        typer.Option(
+            metavar="FILE",
+            help="Include this spec; repeatable. Default: search for each cluster's spec in and "
+            "below the current directory, and beside the directory of the stores.",
+        ),
+    ] = None,
+) -> None:
+    """Back up the stores and specs of all clusters to one file, and verify it.
 
-    The file contains private keys, including those of the CAs. You can also unpack it with
-    `tar xzf`.
+    The file also has the files that the specs name, such as imported certificates. It contains
+    private keys, including those of the CAs. You can also unpack it with `tar xzf`.
     """
     from imagegen.store.backup import write_backup
 
-    result = write_backup(pki, file)
+    result = write_backup(pki, file, directory=Path(), specs=spec or ())
     print_problems(result.warnings)
     print(f"wrote {file}: {result.size:,} bytes, SHA-256 {result.sha256}")
     print(f"clusters: {', '.join(result.clusters)}")
+    if result.spec_files:
+        print(f"specs and their files: {', '.join(map(str, result.spec_files))}")
     print("The file contains private keys: protect it as you protect the store.")
 
 
-def restore(file: FileArgument, pki: parameters.Pki = PKI) -> None:
-    """Restore missing stores from a backup. Existing stores are not changed.
+def restore(
+    file: FileArgument,
+    pki: parameters.Pki = PKI,
+    directory: Annotated[
+        Path, typer.Option(help="Directory for the specs and the files that they name.")
+    ] = Path(),
+) -> None:
+    """Restore missing stores and specs from a backup. Existing stores and files are not changed.
 
-    Exit status 1 means that an existing store differs from the backup.
+    If a spec or one of its files differs from the backup, the backup's version is written beside
+    it. Exit status 1 means that an existing store differs from the backup.
     """
     from imagegen.store.backup import restore_backup
 
-    result = restore_backup(file, pki)
-    for cluster in result.restored:
-        print(f"{pki / cluster}: restored")
-    for cluster in result.unchanged:
-        print(f"{pki / cluster}: already there, identical to the backup")
-    print_problems(result.problems)
+    result = restore_backup(file, pki, directory=directory)
+    spec_files = result.spec_files
+    for path in (*(pki / cluster for cluster in result.restored), *spec_files.written):
+        print(f"{path}: restored")
+    for path in (*(pki / cluster for cluster in result.unchanged), *spec_files.unchanged):
+        print(f"{path}: already there, identical to the backup")
+    if result.restored and not spec_files.written and not spec_files.unchanged:
+        print(
+            "This backup does not contain a spec. Use the spec that built the cluster: a new one "
+            "from `imagegen init` lacks its clients and settings."
+        )
+    print_problems((*spec_files.warnings, *result.problems))
     if result.problems:
         raise typer.Exit(1)

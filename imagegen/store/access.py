@@ -50,11 +50,11 @@ def open_lock(store: Path, *, read_only: bool) -> int | None:
     return lock
 
 
-def check_readable(folder: Path) -> None:
-    """Check that this user can read a directory, because ``Path.glob`` silently skips it otherwise.
+def check_readable(path: Path) -> None:
+    """Check that this user can read a file or directory, if it exists.
 
     Raises:
-        PermissionError: the directory cannot be read.
+        PermissionError: the path cannot be read.
     """
-    if folder.is_dir() and not os.access(folder, os.R_OK | os.X_OK):
-        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(folder))
+    if path.exists() and not os.access(path, os.R_OK | (os.X_OK if path.is_dir() else 0)):
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))

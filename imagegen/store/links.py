@@ -48,6 +48,13 @@ class Layout:
     #: Files and directories in the place of links, with contents that no generation has.
     conflicts: tuple[Path, ...] = ()
 
+    def list_folders(self) -> dict[int, Path]:
+        """Return the directory of each generation, as it will be when the links are restored."""
+        folders = list_generations(self.store)
+        if self.number:
+            folders.setdefault(self.number, self.folder)
+        return folders
+
     def check_conflicts(self) -> None:
         """Raise an error if restoring the links would delete something that exists only once."""
         if not self.conflicts:

@@ -139,7 +139,7 @@ class Store:
         with explain_store_errors(self.path):
             generations = links.list_generations(self.path)
             for folder in generations.values():
-                check_readable(folder)
+                check_readable(folder)  # Path.glob would silently skip it
             return generations
 
     @property
@@ -158,9 +158,10 @@ class Store:
 
         A new cluster of the same name has a new store ID.
         """
-        for folder in (self.path / CURRENT, *reversed(self.list_generations().values())):
-            with suppress(ImagegenError):
-                yield generation.read_record(folder / RECORD, self.cluster).store_id
+        with explain_store_errors(self.path):
+            for folder in reversed(links.read_layout(self.path).list_folders().values()):
+                with suppress(ImagegenError):
+                    yield generation.read_record(folder / RECORD, self.cluster).store_id
 
     def load(self) -> StoreContents | None:
         """Return the contents of the store, or None if it is empty."""

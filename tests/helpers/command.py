@@ -29,15 +29,22 @@ class Run:
     """The exit status and output of one command.
 
     It runs in a fork of the test process, which has already imported imagegen. Starting Python
-    for each command would take most of the tests' time.
+    for each command would take most of the tests' time. Root can pass the ID of another ``user``.
     """
 
-    def __init__(self, *arguments: object, cwd: Path, env: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        *arguments: object,
+        cwd: Path,
+        env: Mapping[str, str] | None = None,
+        user: int | None = None,
+    ) -> None:
         _prepare_forks()
         with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
             child = os.fork()
             if not child:
-                _become_command([*map(str, arguments)], cwd, env or {}, out.fileno(), err.fileno())
+                words = [*map(str, arguments)]
+                _become_command(words, cwd, env or {}, out.fileno(), err.fileno(), user)
             _, status = os.waitpid(child, 0)
             self.status = os.waitstatus_to_exitcode(status)
             out.seek(0)
@@ -63,7 +70,7 @@ def _prepare_forks() -> None:
 
 
 def _become_command(
-    arguments: list[str], cwd: Path, env: Mapping[str, str], out: int, err: int
+    arguments: list[str], cwd: Path, env: Mapping[str, str], out: int, err: int, user: int | None
 ) -> None:
     """Run imagegen in this process, and exit with its status."""
     status = 1
@@ -76,6 +83,10 @@ def _become_command(
         sys.stdout = open(1, "w", closefd=False)  # noqa: SIM115
         sys.stderr = open(2, "w", closefd=False, errors="backslashreplace")  # noqa: SIM115
         os.chdir(cwd)
+        if user is not None and user != os.geteuid():
+            os.setgroups([])
+            os.setgid(user)
+            os.setuid(user)
         os.environ.update(env)
         sys.argv = ["imagegen", *arguments]
         from imagegen.cli.entry import main

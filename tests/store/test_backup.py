@@ -141,6 +141,24 @@ def test_backup_is_not_overwritten_or_incomplete(root, tmp_path):
         write_backup(tmp_path / "nowhere", tmp_path / "new.tgz")
 
 
+def test_a_missing_directory_is_named_as_the_cause(root, tmp_path):
+    file = tmp_path / "no such/b.tgz"
+    with pytest.raises(ImagegenError, match="does not exist") as caught:
+        write_backup(root, file)
+    subprocess.run(caught.value.problems[0].hint.partition(": ")[2], shell=True, check=True)
+    assert write_backup(root, file).clusters == ("c", "d")
+
+
+def test_restore_keeps_files_in_the_directory_of_a_lost_store(root, tmp_path):
+    write_backup(root, tmp_path / "b.tgz")
+    shutil.rmtree(root / "d")
+    (root / "d").mkdir()
+    (root / "d/ca-key.pem").write_text("the only copy")
+    [problem] = restore_backup(tmp_path / "b.tgz", root).problems
+    assert problem.where == str(root / "d")
+    assert (root / "d/ca-key.pem").read_text() == "the only copy"
+
+
 def test_damaged_backup_restores_nothing(root, tmp_path):
     """Any truncated or changed part is detected, including the checksum at the end."""
     file = tmp_path / "backup.tgz"
@@ -173,6 +191,11 @@ def make_entry(name: str, **changes: object) -> tarfile.TarInfo:
         make_entry("c/generations/1/../../../outside"),
         make_entry("c/generations/1/.hidden"),
         make_entry("c/outside"),
+        make_entry("_specs/../outside"),
+        make_entry("_specs/a/../../../outside"),
+        make_entry("_specs//outside"),
+        make_entry("../current", type=tarfile.SYMTYPE, linkname="generations/1"),
+        make_entry("../../outside/current", type=tarfile.SYMTYPE, linkname="generations/1"),
         make_entry("c/current", type=tarfile.SYMTYPE, linkname="/etc"),
         make_entry("c/current", type=tarfile.SYMTYPE, linkname="generations/../../.."),
         make_entry("c/generations/1/a.pem", type=tarfile.LNKTYPE, linkname="/etc/shadow"),

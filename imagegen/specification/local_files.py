@@ -1,0 +1,29 @@
+"""List the files on the operator's machine that a spec names."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import fields, is_dataclass
+
+from imagegen.specification.model import Spec
+
+
+def list_local_files(spec: Spec) -> list[str]:
+    """Return the path of each file as the spec has it: absolute, or relative to the spec."""
+    names: list[str | None] = [*_list_texts(spec.pki.imports)]
+    names += (file.file for file in spec.install.bundled_files)
+    if backup := spec.backup:
+        names += backup.password_file, backup.environment_file, backup.ca_file, backup.ssh_key_file
+    return list(dict.fromkeys(filter(None, names)))
+
+
+def _list_texts(value: object) -> Iterator[str]:
+    """Yield the text of every setting in a section and its subsections."""
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, Mapping):
+        for item in value.values():
+            yield from _list_texts(item)
+    elif is_dataclass(value):
+        for setting in fields(value):
+            yield from _list_texts(getattr(value, setting.name))

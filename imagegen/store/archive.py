@@ -1,0 +1,174 @@
+"""Write and read the file of a store backup.
+
+    CLUSTER/        each store, with its generations and links
+    _specs/         the specs, and the files that they name
+
+The file is a compressed tar archive, so ``tar xzf`` can restore a store too. The gzip checksum at
+its end reveals any damage.
+"""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import io
+import os
+import re
+import shutil
+import tarfile
+import zlib
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import IO
+
+from imagegen.base import files
+from imagegen.base.problems import ImagegenError
+from imagegen.base.values import frozen
+from imagegen.store.access import check_readable
+from imagegen.store.generation import CLIENTS, MEMBERS, list_entries
+from imagegen.store.links import CURRENT, GENERATIONS, Layout, create_link
+
+#: No cluster can have this name.
+SPECS = "_specs"
+#: Maximum size of a store's file in bytes, 100 times the size of a record with 1,000 members.
+LARGEST_FILE = 16 * 1024 * 1024
+_NAME = r"[^/.][^/]*"
+_STORE_FILE = re.compile(rf"{_NAME}/{GENERATIONS}/[0-9]+(/{_NAME})+")
+_CURRENT_LINK = re.compile(rf"(?!{SPECS}/){_NAME}/{CURRENT}")
+_SPEC_FILE = re.compile(rf"{SPECS}(/(?!\.\.?(/|$))[^/]+)+")
+
+
+@frozen
+class Entry:
+    """A file or directory to save, or with ``target`` a link."""
+
+    name: str
+    source: Path
+    target: str = ""
+
+
+def list_store_entries(layout: Layout) -> list[Entry]:
+    """Return the entries of a store, with the links that a copy of it may have lost."""
+    store, cluster = layout.store, layout.store.name
+    if not layout.number:
+        layout.check_conflicts()
+    entries = [
+        Entry(name=cluster, source=store),
+        Entry(name=f"{cluster}/{GENERATIONS}", source=store),
+    ]
+    for number, folder in layout.list_folders().items():
+        entries += _list_tree(f"{cluster}/{GENERATIONS}/{number}", folder)
+    targets = {CURRENT: f"{GENERATIONS}/{layout.number}"}
+    targets |= {path.name: f"{CURRENT}/{path.name}" for path in list_entries(layout.folder)}
+    return entries + [
+        Entry(name=f"{cluster}/{name}", source=store, target=target)
+        for name, target in targets.items()
+    ]
+
+
+def _list_tree(name: str, path: Path) -> Iterator[Entry]:
+    """Yield a file, or a directory and its contents. Skip links that lead nowhere."""
+    if path.is_file():
+        check_readable(path)
+        yield Entry(name=name, source=path)
+    elif path.is_dir():
+        yield Entry(name=name, source=path)
+        for child in list_entries(path):
+            yield from _list_tree(f"{name}/{child.name}", child)
+
+
+def list_spec_entries(paths: Mapping[str, Path]) -> list[Entry]:
+    """Return the entries of specs and their files, given by their paths in the backup."""
+    return [Entry(name=f"{SPECS}/{name}", source=path) for name, path in paths.items()]
+
+
+def write_archive(file: IO[bytes], entries: Iterable[Entry]) -> dict[str, str]:
+    """Write an archive with private modes. Return what :func:`read_digests` must return for it."""
+    digests = {}
+    with tarfile.open(fileobj=file, mode="w:gz") as archive:
+        for entry in entries:
+            info, data = tarfile.TarInfo(entry.name), b""
+            info.mtime, info.mode = entry.source.stat().st_mtime, files.PRIVATE_DIRECTORY
+            if entry.target:
+                info.type, info.linkname = tarfile.SYMTYPE, entry.target
+                data = entry.target.encode()
+            elif entry.source.is_dir():
+                info.type = tarfile.DIRTYPE
+            else:
+                data = entry.source.read_bytes()
+                info.size, info.mode = len(data), files.PRIVATE
+            archive.addfile(info, io.BytesIO(data) if info.isreg() else None)
+            if info.isreg() or _is_current_link(info):
+                digests[entry.name] = hashlib.sha256(data).hexdigest()
+    return digests
+
+
+def read_digests(file: Path) -> dict[str, str]:
+    """Return the SHA-256 digest of everything that :func:`unpack` would write, by name."""
+    with _explain_damage(file):
+        entries = _read_files(file)
+        return {info.name: hashlib.sha256(content.read()).hexdigest() for info, content in entries}
+
+
+def unpack(file: Path, folder: Path) -> None:
+    """Write the files of a backup below ``folder``, accessible only to the current user."""
+    with _explain_damage(file):
+        for info, content in _read_files(file):
+            path = folder / info.name
+            files.make_private_directory(path.parent)
+            if info.issym():
+                create_link(path, Path(info.linkname))
+                continue
+            with files.create_file(path) as copy:
+                shutil.copyfileobj(content, copy)
+                files.sync_file(copy)
+            os.utime(path, (info.mtime, info.mtime))
+    for generation in folder.glob(f"[!_]*/{GENERATIONS}/*"):
+        for name in (MEMBERS, CLIENTS):
+            files.make_private_directory(generation / name)
+
+
+def _is_current_link(info: tarfile.TarInfo) -> bool:
+    return info.issym() and bool(_CURRENT_LINK.fullmatch(info.name))
+
+
+def _read_files(file: Path) -> Iterator[tuple[tarfile.TarInfo, IO[bytes]]]:
+    """Yield each file in a backup with its content. For ``current``, the content is its target."""
+    with gzip.open(file) as saved:
+        with tarfile.open(fileobj=saved, mode="r|") as archive:
+            for info in archive:
+                is_store_file = _STORE_FILE.fullmatch(info.name) and info.size <= LARGEST_FILE
+                if info.isreg() and (is_store_file or _SPEC_FILE.fullmatch(info.name)):
+                    content = archive.extractfile(info)
+                    assert content is not None  # tells mypy that this is a regular file
+                    yield info, content
+                elif _is_current_link(info):
+                    if not re.fullmatch(rf"{GENERATIONS}/[0-9]+", info.linkname):
+                        raise make_backup_error(file, f"{info.name} links outside the store")
+                    yield info, io.BytesIO(info.linkname.encode())
+                elif not info.isdir() and not info.issym():
+                    raise make_backup_error(file, f"unexpected file {info.name!r}")
+        while saved.read(1 << 20):  # read to the end, where gzip verifies its checksum
+            pass
+
+
+@contextmanager
+def _explain_damage(file: Path) -> Iterator[None]:
+    try:
+        yield
+    except (
+        tarfile.TarError,
+        EOFError,
+        zlib.error,
+        gzip.BadGzipFile,
+        ValueError,
+        OverflowError,
+    ) as error:
+        raise make_backup_error(file, f"is damaged or not a backup: {error}") from None
+
+
+def make_backup_error(file: Path, what: str) -> ImagegenError:
+    """Return the error for a file that cannot be restored."""
+    hint = "Choose a file that was written by `imagegen store backup`"
+    return ImagegenError(what, where=str(file), hint=hint)
