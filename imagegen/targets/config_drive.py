@@ -142,8 +142,8 @@ TARGETS = (
         name="config-drive",
         output="members/NAME/config-drive/config-drive.iso, a disk image labelled config-2",
         encoding="ISO 9660",
-        instructions="attach each member's config-drive/config-drive.iso to its machine, as a CD or"
-        " a read-only disk",
+        instructions="attach members/NAME/config-drive/config-drive.iso to each machine, as a"
+        " CD or a read-only disk",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/configdrive.html",
         package=package,
         unverified="booted with QEMU only; not tested on a platform",

@@ -222,9 +222,9 @@ TARGETS = (
         encoding="gzip",
         limit=LIMIT,
         readers=Exposure.GUEST,
-        instructions="run each member's ec2/run-instance with IMAGE_ID, INSTANCE_TYPE, SUBNET_ID"
-        " and SECURITY_GROUP_ID set, and S3_BUCKET if the script asks for it (EC2 assigns its own"
-        " instance-id)",
+        instructions="export IMAGE_ID, INSTANCE_TYPE, SUBNET_ID and SECURITY_GROUP_ID, and"
+        " S3_BUCKET if the script asks for it. Then run: `members/NAME/ec2/run-instance`. EC2"
+        " assigns its own instance-id",
         source="https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html"
         " ",
         package=package,

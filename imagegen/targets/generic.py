@@ -111,8 +111,9 @@ PRESETS = (
         "gce",
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=256 * 1024, counted_data="one metadata value"),
-        instructions="run gcloud compute instances create NAME"
-        " --metadata-from-file user-data=members/NAME/gce/user-data" + NO_DISK,
+        instructions="run, with your options for image, size and network: `gcloud compute"
+        " instances create NAME --metadata-from-file user-data=members/NAME/gce/user-data`"
+        + NO_DISK,
         source="https://cloud.google.com/compute/docs/reference/rest/v1/instances",
         unverified=_SIMULATED,
         data_disk_device="/dev/disk/by-id/google-NAME",
@@ -125,9 +126,9 @@ PRESETS = (
         limit=SizeLimit(bytes=65_535, counted_data="custom data before base64"),
         # Custom data is on a provisioning ISO, but the metadata service has also returned it
         # (MicrosoftDocs/azure-docs#30370), and Microsoft advises against secrets in it.
-        instructions="run az vm create --custom-data members/NAME/azure/user-data"
-        " (or customData in a"
-        " template, which must encode it with loadFileAsBase64 or filebase64)" + NO_DISK,
+        instructions="run, with your options for image, size and network: `az vm create --name"
+        " NAME --custom-data members/NAME/azure/user-data`. A template must encode customData"
+        " with loadFileAsBase64 or filebase64" + NO_DISK,
         source="https://learn.microsoft.com/en-us/azure/virtual-machines/custom-data",
         unverified="whether the metadata service still returns custom data to any process; not"
         " tested on this platform",
@@ -139,8 +140,8 @@ PRESETS = (
         "hetzner",
         encoding=Encoding.GZIP_BASE64,
         limit=SizeLimit(bytes=32 * 1024, counted_data="user_data"),
-        instructions="run hcloud server create --name NAME"
-        " --user-data-from-file members/NAME/hetzner/user-data.gz.b64" + NO_DISK,
+        instructions="run, with your options for image, size and network: `hcloud server create"
+        " --name NAME --user-data-from-file members/NAME/hetzner/user-data.gz.b64`" + NO_DISK,
         source="https://docs.hetzner.cloud/reference/cloud#servers-create-a-server",
         unverified=_SIMULATED,
         data_disk_device="/dev/disk/by-id/scsi-0HC_Volume_ID",
@@ -151,8 +152,8 @@ PRESETS = (
         "digitalocean",
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=64 * 1024, counted_data="user_data"),
-        instructions="run doctl compute droplet create NAME"
-        " --user-data-file members/NAME/digitalocean/user-data" + NO_DISK,
+        instructions="run, with your options for image, size and network: `doctl compute"
+        " droplet create NAME --user-data-file members/NAME/digitalocean/user-data`" + NO_DISK,
         source="https://docs.digitalocean.com/reference/api/digitalocean/#operation/droplets_create",
         data_disk_device="/dev/disk/by-id/scsi-0DO_Volume_NAME",
         data_disk_names=("sd",),
@@ -164,8 +165,8 @@ PRESETS = (
         limit=SizeLimit(
             bytes=32_000, counted_data="metadata and extendedMetadata, including SSH keys"
         ),
-        instructions="run oci compute instance launch --display-name NAME"
-        " --metadata file://members/NAME/oci/metadata.json" + NO_DISK,
+        instructions="run, with your options for image, size and network: `oci compute instance"
+        " launch --display-name NAME --metadata file://members/NAME/oci/metadata.json`" + NO_DISK,
         source="https://docs.oracle.com/en-us/iaas/Content/Compute/Tasks/updatinginstancemetada.htm",
         files=_format_oci_metadata,
         data_disk_device="/dev/sdb",
@@ -186,9 +187,9 @@ PRESETS = (
         encoding=Encoding.GZIP_BASE64,
         # The API's description adds "about 16kb encoded", which contradicts this number.
         limit=SizeLimit(bytes=65_535, counted_data="user_data before base64"),
-        instructions="run linode-cli linodes create --label NAME --metadata.user_data"
-        ' "$(cat members/NAME/linode/user-data.gz.b64)", with an image whose cloud-init is 23.3 or'
-        " newer" + NO_DISK,
+        instructions="run, with your options for size, network and an image whose cloud-init is"
+        ' 23.3 or newer: `linode-cli linodes create --label NAME --metadata.user_data "$(cat'
+        ' members/NAME/linode/user-data.gz.b64)"`' + NO_DISK,
         source="https://techdocs.akamai.com/linode-api/reference/post-linode-instance",
         data_disk_device="/dev/disk/by-id/scsi-0Linode_Volume_NAME",
         data_disk_names=("sd",),
@@ -214,8 +215,8 @@ PRESETS = (
         "multipass",
         encoding=Encoding.PLAIN,
         readers=Exposure.ROOT,
-        instructions="run multipass launch --name NAME"
-        " --cloud-init members/NAME/multipass/user-data",
+        instructions="run: `multipass launch --name NAME --cloud-init"
+        " members/NAME/multipass/user-data`",
         source="https://documentation.ubuntu.com/multipass/latest/reference/command-line-interface/launch/",
         unverified="Multipass parses user-data and writes it again with additions; not tested on"
         " this platform",
@@ -230,7 +231,7 @@ TARGETS = (
         output="members/NAME/generic/, user-data in the encoding set by --encoding",
         encoding="set by --encoding",
         readers=Exposure.GUEST,
-        instructions="pass each member's file in generic/ to the platform as user-data",
+        instructions="pass the file in members/NAME/generic to the platform as user-data",
         source="https://docs.cloud-init.io/en/latest/explanation/format.html",
         package=package_generic,
         unverified="who can read user-data on the platform",

@@ -118,10 +118,11 @@ TARGETS = (
         name="incus",
         output="members/NAME/incus/, a virtual machine's configuration and a launch script",
         encoding="plain in YAML",
-        instructions="run IMAGE=images:debian/13/cloud members/NAME/incus/launch (for LXD, also set"
-        " CLIENT=lxc). Or run incus launch IMAGE NAME --vm <instance.yaml, and add the NIC's MAC"
-        " address and, with --secrets split, keys.iso. Do not use containers: any process in them"
-        " can read the configuration. So can any user who can view the project's instances",
+        instructions="run, for LXD also with CLIENT=lxc: `IMAGE=images:debian/13/cloud"
+        " members/NAME/incus/launch`. To launch a machine yourself, use"
+        " members/NAME/incus/instance.yaml, and add the NIC's MAC address and, with --secrets"
+        " split, keys.iso. Do not use containers: any process in them can read the"
+        " configuration. So can any user who can view the project's instances",
         source="https://linuxcontainers.org/incus/docs/main/cloud-init/",
         unverified="tested with the client of Incus 6.0.4 only; no machine was launched with Incus"
         " or LXD",

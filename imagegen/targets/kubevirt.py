@@ -176,11 +176,11 @@ TARGETS = (
         limit=SizeLimit(
             bytes=1024 * 1024, counted_data="user-data and network-config, before base64"
         ),
-        instructions="create the objects listed at the top of vm.yaml, then run kubectl apply"
-        " --server-side -n NAMESPACE -f FILE for each file in members/NAME/kubevirt (without"
-        " --server-side, kubectl stores a copy of the Secret in an annotation). KubeVirt uses the"
-        " firmware's UUID as instance-id. Any user who can read Secrets in the namespace can read"
-        " the private keys",
+        instructions="create the objects listed at the top of members/NAME/kubevirt/vm.yaml,"
+        ' set NAMESPACE, and run: `kubectl apply --server-side -n "$NAMESPACE" -f'
+        " members/NAME/kubevirt`. Without --server-side, kubectl stores a copy of the Secret in"
+        " an annotation. KubeVirt uses the firmware's UUID as instance-id. Any user who can read"
+        " Secrets in the namespace can read the private keys",
         source="https://kubevirt.io/user-guide/user_workloads/startup_scripts/",
         unverified="not tested on a Kubernetes cluster",
         makes_data_disk=True,

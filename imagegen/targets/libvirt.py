@@ -185,9 +185,10 @@ TARGETS = (
         output="members/NAME/libvirt/: upload.sh and virt-install.sh, domain.xml, seed.iso",
         encoding="ISO 9660",
         makes_seed=True,
-        instructions="run IMAGE=... members/NAME/libvirt/upload.sh, then virt-install.sh in the"
-        " same directory; or, if the pool and the network are named default, virsh define"
-        " domain.xml",
+        instructions="export IMAGE, the path of a cloud image, and run:"
+        " `members/NAME/libvirt/upload.sh` `members/NAME/libvirt/virt-install.sh`. If the pool"
+        " and the network are named default, you can define members/NAME/libvirt/domain.xml with"
+        " virsh instead of running virt-install.sh",
         source="https://libvirt.org/formatdomain.html;"
         " https://github.com/virt-manager/virt-manager/blob/main/man/virt-install.rst",
         unverified="domain.xml was checked only with libvirt's schema and parser",

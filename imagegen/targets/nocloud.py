@@ -75,15 +75,15 @@ TARGETS = (
         name="nocloud-iso",
         output=f"members/NAME/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=SEED),
-        instructions="attach each member's seed.iso to its machine, as a CD or a read-only disk",
+        instructions="attach members/NAME/seed.iso to each machine, as a CD or a read-only disk",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
     ),
     _seed_target(
         name="xcp-ng",
         output=f"members/NAME/xcp-ng/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=f"xcp-ng/{SEED}"),
-        instructions="copy each member's xcp-ng/seed.iso to an ISO storage repository, and insert"
-        " it into the machine's CD drive: xe vm-cd-add",
+        instructions="copy members/NAME/xcp-ng/seed.iso to an ISO storage repository, and"
+        " insert it into each machine's CD drive with xe vm-cd-add",
         source="https://docs.xcp-ng.org/storage/#iso-sr",
         unverified="not tested on this platform",
         data_disk_device="/dev/xvdb",
@@ -93,7 +93,7 @@ TARGETS = (
         name="hyper-v",
         output=f"members/NAME/hyper-v/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=f"hyper-v/{SEED}"),
-        instructions="run Add-VMDvdDrive -VMName NAME -Path members/NAME/hyper-v/seed.iso",
+        instructions="run: `Add-VMDvdDrive -VMName NAME -Path members/NAME/hyper-v/seed.iso`",
         source="https://learn.microsoft.com/en-us/powershell/module/hyper-v/add-vmdvddrive",
         unverified="not tested on this platform",
         data_disk_device="/dev/sdb",
@@ -104,9 +104,9 @@ TARGETS = (
         output="nocloud-dir/NAME/, plain documents to serve over HTTP or write to an ISO",
         encoding="plain",
         readers=Exposure.NETWORK,
-        instructions="write each folder in nocloud-dir to an ISO labelled cidata; or build with"
-        " --seed-url, serve nocloud-dir at that URL, and boot each machine with one of the options"
-        " in its boot-arguments",
+        instructions="write each folder in OUT/CLUSTER/nocloud-dir to an ISO labelled cidata;"
+        " or build with --seed-url, serve OUT/CLUSTER/nocloud-dir at that URL, and boot each"
+        " machine with one of the options in its boot-arguments",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
         package=package_folder,
     ),

@@ -115,8 +115,8 @@ TARGETS = (
         encoding="gzip",
         limit=SizeLimit(bytes=65_535, counted_data="user-data in base64"),
         readers=Exposure.GUEST,
-        instructions="run each member's openstack/create-server with IMAGE, FLAVOR and NETWORK set"
-        " (the server's UUID is its instance-id)",
+        instructions="export IMAGE, FLAVOR and NETWORK, and run:"
+        " `members/NAME/openstack/create-server`. The server's UUID is its instance-id",
         source="https://docs.openstack.org/nova/latest/user/metadata.html",
         package=package,
         has_vendor_data=True,

@@ -175,8 +175,9 @@ TARGETS = (
         output="members/NAME/proxmox/: snippets, and create.sh, a script of qm commands",
         encoding="plain",
         limit=SizeLimit(bytes=1024 * 1024, counted_data="a snippet"),
-        instructions="copy members/NAME to the Proxmox VE node (7.2 or later), and run there as"
-        " root: VMID=... IMAGE=... STORAGE=... proxmox/create.sh",
+        instructions="set NODE to a Proxmox VE node (7.2 or later), and copy the files to it:"
+        ' `scp -r members/NAME "root@$NODE:"`. There, export IMAGE and STORAGE, and run as root,'
+        " each with an unused ID: `VMID=... NAME/proxmox/create.sh`",
         source="https://github.com/proxmox/qemu-server/blob/master/src/PVE/QemuServer/Cloudinit.pm;"
         " https://pve.proxmox.com/pve-docs/qm.1.html",
         unverified="not tested on a Proxmox VE node",

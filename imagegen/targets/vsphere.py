@@ -159,9 +159,10 @@ TARGETS = (
         encoding="gzip+base64",
         limit=SizeLimit(bytes=64 * 1024, counted_data="a guestinfo value"),
         readers=Exposure.GUEST,
-        instructions="run VM=... GOVC_URL=... members/NAME/vsphere/set-guestinfo.sh for each"
-        " machine while it is powered off; or set guestinfo.metadata (base64) and"
-        " guestinfo.userdata (gzip+base64) from these files in another way",
+        instructions="export GOVC_URL, and run while the machines are powered off, with each"
+        " machine's inventory path in VM: `VM=NAME members/NAME/vsphere/set-guestinfo.sh`. Or"
+        " set guestinfo.metadata (base64) and guestinfo.userdata (gzip+base64) from the files in"
+        " members/NAME/vsphere in another way",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/vmware.html;"
         " https://github.com/vmware/open-vm-tools/issues/288;"
         " https://github.com/vmware-tanzu/vm-operator/issues/148",

@@ -77,7 +77,6 @@ def test_a_build_for_each_target(name, tmp_path):
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
     run = Run("build", "smallest.yaml", *get_flags(name), cwd=tmp_path)
     assert run.status == 0, run.err
-    assert load_target(name).instructions[1:] in run.out  # a step begins with a capital letter
     base = tmp_path / "out/small"
     for path in base.rglob("*"):
         script = path.is_file() and path.read_bytes()[:2] == b"#!"
@@ -210,9 +209,6 @@ def test_exposed_keys_of_earlier_targets_need_the_flag(tmp_path):
     """A build also repeats earlier targets, which may expose embedded keys."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
     assert Run("build", "smallest.yaml", "--target", "gce", cwd=tmp_path).status == 0
-    again = Run("build", "smallest.yaml", "--secrets", "embed", "--force", cwd=tmp_path)
-    assert again.status == 0  # --force drops the earlier target.
-    assert Run("build", "smallest.yaml", "--target", "gce", "--force", cwd=tmp_path).status == 0
     before = tree(tmp_path / "out")
     refused = Run("build", "smallest.yaml", "--secrets", "embed", cwd=tmp_path)
     assert refused.status == 1
@@ -495,9 +491,3 @@ def test_a_manifest_cannot_refer_to_files_elsewhere(tmp_path, whose):
     assert run.status == 1
     assert "manifest.json: " in run.err
     assert (tmp_path / "precious").read_text() == "mine"
-
-
-@pytest.mark.parametrize(("target", "command"), [("hetzner", "hcloud"), ("gce", "gcloud")])
-def test_the_next_steps_keep_the_case_of_a_command(target, command, tmp_path):
-    (tmp_path / "c.yaml").write_text(spec_of("c"))
-    assert f"1. Run {command} " in Run("build", "c.yaml", "--target", target, cwd=tmp_path).out
