@@ -159,7 +159,7 @@ def detect_encoding(data: bytes) -> str:
 
 
 def get_temporary_path(path: Path) -> Path:
-    """Return the path that a file has until it is complete. An interrupted run leaves it behind."""
+    """Return a file's temporary path during a write. An interrupted run leaves the file there."""
     return path.with_name(f".{path.name}.new")
 
 

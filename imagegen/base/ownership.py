@@ -64,7 +64,7 @@ def explain_access_errors(top: Path, action: str, hint: str) -> Iterator[None]:
 
 
 def _find_private_path(denied: Path) -> Path | None:
-    """Return the nearest visible path if it belongs to another user, and is closed to others."""
+    """Return the nearest visible path if it belongs to another user and is private."""
     for path in (denied, *denied.parents):
         with suppress(OSError):
             status = path.stat()

@@ -8,7 +8,7 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.inputs import parse_now, read_passphrase, read_spec
-from imagegen.cli.output import DRY_RUN, print_problems, print_table
+from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 from imagegen.cli.parameters import PKI, format_command
 
 if TYPE_CHECKING:
@@ -75,15 +75,17 @@ def use(
     )
     print_problems(result.warnings)
     cluster_id = format_id(result.record.cluster_id)
-    print(f"{store.path}: back to generation {result.restored_generation}, cluster ID {cluster_id}")
+    print_message(
+        f"{store.path}: back to generation {result.restored_generation}, cluster ID {cluster_id}"
+    )
     if dry_run:
-        print(DRY_RUN)
+        print_message(DRY_RUN)
         return
     if result.previous_generation:
         undo = format_command("store", "use", result.previous_generation, spec, pki=pki)
-        print(f"To undo this: {undo}")
-    print(f"Check the cluster: {format_command('status', spec, pki=pki)}")
-    print(f"Then rebuild the seeds: {format_command('build', spec, '--force', pki=pki)}")
+        print_message(f"To undo this: {undo}")
+    print_message(f"Check the cluster: {format_command('status', spec, pki=pki)}")
+    print_message(f"Then rebuild the seeds: {format_command('build', spec, '--force', pki=pki)}")
 
 
 def backup(
@@ -107,11 +109,11 @@ def backup(
 
     result = write_backup(pki, file, directory=Path(), specs=spec or ())
     print_problems(result.warnings)
-    print(f"wrote {file}: {result.size:,} bytes, SHA-256 {result.sha256}")
-    print(f"clusters: {', '.join(result.clusters)}")
+    print_message(f"wrote {file}: {result.size:,} bytes, SHA-256 {result.sha256}")
+    print_message(f"clusters: {', '.join(result.clusters)}")
     if result.spec_files:
-        print(f"specs and their files: {', '.join(map(str, result.spec_files))}")
-    print("The file contains private keys: protect it as you protect the store.")
+        print_message(f"specs and their files: {', '.join(map(str, result.spec_files))}")
+    print_message("The file contains private keys: protect it as you protect the store.")
 
 
 def restore(
@@ -131,11 +133,11 @@ def restore(
     result = restore_backup(file, pki, directory=directory)
     spec_files = result.spec_files
     for path in (*(pki / cluster for cluster in result.restored), *spec_files.written):
-        print(f"{path}: restored")
+        print_message(f"{path}: restored")
     for path in (*(pki / cluster for cluster in result.unchanged), *spec_files.unchanged):
-        print(f"{path}: already there, identical to the backup")
+        print_message(f"{path}: already there, identical to the backup")
     if result.restored and not spec_files.written and not spec_files.unchanged:
-        print(
+        print_message(
             "This backup does not contain a spec. Use the spec that built the cluster: a new one "
             "from `imagegen init` lacks its clients and settings."
         )

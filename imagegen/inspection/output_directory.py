@@ -166,7 +166,7 @@ def _check_modes(directory: Path) -> Iterator[Problem]:
 
 
 def _is_public(path: Path, directory: Path) -> bool:
-    """Tell whether a build lets other users read a path, as Prometheus has to."""
+    """Tell whether a build lets other users read a path, such as the files for Prometheus."""
     name = path.relative_to(directory).as_posix()
     return name == MONITORING or (name in monitoring.FILES and not name.endswith(KEY_ENDING))
 
@@ -238,7 +238,7 @@ def _check_entry(
 def _check_separate_keys(
     member: MemberDocuments, base: Path, key_image: SeedVolume | None
 ) -> Iterator[Problem]:
-    """Check that exactly the keys that first boot expects are outside of user-data."""
+    """Check that the keys outside of user-data match those that first boot expects."""
     required = {Path(path).name for path in member.list_key_paths()}
     where = base / (KEYS_DISC if (base / KEYS_DISC).is_file() else KEYS)
     if member.secrets == Secrets.EMBED:

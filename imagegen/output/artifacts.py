@@ -44,7 +44,7 @@ class Artifact:
 
     @property
     def is_public(self) -> bool:
-        """Tell whether other users may read a copy of the file, and so have to enter its folder."""
+        """Tell whether other users may read a copy of the file, and need access to its folder."""
         return bool(self.mode & stat.S_IROTH)
 
 

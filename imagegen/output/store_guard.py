@@ -72,7 +72,7 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
 
 
 def _is_separate(spec: Path, now: datetime, other: ClusterRecord) -> bool:
-    """Tell whether a cluster with the same addresses is not this spec's under its old name.
+    """Tell whether a cluster with the same addresses is a separate one, and was not renamed.
 
     Clusters for separate networks can share addresses. Such a cluster is built in the same run, or
     still has a spec of its own beside this one.

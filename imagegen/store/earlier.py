@@ -1,4 +1,4 @@
-"""Find the certificates that a renewal has replaced in the store, but maybe not on the machines."""
+"""Find certificates that a renewal has replaced in the store, but that machines may still use."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from imagegen.store.store import Store, parse_stored_certificate
 
 @frozen
 class RenewedAuthority:
-    """A CA that has got a new certificate for its key ``at`` a time."""
+    """A CA whose certificate was renewed for the same key, at the time ``at``."""
 
     name: str
     at: datetime

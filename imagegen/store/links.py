@@ -35,7 +35,7 @@ _XSYM_SIZE = 1067
 
 @frozen
 class Layout:
-    """Where a store has its current files, and what is in the place of its links."""
+    """The location of a store's current files, and whatever has replaced its links."""
 
     store: Path
     #: The number of the current generation, or 0 if it is unknown.

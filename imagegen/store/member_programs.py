@@ -23,7 +23,7 @@ FAULTS = {
 
 
 def list_outdated_members(record: ClusterRecord) -> list[str]:
-    """Return the members that were built before the correction, and have no `apply` since."""
+    """Return the members built before the correction and not updated by `apply` since."""
     versions = dict.fromkeys(record.current_members, record.imagegen_version)
     for event in record.events:
         if isinstance(event, ProgramsApplied) and event.name in versions:

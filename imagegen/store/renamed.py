@@ -37,7 +37,7 @@ def check_not_renamed(
 ) -> None:
     """Raise an error if a store is missing, and another one beside it has the same members.
 
-    ``is_separate`` tells whether such a record belongs to another cluster nevertheless.
+    ``is_separate`` tells whether such a record still belongs to a separate cluster.
     """
     if not store.is_empty:
         return

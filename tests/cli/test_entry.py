@@ -26,7 +26,10 @@ def workdir(tmp_path: Path) -> Path:
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        (("build", "c.yaml", "--pki", "file"), "error: file/c/generations: Not a directory\n"),
+        (
+            ("build", "c.yaml", "--pki", "file"),
+            "error: file/c/generations: cannot use the store: Not a directory\n",
+        ),
         (("inspect", "a" * 300), f"error: {'a' * 300}: File name too long\n"),
         (("check", "a" * 300, "c.yaml"), f"error: {'a' * 300}: cannot read: File name too long\n"),
     ],
