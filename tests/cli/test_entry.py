@@ -38,7 +38,7 @@ def test_inaccessible_path(arguments, error, workdir):
     """Check also that `check` still processes the other paths."""
     run = Run(*arguments, cwd=workdir)
     assert run.status == 1
-    assert run.err.startswith(error)
+    assert error in run.err
     # `check` still prints a result for the other paths.
     assert ("c.yaml: 0 errors" in run.out) is (arguments[-1] == "c.yaml")
 

@@ -12,17 +12,16 @@ import os
 import socket
 import sys
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Any
 
-_NAMESPACE = "/proc/self/ns/net"
+_NAMESPACE = Path("/proc/self/ns/net")
 _CONNECTING = ("socket.connect", "socket.sendto", "socket.sendmsg")
 
 
 def install_network_guard() -> None:
     """Refuse connections to other machines in this process and its forks, until it ends."""
-    if not os.path.exists(_NAMESPACE):  # noqa: PTH110  # not Linux
-        return
-    initial = os.stat(_NAMESPACE).st_ino  # noqa: PTH116
+    initial = _identify_namespace()
 
     def refuse(event: str, arguments: tuple[Any, ...]) -> None:
         if event not in _CONNECTING or arguments[0].family == socket.AF_UNIX:
@@ -30,10 +29,15 @@ def install_network_guard() -> None:
         address = arguments[1]
         if not isinstance(address, tuple) or _is_local(str(address[0])):
             return
-        if os.stat(_NAMESPACE).st_ino == initial:  # noqa: PTH116
+        if _identify_namespace() == initial:
             raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
 
     sys.addaudithook(refuse)
+
+
+def _identify_namespace() -> int | None:
+    """Return the inode of this process's network namespace. Only Linux has namespaces."""
+    return _NAMESPACE.stat().st_ino if sys.platform == "linux" else None
 
 
 def _is_local(host: str) -> bool:

@@ -1,0 +1,59 @@
+"""A pytest plugin that skips the tests which need Linux on other systems, such as macOS."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+#: Directories, files and single tests, by what they need.
+LINUX_ONLY = {
+    "the programs of a member, such as GNU install": (
+        "tests/day2/test_rollout.py",
+        "tests/day2/test_upgrade.py",
+        "tests/documents/test_cloud_config.py",
+        "tests/documents/test_contents.py",
+        "tests/documents/test_detached_seed.py",
+        "tests/first_boot/",
+        "tests/helpers/test_guest_root.py",
+        "tests/on_member/",
+        "tests/packer/",
+    ),
+    "namespaces or strace": (
+        "tests/day2/test_ssh.py",
+        "tests/kubernetes/",
+        "tests/lab/",
+        "tests/machines/",
+        "tests/real_etcd/",
+        "tests/test_crashes.py",
+    ),
+    "loopback addresses other than 127.0.0.1": (
+        "tests/day2/test_old_cluster_check.py",
+        "tests/day2/test_renew.py",
+        "tests/day2/test_revoke.py",
+        "tests/live/test_probe.py",
+        "tests/store/test_history.py::test_history_commands",
+        "tests/store/test_renamed.py",
+        "tests/test_secrets.py",
+    ),
+    "/proc or /dev/full": (
+        "tests/cli/test_cli.py::test_full_standard_output_is_reported",
+        "tests/day2/test_membership.py::test_no_member_is_removed_if_its_seed_cannot_be_written",
+        "tests/output/test_pinned_files.py::test_memory_for_a_large_bundle",
+        "tests/store/test_store.py::test_directory_that_is_not_writable",
+        "tests/store/test_store.py::test_files_are_synced_before_they_become_current",
+    ),
+}
+
+
+def find_linux_need(test_id: str) -> str | None:
+    """Return what a test needs that only Linux has."""
+    return next((need for need, ids in LINUX_ONLY.items() if test_id.startswith(ids)), None)
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    if sys.platform == "linux":
+        return
+    for item in items:
+        if need := find_linux_need(item.nodeid):
+            item.add_marker(pytest.mark.skip(reason=f"needs Linux: {need}"))
