@@ -44,14 +44,16 @@ pins:  ## update the pinned versions of all dependencies
 demo: $(VENV)/.runs  ## build the example cluster of examples/icc-etcd.yaml
 	$(BIN)/imagegen build examples/icc-etcd.yaml --output out --pki pki
 
+PROCESSORS = $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
+
 # Two processes for each processor, for tests that wait for elections and time-outs.
-DOUBLE = --numprocesses $$(($$(nproc) * 2))
+DOUBLE = --numprocesses $$(($(PROCESSORS) * 2))
 
 # One process more than processors, because some tests wait. Each one gets neighbouring tests, which
 # share fixtures and caches.
 test: venv  ## run the unit tests; tests that need a missing program are skipped
 	$(BIN)/pytest -m 'not etcd and not crashes and not kubernetes and not programs' \
-	  --numprocesses $$(($$(nproc) + 1)) --dist worksteal
+	  --numprocesses $$(($(PROCESSORS) + 1)) --dist worksteal
 
 test-programs: venv  ## compare with cloud-init, netplan and etcd; needs .ci/tools
 	$(BIN)/pytest -m programs $(DOUBLE)

@@ -17,7 +17,11 @@ from imagegen.cluster.identity import Identity
 from imagegen.specification.read import parse_spec
 from tests.helpers.network_guard import install_network_guard
 
-pytest_plugins = ["tests.helpers.skip_summary", "tests.real_etcd.versions"]
+pytest_plugins = [
+    "tests.helpers.linux_only",
+    "tests.helpers.skip_summary",
+    "tests.real_etcd.versions",
+]
 
 ROOT = Path(__file__).parents[1]
 EXAMPLES = ROOT / "examples"

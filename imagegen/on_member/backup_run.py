@@ -114,7 +114,7 @@ class BackupRun:
             raise
         self.remember(failed_test=None)
         self.repository.add_proof(backup, keys)
-        print(f"restored backup {backup.id[:8]} as a test: {keys} keys")
+        print(f"restored backup {backup.id[:8]} as a test; number of keys: {keys}")
         return self.save_facts(self.repository.read_listing())
 
     def restore(self, backup: Saved) -> int:
@@ -148,7 +148,7 @@ class BackupRun:
         ]
         if backups or proofs:
             self.repository.remove((*backups, *proofs))
-            print(f"removed {len(backups)} old backups")
+            print(f"removed old backups: {len(backups)}")
 
     def remember(self, **changes: object) -> None:
         """Change this member's memory. None removes an entry."""

@@ -11,7 +11,6 @@ from imagegen.base.problems import (
     ImagegenError,
     Problem,
     ResultWithProblems,
-    create_note,
     raise_errors,
 )
 from imagegen.base.values import frozen
@@ -28,6 +27,7 @@ from imagegen.output.artifacts import (
 from imagegen.output.client_files import check_served_software
 from imagegen.output.load import LoadedSpec, check_exposed_keys, collect_notes
 from imagegen.output.manifest import read_manifest
+from imagegen.output.new_store import report_new_store
 from imagegen.output.options import Options
 from imagegen.output.packaging import assemble_output, package_members
 from imagegen.output.prepare import PreparedCluster, prepare_with_store
@@ -113,7 +113,7 @@ def _plan_build(loaded: LoadedSpec, options: Options, store: Store) -> _BuildPla
         artifacts=artifacts,
         obsolete=obsolete,
         problems=(
-            *_note_new_store(store, options),
+            *report_new_store(loaded, store, options),
             *prepared.problems,
             *packaged.warnings,
             *(_note_running_members(prepared, artifacts, directory) if replaces_seeds else ()),
@@ -161,20 +161,6 @@ def _note_running_members(
 
     files = {str(artifact.path): artifact.data for artifact in artifacts}
     return find_unapplied_settings(prepared.cluster, files, directory)
-
-
-def _note_new_store(store: Store, options: Options) -> Iterator[Problem]:
-    """Return a note on a new store: only the user can tell a first build from a lost store."""
-    if store.is_empty:
-        yield create_note(
-            str(store.path),
-            f"{'would create' if options.dry_run else 'created'} a new CA and new cluster "
-            "IDs; they will not match a cluster that is already running",
-            f"If you have built {store.cluster} before, stop and use its existing store: pass "
-            "--pki DIR, or run `imagegen store restore FILE`. To make a missing store an error, as "
-            "in CI, pass --existing-store.",
-            summary="new cluster. If you built it before, stop and use its store: --pki DIR",
-        )
 
 
 def build_fleet(
