@@ -23,6 +23,7 @@ from imagegen.pki.model import Pki, Role
 from imagegen.specification.model import Spec
 from imagegen.store.generation import name_member_pair
 from imagegen.store.identity import create_unbuilt_cluster
+from imagegen.store.links import locate_files
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
 
@@ -62,7 +63,7 @@ def check_old_cluster_stopped(
         if certificates is None:
             unreachable.append(name)
         elif stored and any(is_issued_by(certificates[0], root) for root in roots):
-            if _is_waiting(stored.pki, store.path, name, url):
+            if _is_waiting(stored.pki, locate_files(store.path), name, url):
                 without_data.append(name)
             else:
                 message = f"is still running at {url}; a new cluster would not include it"
@@ -123,7 +124,7 @@ def check_not_running(spec: Spec, store: Store) -> None:
             where=str(store.path),
             hint="Do not build it again: the members would reject the new CAs. If `cluster` has "
             "changed in the spec, restore the old name. Otherwise pass the directory that contains "
-            'its store with --pki, or see "The store is lost" in docs/recovery.md',
+            'its store with --pki, or see "The store is lost" in `imagegen docs recovery`',
         )
 
 

@@ -38,6 +38,7 @@ from imagegen.live.protobuf import decode, encode
 from imagegen.pki import pem
 from imagegen.pki.model import CLIENT_CA, DEFAULT_CLIENT, ONE_CA
 from imagegen.store.generation import CLIENTS, has_one_ca, name_client_pair
+from imagegen.store.links import locate_files
 
 Response = TypeVar("Response")
 Result = TypeVar("Result")
@@ -195,7 +196,7 @@ CallerFactory: TypeAlias = Callable[[Path], Caller]
 
 def create_caller(store: Path, timeout: float = TIMEOUT, *, client: str = DEFAULT_CLIENT) -> Caller:
     """Return a client of a store. Its files are read only when it connects."""
-    pair = name_client_pair(client)
+    store, pair = locate_files(store), name_client_pair(client)
     ca = store / pem.name_certificate_file(ONE_CA if has_one_ca(store) else CLIENT_CA)
     certificate, key = store / pem.name_certificate_file(pair), store / pem.name_key_file(pair)
     return Caller(ca=ca, certificate=certificate, key=key, timeout=timeout)
@@ -210,7 +211,7 @@ def caller_as(user: str, password: bytes | None) -> CallerFactory:
     def create(store: Path) -> Caller:
         if password is not None:
             return replace(create_caller(store), login=PasswordLogin(user, password))
-        for file in sorted((store / CLIENTS).glob("*.pem")):
+        for file in sorted((locate_files(store) / CLIENTS).glob("[!.]*.pem")):
             caller = create_caller(store, client=file.stem)
             if not file.name.endswith(pem.KEY_ENDING) and caller.user == user:
                 return caller

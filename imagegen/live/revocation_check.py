@@ -17,6 +17,7 @@ from imagegen.live.errors import Cause, RefusedError, UnreachableError
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import name_certificate_file, name_key_file
 from imagegen.store.generation import CRL, PEER_CRL, PROBE
+from imagegen.store.links import locate_files
 
 
 def accepts_certificate(caller: Caller, url: str, role: Role, *, attempts: int = 3) -> bool:
@@ -64,7 +65,8 @@ def check_revocation_lists(
         hint = "Revoke a revoked client again: imagegen certs revoke SPEC --client NAME"
         yield create_note(str(store / CRL), message, hint)
         return
-    certificate, key = store / name_certificate_file(PROBE), store / name_key_file(PROBE)
+    folder = locate_files(store)
+    certificate, key = folder / name_certificate_file(PROBE), folder / name_key_file(PROBE)
     revoked_caller = replace(create_caller(store), certificate=certificate, key=key)
 
     def check(url: str) -> bool | None:

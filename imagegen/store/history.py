@@ -83,7 +83,7 @@ def list_generations(store: Store) -> list[Generation]:
                     created=datetime.fromtimestamp(int(created), tz=UTC),
                     current=number == store.current_generation,
                     cluster_id=record.cluster_id if record else None,
-                    has_keys=any(folder.rglob(f"*{KEY_ENDING}")),
+                    has_keys=_has_keys(folder),
                     changes=tuple(changes),
                 )
             )
@@ -91,12 +91,16 @@ def list_generations(store: Store) -> list[Generation]:
     return generations
 
 
+def _has_keys(folder: Path) -> bool:
+    return any(not generation.is_stray(path) for path in folder.rglob(f"*{KEY_ENDING}"))
+
+
 def _read_public_files(folder: Path) -> dict[str, str]:
     """Return the contents of every file without a private key, by its path."""
     return {
         str(path.relative_to(folder)): path.read_text(encoding="utf-8", errors="replace")
         for path in sorted(folder.rglob("*.*"))
-        if path.is_file() and not path.name.endswith(KEY_ENDING)
+        if path.is_file() and not (path.name.endswith(KEY_ENDING) or generation.is_stray(path))
     }
 
 
@@ -141,7 +145,7 @@ def restore_generation(
         folders = store.list_generations()
         folder = folders.get(number)
         previous_number = store.current_generation
-        if folder is None or not any(folder.rglob(f"*{KEY_ENDING}")):
+        if folder is None or not _has_keys(folder):
             reason = "does not exist" if folder is None else "no longer has its private keys"
             raise _make_refusal(store, f"generation {number} {reason}")
         record, pki = generation.read_generation(folder, store.cluster)
