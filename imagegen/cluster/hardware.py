@@ -39,7 +39,7 @@ def assign_mac_addresses(cluster: Cluster, member: Member) -> tuple[str, ...]:
 
 
 def suggest_virtio_device(disk: DataDisk) -> str:
-    """Suggest a device name for a second virtio disk; return an empty text if the name fits."""
+    """Suggest a device name for a second virtio disk; return "" if the name is correct."""
     if _VIRTIO.fullmatch(disk.device) or not _OTHER_DISKS.match(disk.device):
         return ""
     return f"/dev/disk/by-id/virtio-{disk.label}"

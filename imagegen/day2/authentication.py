@@ -69,7 +69,7 @@ class EtcdUser:
     def login(self) -> messages.AuthenticateRequest:
         """Return the name and the password. A user without a password gets a random one.
 
-        Otherwise, etcd would never accept a password for this user.
+        If it were created without one, etcd would never accept a password for it later.
         """
         password = self.password or create_password()
         return messages.AuthenticateRequest(name=self.name, password=password.encode())
@@ -329,7 +329,7 @@ def _find_locked_out(
             # Only clients with a password have certificates without a common name.
             setting = f", common_name: {format_yaml_word(user)}" if user else ", password: true"
             line = owner if owner == user else owner + setting
-            add = f"add `{{name: {line}}}` to `clients`, or revoke it: "
+            add = f"add `{{name: {line}}}` to `clients`. Only if you have retired it, run: "
             message = f"has a valid certificate, but {reason}: it would be locked out"
             hint = ("" if owner in clients else add) + revoke
             yield Problem(where=f"client {owner}", what=message, hint=hint)

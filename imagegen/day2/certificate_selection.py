@@ -61,7 +61,7 @@ def select_certificates(
     issued: Sequence[tuple[Role, str, x509.Certificate]],
     now: datetime,
 ) -> tuple[RevocationEntry, ...]:
-    """Return the requested certificates. ``issued`` has role, owner and certificate of all."""
+    """Return the requested certificates. ``issued`` lists each role, owner and certificate."""
     in_use = [
         (certificate, member.name)
         for member in cluster.members

@@ -10,6 +10,7 @@ from typing import Any
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.base.timestamps import SOON, format_timestamp
 from imagegen.base.values import frozen
+from imagegen.base.wording import format_count
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.output_names import CLIENT
 from imagegen.output.manifest import read_manifest
@@ -68,7 +69,8 @@ class StoredCertificate:
         """
         if self.revoked or not self.in_use or self.days_left >= max(SOON.days, within):
             return
-        expires = "has expired" if self.days_left < 0 else f"expires in {self.days_left} days"
+        days = format_count(self.days_left, "day")
+        expires = "has expired" if self.days_left < 0 else f"expires in {days}"
         message = f"{expires}, on {self.not_after:%Y-%m-%d}"
         hint = "Run `imagegen certs renew SPEC`"
         severity = Severity.ERROR if self.days_left < within else Severity.WARNING

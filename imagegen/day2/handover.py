@@ -1,4 +1,4 @@
-"""Report certificates that are renewed in the store, but maybe not where they are used.
+"""Report certificates that are renewed in the store, but may not have been deployed.
 
 imagegen cannot see a client's files. Its only evidence is the output of the last build, from which
 the operator copies them.
@@ -16,6 +16,7 @@ from cryptography import x509
 from imagegen.base.problems import Problem, Severity, create_note, create_warning
 from imagegen.base.timestamps import SOON
 from imagegen.base.values import frozen
+from imagegen.base.wording import format_count
 from imagegen.documents.output_names import CLIENT
 from imagegen.pki.model import DEFAULT_CLIENT, Pki
 from imagegen.pki.pem import name_certificate_file
@@ -27,7 +28,7 @@ from imagegen.store.store import Store, parse_stored_certificate
 
 @frozen
 class Handover:
-    """A cluster's store at a time. A certificate that expires ``within`` these days is an error."""
+    """A cluster's store at one point in time. Expiry within ``within`` days is an error."""
 
     spec: Spec
     store: Store
@@ -36,7 +37,7 @@ class Handover:
     within: int = 0
 
     def check_clients(self, output: Path) -> Iterator[Problem]:
-        """Report clients that may use an earlier certificate, or an earlier one of their CA."""
+        """Report clients that may use an earlier certificate, or an earlier CA certificate."""
         folder = output / self.spec.cluster / CLIENT
         credentials, revoked = self.pki.client_credentials, self.pki.revoked
         for name in (DEFAULT_CLIENT, *(client.name for client in self.spec.clients)):
@@ -68,7 +69,7 @@ class Handover:
                 yield create_warning(where, message, f"{rebuild}, if you have not done so")
 
     def check_members(self) -> Iterator[Problem]:
-        """Report earlier certificates that members may use. Only the members know if they do."""
+        """Report earlier certificates that members may use. This cannot be confirmed offline."""
         hint = "Run `imagegen status SPEC`, which asks the members"
         unknown = "it is not known offline whether the members have"
         for authority in self.pki.authorities:
@@ -113,7 +114,11 @@ class Handover:
 
     def _describe_expiry(self, certificate: x509.Certificate) -> str:
         days, date = self._count_days(certificate), f"{certificate.not_valid_after_utc:%Y-%m-%d}"
-        return f"expired on {date}" if days < 0 else f"expires in {days} days, on {date}"
+        return (
+            f"expired on {date}"
+            if days < 0
+            else f"expires in {format_count(days, 'day')}, on {date}"
+        )
 
 
 def _read_certificate(file: Path) -> x509.Certificate | None:

@@ -1,4 +1,4 @@
-"""Describe an update of a running member: some files of its list, and etcd's settings."""
+"""Describe an update of a running member: selected files and etcd's settings."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _METRICS = {
 
 @frozen
 class MemberUpdate:
-    """What one script brings to a member. It also updates the member's first-boot program."""
+    """The changes that one script makes on a member, including a new first-boot program."""
 
     purpose: str
     sources: Sources
@@ -58,7 +58,7 @@ class MemberUpdate:
         return file.kind in self.kinds or is_timer or file.path == guest.PROGRAM
 
     def list_obsolete_paths(self, files: Collection[RenderedFile]) -> list[str]:
-        """Return the files of timers that are not among those to install."""
+        """Return the timer files that this update does not install."""
         if not self.has_timers:
             return []
         cluster, kept = self.sources.cluster, {item.path for item in files}

@@ -16,7 +16,7 @@ VALIDITY = timedelta(hours=24)
 
 
 class UnfinishedRun:
-    """A file in the store's directory, with a mark of each member from before the run.
+    """A file in the store's directory that records a mark for each member before the run.
 
     A mark changes when the member restarts, as the ID of its boot does. So the file also shows what
     has happened after the operator's machine has lost its connection.
@@ -26,7 +26,7 @@ class UnfinishedRun:
         self._path = store / f".unfinished-{action}"
 
     def begin(self, marks: Mapping[str, str], now: datetime) -> set[str]:
-        """Begin a run, or continue that of the same members. Return those that it has changed."""
+        """Begin a run, or resume one for the same members. Return the members already changed."""
         with suppress(OSError, ValueError, KeyError, TypeError):
             saved = json.loads(self._path.read_text())
             is_recent = now - datetime.fromisoformat(saved["at"]) < VALIDITY

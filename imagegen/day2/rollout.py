@@ -32,7 +32,7 @@ _DONE = "done"
 
 
 class Progress(StrEnum):
-    """The stages in which a member is changed."""
+    """The stages of a change to one member."""
 
     RUNNING = "running"
     DONE = "done"
@@ -141,7 +141,7 @@ class Rollout:
         return [name for name in names if name not in errors]
 
     def read_etcd_start(self, name: str) -> str:
-        """Return a text that changes whenever a member's etcd starts."""
+        """Return a marker that changes whenever a member's etcd starts."""
         lines = [""]
         self.hosts[name].run(
             "systemctl show --value --property=InvocationID etcd", say=lines.append

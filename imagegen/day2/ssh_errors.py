@@ -20,7 +20,7 @@ _JUMP_HINT = (
 
 
 def suggest_remedy(output: str, options: Sequence[str], address: str) -> str:
-    """Return the hint for a connection with these options that has ended with this output."""
+    """Return the hint for a failed connection, based on its options and output."""
     settings = read_settings(options, address)
     login = shlex.join(("ssh", *(word for word in options if not word.startswith("-o")), address))
     host, port = settings.get("hostname", address), settings.get("port", "22")

@@ -53,7 +53,7 @@ RESCUE = "imagegen snapshot rescue SPEC FILE --from {name}"
 
 
 class Advice(Enum):
-    """Destructive steps: the hint, its evidence, and reasons of which it needs at least one.
+    """Destructive steps, each with its hint, required evidence, and alternative reasons.
 
     ``{save}`` in a hint stands for the step that saves the member's data, if it is needed.
     """
@@ -152,14 +152,15 @@ class Advice(Enum):
     )
     #: Destroys the member's data, which the new machine copies from the other members.
     MOVE = (
-        'follow "Move one member" in docs/recovery.md: imagegen '
+        'follow "Move one member" in `imagegen docs recovery`: imagegen '
         "member replace SPEC {name} --reissue",
         {_E.MOVED},
     )
     #: Destroys the old cluster. Its data is saved after the last write.
     MOVE_ALL = (
-        'follow "New addresses" in docs/recovery.md: stop etcd on all members, and {survivors}. '
-        "Then run imagegen build SPEC --from-snapshot FILE --new-cluster --reissue --force",
+        'follow "New addresses" in `imagegen docs recovery`: stop etcd on all members, and '
+        "{survivors}. Then run imagegen build SPEC --from-snapshot FILE --new-cluster --reissue "
+        "--force",
         {_E.MOVED},
     )
     REJOIN = ("{save}run imagegen member replace SPEC {name}", {_E.UNLISTED})
@@ -222,7 +223,7 @@ def suggest_rescue_of_all(names: Collection[str]) -> str:
 
 
 def suggest_move(names: Collection[str], members: Collection[str]) -> str:
-    """Return how to give these of all ``members`` the new addresses that they have in the spec."""
+    """Return how to move some of the ``members`` to their new addresses in the spec."""
     if len(names) == 1 and len(members) > 1:
         move = give_advice(Advice.MOVE, {Evidence.MOVED}, name=min(names))
         return f"Restore the old address in the spec, or {move}"

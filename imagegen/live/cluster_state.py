@@ -184,7 +184,7 @@ class ClusterState:
 
     @cached_property
     def broken_links(self) -> tuple[tuple[int, int], ...]:
-        """Return the pairs of running members of which the first does not reach the second."""
+        """Return each pair of running members in which the first cannot reach the second."""
         running = self.statuses.keys() & {member.member_id for member in self.members}
         return tuple(
             (probe.member_id, other)
@@ -415,9 +415,10 @@ class ClusterState:
 
     @property
     def _quorum(self) -> Fact:
-        """Return whether there is a quorum: known to be lost only if too few members can vote."""
+        """Return whether there is a quorum. It counts as lost only if too few members can vote."""
         if self.serving:
-            return good(f"{len(self.serving)} of {self.voter_count} voting members serve reads")
+            verb = "member serves" if self.voter_count == 1 else "members serve"
+            return good(f"{len(self.serving)} of {self.voter_count} voting {verb} reads")
         urls = {url for member in self.voters for url in member.client_urls}
         voters = [probe for probe in self.probes if not urls or probe.client_url in urls]
         absent = {probe.name: why for probe in voters if (why := self._explain_absence(probe))}
@@ -458,7 +459,7 @@ class ClusterState:
 
     @property
     def newest_member(self) -> MemberProbe | None:
-        """Return the member with the newest data of those that answer."""
+        """Return the answering member that has the newest data."""
         survivors = ((p.status.raft_index, p.name, p) for p in self.own_probes if p.status)
         return max(survivors, default=(0, "", None))[2]
 
@@ -499,8 +500,8 @@ def suggest_saving_survivors(view: ClusterState) -> str:
 def explain_survivors(view: ClusterState) -> str:
     """Return how to continue with the data of one member if there can be no quorum."""
     if step := suggest_saving_survivors(view):
-        return f'{step}. Then continue with "One survivor" in docs/recovery.md.'
-    return 'continue with "Restore a snapshot" in docs/recovery.md.'
+        return f'{step}. Then continue with "One survivor" in `imagegen docs recovery`.'
+    return 'continue with "Restore a snapshot" in `imagegen docs recovery`.'
 
 
 def describe_error(error: Exception | None) -> str:

@@ -72,7 +72,7 @@ class DataComparison:
 
     @property
     def is_complete(self) -> bool:
-        """Tell whether the data of every two members could be compared."""
+        """Tell whether the data of each pair of members could be compared."""
         return None not in self._results
 
     @property

@@ -31,7 +31,7 @@ class Cause(StrEnum):
 
 
 class UnreachableError(ImagegenError):
-    """A URL does not answer, or another program than etcd answers.
+    """A URL does not answer, or a program other than etcd answers.
 
     ``certificate`` is the server's certificate (DER) if it was accepted, else empty.
     """

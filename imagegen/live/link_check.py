@@ -62,7 +62,7 @@ def check_links(view: ClusterState, expected: ExpectedCluster, caller: Caller) -
 
 
 def _has_failed(source: MemberMetrics, target_id: int, target: MemberMetrics) -> bool:
-    """Tell whether a member has more round trips than a later start of the other one explains."""
+    """Tell whether a difference in round trips is too large to result from a later start."""
     if source.uptime is None or target.uptime is None:
         return False
     together = min(source.uptime, target.uptime)

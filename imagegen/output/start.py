@@ -17,8 +17,8 @@ DEFAULT_BUMP = 1_000_000_000
 def read_start(spec: Spec, options: Options, path: Path, bump_revision: int | None) -> Start:
     """Return the start from a snapshot. For Kubernetes, the revision is raised by default.
 
-    Otherwise its API server would show new objects in no list and no watch, until the revision has
-    reached the one that it remembers.
+    Otherwise the API server would omit new objects from lists and watches until etcd reaches the
+    revision that the server last saw.
     """
     can_bump = spec.etcd_version.minor >= 5
     if bump_revision and not can_bump:

@@ -67,7 +67,7 @@ def test_a_large_database_is_hashed_only_on_request(cluster: Simulated) -> None:
 
 def test_the_page_has_the_size() -> None:
     text = f"{HASHED_SIZE // 1024**2} MiB"
-    assert text in (ROOT / "docs/operations.md").read_text().partition("### Compare the data")[2]
+    assert text in (ROOT / "docs/health.md").read_text().partition("## Compare the data")[2]
 
 
 def test_a_difference_is_found_without_hashes(cluster: Simulated) -> None:

@@ -52,7 +52,7 @@ STEP = re.compile(
 )
 #: What follows is an alternative, or explains the step before it.
 ALTERNATIVE = re.compile(r"(?:To undo it|To continue without|Otherwise|Until)\b")
-PROCEDURE = re.compile(r'"([^"]+)" in docs/recovery\.md')
+PROCEDURE = re.compile(r'"([^"]+)" in `imagegen docs recovery`')
 #: The version in the simulated package source.
 NEWEST = Version(3, 5, 36)
 

@@ -245,7 +245,7 @@ def test_new_addresses(etcd, prefix, tmp_path):
         site.write_spec(format_spec(prefix=prefix))
         for command in "status cluster.yaml", "member replace cluster.yaml demo-1 --reissue":
             output = site.run(f"imagegen {command}", status=1)
-            assert '"New addresses" in docs/recovery.md' in output
+            assert '"New addresses" in `imagegen docs recovery`' in output
             assert "member replace" not in output
         for machine in site.lab.members:
             machine.stop()
@@ -262,7 +262,7 @@ def test_move_one_member(etcd, tmp_path):
     with site_of(etcd, tmp_path) as site, site.lab.written_to():
         site["demo-1"].stop()
         site.write_spec(format_spec().replace("10.240.0.11", "10.240.0.21"))
-        assert '"Move one member" in docs/recovery.md' in site.find_hint("not-listed")
+        assert '"Move one member" in `imagegen docs recovery`' in site.find_hint("not-listed")
         site.replace(replace, "demo-1")
         assert "10.240.0.21" in site["demo-1"].client_url
         site.wait_until_healthy()
@@ -284,7 +284,7 @@ def test_the_store_is_lost(etcd, tmp_path):
         site.run("imagegen store restore stores.tgz")
         output = site.run("imagegen status cluster.yaml", status=1)
         assert "error[wrong-store]: pki/demo: is older than the cluster" in output
-        assert '"The store is lost" in docs/recovery.md' in output
+        assert '"The store is lost" in `imagegen docs recovery`' in output
         assert "FORCE" not in output
         (tmp_path / "pki").rename(tmp_path / "pki.old")
         with site.lab.written_to() as writer:

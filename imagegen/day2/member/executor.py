@@ -79,7 +79,7 @@ class MembershipExecutor:
         return True
 
     def _change(self, url: str, change: Callable[[MemberClient], T]) -> T:
-        """Make a change. Repeat it while etcd rejects it because its connections are too new."""
+        """Make a change. Retry while etcd rejects it because members connected only recently."""
         clock = self.caller.clock
         deadline = clock.now() + SETTLE_TIMEOUT
         while True:

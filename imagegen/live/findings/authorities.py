@@ -30,7 +30,7 @@ _HINT = (
 
 
 class _State(Enum):
-    """Which certificate of a CA a member has, in the words of a finding."""
+    """The CA certificate that a member has, worded for a finding."""
 
     NEW = "use the new certificate"
     EARLIER = "still use the earlier certificate"
@@ -82,7 +82,7 @@ def _find_state(context: FindingContext, authority: RenewedAuthority, probe: Mem
 def _needs_script(
     context: FindingContext, authority: RenewedAuthority, name: str, role: Role, stored_pem: str
 ) -> bool:
-    """Tell whether only a script can have given a member a certificate that outlasts the CA.
+    """Tell whether a member's certificate outlasts the CA and must have come from a script.
 
     A member does not fetch one while its present certificate lasts as long as its CA.
     """

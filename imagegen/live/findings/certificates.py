@@ -12,6 +12,7 @@ from cryptography import x509
 from imagegen.base.problems import ImagegenError
 from imagegen.base.timestamps import SOON, format_timestamp
 from imagegen.base.values import frozen
+from imagegen.base.wording import format_count
 from imagegen.cluster.cluster import Member
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.live.cluster_state import describe_error
@@ -108,7 +109,8 @@ def warn_before_expiry(
     """Warn if a certificate expires soon."""
     remaining = certificate.not_valid_after_utc - at
     if timedelta() <= remaining < SOON:
-        message = f"expires on {certificate.not_valid_after_utc:%Y-%m-%d}, in {remaining.days} days"
+        days = format_count(remaining.days, "day")
+        message = f"expires on {certificate.not_valid_after_utc:%Y-%m-%d}, in {days}"
         yield warning("certificate-expiry", where, message, hint)
 
 
@@ -185,7 +187,7 @@ def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> 
 
 
 def _find_fetch_deadline(context: FindingContext, port: _Port) -> datetime | None:
-    """Return by when the member installs a newer certificate by itself, if that is still ahead."""
+    """Return the member's deadline to fetch a newer certificate, unless it has passed."""
     renewal = context.known.cluster.spec.renewal
     if not (renewal and renewal.url and port.stored):
         return None

@@ -65,7 +65,7 @@ note = partial(_create, Severity.NOTE)
 @renamed(names="member_names", skew_of="get_clock_skew", trusts_others="explain_peer_rejection")
 @dataclass(frozen=True, kw_only=True)
 class FindingContext:
-    """A cluster as its spec and store describe it, and as its members answered at a time."""
+    """The expected state of a cluster, and its members' answers at one point in time."""
 
     known: ExpectedCluster
     view: ClusterState

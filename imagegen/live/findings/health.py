@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from imagegen.base.wording import format_count
 from imagegen.etcd.advisories import ALARMS_SKIP_CHECKS
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, suggest_move
 from imagegen.etcd.ids import format_id
@@ -117,7 +118,8 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
 
 def _explain_missing_quorum(context: FindingContext) -> Finding:
     quorum, where = context.view.facts.quorum, context.known.cluster.name
-    required = f"{context.view.quorum_size} of {context.view.voter_count} members are required"
+    size, voters = context.view.quorum_size, format_count(context.view.voter_count, "member")
+    required = f"{size} of {voters} {'is' if size == 1 else 'are'} required"
     hint = _suggest_quorum(context)
     if not quorum.is_bad:
         message = f"quorum is unknown: {quorum.why}; {required}"

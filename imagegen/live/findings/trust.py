@@ -19,7 +19,7 @@ CHECK_STORE = (
     "Do not install certificates from this store: clients and members would reject them. Look for "
     "the cluster's store in other directories (--pki DIR), backups (imagegen store restore FILE) "
     'and generations (imagegen store history SPEC). If there is none, follow "The store is lost" '
-    "in docs/recovery.md"
+    "in `imagegen docs recovery`"
 )
 
 
