@@ -6,7 +6,7 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.inputs import check_ssh_options, load_spec_and_options
-from imagegen.cli.output import DRY_RUN, print_problems
+from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI, format_rebuild
 from imagegen.documents.output_names import SCRIPT
 
@@ -52,11 +52,13 @@ def apply(
                 if changed or restart
                 else "would restart etcd only if its files differ"
             )
-            print(f"{name}: {effect}" + (f", for {', '.join(changed)}" if changed else ""))
-        print(DRY_RUN)
+            print_message(f"{name}: {effect}" + (f", for {', '.join(changed)}" if changed else ""))
+        print_message(DRY_RUN)
+        return
+    if not delivery.members:
         return
     for name in delivery.members:
-        print(f"wrote {delivery.directory / name / SCRIPT}")
+        print_message(f"wrote {delivery.directory / name / SCRIPT}")
     if ssh:
         from imagegen.cli.rollout import open_rollout, print_rebuild
 
@@ -67,7 +69,7 @@ def apply(
         record_applied_settings(options.output / loaded.spec.cluster, delivery.changes)
         print_rebuild(spec, options)
         return
-    print(f"""
+    print_message(f"""
 Next:
   1. Copy each directory in {delivery.directory} to its member, and run there as root:
        sh {SCRIPT}

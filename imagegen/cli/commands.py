@@ -19,6 +19,11 @@ COMMANDS: dict[str, Command | Group] = {
         "out/icc-etcd/members/icc-etcd-1/seed.iso",
     ),
     "targets": Command("List the platforms that `build --target` supports."),
+    "adopt": Command(
+        "Take over a running cluster that imagegen has not built.",
+        "prod --endpoint https://10.0.0.11:2379 --ca ca.crt --ca-key ca.key --cert client.crt "
+        "--key client.key",
+    ),
     "status": Command("Check the health of a running cluster.", "cluster.yaml --wait 5m"),
     "apply": Command("Apply changed etcd settings to running members.", "cluster.yaml"),
     "upgrade": Command("Upgrade etcd on running members.", "cluster.yaml"),

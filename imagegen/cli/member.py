@@ -4,19 +4,21 @@ import sys
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.inputs import choose_caller, load_spec_and_options, parse_duration
-from imagegen.cli.output import DRY_RUN, print_notes, print_problems
+from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_problems
 from imagegen.cli.parameters import OUT, PKI
 
 if TYPE_CHECKING:
     from imagegen.day2.member.change import JoinResult
     from imagegen.day2.member.planner import MembershipPlan
+    from imagegen.output.load import LoadedSpec
+    from imagegen.output.options import Options
 
 PromotionOption = Annotated[
     str | None,
@@ -48,13 +50,46 @@ def replace(
     now: parameters.Now = None,
     ca_passphrase_file: parameters.PassphraseFile = None,
 ) -> None:
-    """Replace a member whose machine or disk is lost.
+    """Replace a member whose machine or disk is lost, or an old member after `imagegen adopt`.
 
     This removes the member from the cluster, adds it again as a learner (without a vote) and
     writes its new seed. Boot the new machine from that seed, then run the command again to
     promote the member. With --wait, one run does both.
     """
-    _join("replace", **locals())
+    from imagegen.day2.member.change import plan_replacement, replace_member
+
+    seconds = parse_duration(wait) if wait else 0
+    member_id = _parse_member_id(lost)
+    loaded, options = load_spec_and_options(
+        spec,
+        now,
+        ca_passphrase_file,
+        output=output,
+        pki=pki,
+        targets=tuple(target) if target else None,
+        secrets=secrets,
+        templates=templates,
+        reissue=reissue,
+    )
+    _check_exposed_keys(loaded, options)
+    caller = choose_caller(user, password_file)
+    if dry_run:
+        _print_dry_run(
+            "replace", plan_replacement(loaded, options, name, lost=member_id, who=caller)
+        )
+        return
+    result = replace_member(
+        loaded,
+        options,
+        name,
+        lost=member_id,
+        who=caller,
+        wait=seconds,
+        say=partial(print_message, flush=True),
+        announce=partial(_print_plan, "replace"),
+        wrote=_print_written,
+    )
+    _print_result(result, wait)
 
 
 def add(
@@ -78,58 +113,61 @@ def add(
     This adds the member as a learner (without a vote) and writes its seed. Boot the machine from
     that seed, then run the command again to promote the member. With --wait, one run does both.
     """
-    _join("add", **locals())
-
-
-def _join(
-    verb: str,
-    spec: Path,
-    name: str,
-    wait: str | None,
-    dry_run: bool,
-    user: str | None,
-    password_file: Path | None,
-    target: list[str] | None,
-    lost: str | None = None,
-    **settings: Any,
-) -> None:
-    """Add or replace a member; ``settings`` go to :func:`load_spec_and_options`."""
-    from imagegen.day2.member import change
-    from imagegen.output.load import check_exposed_keys
+    from imagegen.day2.member.change import add_member, plan_addition
 
     seconds = parse_duration(wait) if wait else 0
-    plan, join = change.plan_addition, change.add_member
-    if verb == "replace":
-        member_id = _parse_member_id(lost)
-        plan = partial(change.plan_replacement, lost=member_id)
-        join = partial(change.replace_member, lost=member_id)
     loaded, options = load_spec_and_options(
-        spec, targets=tuple(target) if target else None, **settings
+        spec,
+        now,
+        ca_passphrase_file,
+        output=output,
+        pki=pki,
+        targets=tuple(target) if target else None,
+        secrets=secrets,
+        templates=templates,
+        reissue=reissue,
     )
-    if options.targets or options.secrets:  # the first build had consent only for its own choice
-        raise_errors(check_exposed_keys(loaded.spec, options))
+    _check_exposed_keys(loaded, options)
     caller = choose_caller(user, password_file)
     if dry_run:
-        _print_plan(verb, plan(loaded, options, name, who=caller))
-        print(DRY_RUN)
+        _print_dry_run("add", plan_addition(loaded, options, name, who=caller))
         return
-    result = join(
+    result = add_member(
         loaded,
         options,
         name,
         who=caller,
         wait=seconds,
-        say=print,
-        announce=partial(_print_plan, verb),
+        say=partial(print_message, flush=True),
+        announce=partial(_print_plan, "add"),
         wrote=_print_written,
     )
+    _print_result(result, wait)
+
+
+def _check_exposed_keys(loaded: "LoadedSpec", options: "Options") -> None:
+    """Check a new target or delivery of keys: the first build had consent only for its own."""
+    from imagegen.output.load import check_exposed_keys
+
+    if options.targets or options.secrets:
+        raise_errors(check_exposed_keys(loaded.spec, options))
+
+
+def _print_dry_run(verb: str, plan: "MembershipPlan") -> None:
+    _print_plan(verb, plan)
+    print_message(DRY_RUN)
+
+
+def _print_result(result: "JoinResult", wait: str | None) -> None:
+    """Print what is left to do. Raise an error if the member was not promoted within ``wait``."""
+    name = result.plan.subject.name
     if result.built is None:
-        print(f"{name}: nothing to do, it is already a voting member")
+        print_message(f"{name}: nothing to do, it is already a voting member")
     elif not result.promoted and wait:
         hint = "check the console of its machine, then run the same command again"
         raise ImagegenError(f"could not be promoted within {wait}", where=name, hint=hint)
     elif not result.promoted:
-        print(f"""
+        print_message(f"""
 Next:
   1. Attach the seed in {result.folder} to the new machine, in the same way
      as for the first build, and power the machine on.
@@ -153,7 +191,11 @@ def _print_written(result: "JoinResult") -> None:
     print_problems(built.problems)
     print_notes(built.notes)
     [member] = (m for m in built.cluster.members if m.name == result.plan.subject.name)
-    print(f"wrote {result.folder} (instance-id {member.instance_id})", flush=True)
+    print_message(f"wrote {result.folder} (instance-id {member.instance_id})", flush=True)
+    if result.plan.subject.is_adopted:
+        print_message(
+            "Power off the old machine first, or stop its etcd and free its address.", flush=True
+        )
 
 
 def remove(
@@ -171,37 +213,46 @@ def remove(
     loaded, options = load_spec_and_options(spec, now, pki=pki)
     caller = choose_caller(user, password_file)
     if dry_run:
-        _print_plan("remove", plan_removal(loaded, options, name, who=caller))
-        print(DRY_RUN)
+        _print_dry_run("remove", plan_removal(loaded, options, name, who=caller))
         return
     announce = partial(_print_plan, "remove")
-    plan = remove_member(loaded, options, name, who=caller, say=print, announce=announce)
-    condition = " once its data is saved" if plan.warnings else ""
-    print(
-        f"{name} was removed from the cluster. You can delete its machine{condition}; also remove "
-        f"it from {spec}."
+    plan = remove_member(loaded, options, name, who=caller, say=print_message, announce=announce)
+    print_message(f"{name} was removed from the cluster. {_suggest_cleanup(plan, spec)}")
+
+
+def _suggest_cleanup(plan: "MembershipPlan", spec: Path) -> str:
+    """Return what to do with the machine of a removed member, and with its entry in the spec."""
+    subject = plan.subject
+    if not subject.is_adopted:
+        condition = " once its data is saved" if plan.warnings else ""
+        return f"You can delete its machine{condition}; also remove it from {spec}."
+    entry = subject.names.get(subject.peer_url)
+    return (
+        "Its machine is unchanged, and may run other services, such as a control plane. Keep its "
+        "etcd from starting again: disable the service, or move kubeadm's etcd.yaml out of "
+        "/etc/kubernetes/manifests." + (f" Also remove {entry} from {spec}." if entry else "")
     )
 
 
 def _print_plan(verb: str, plan: "MembershipPlan") -> None:
     """Print the steps, and how many members may fail while they are taken."""
     view, subject = plan.view, plan.subject
-    print(f"{subject.name}: {verb}")
+    print_message(f"{subject.name}: {verb}")
     # The plan has only the steps that change the cluster; a removal also changes the store.
     last = ["remove it from the store's record, if it is there"] if verb == "remove" else []
     for number, line in enumerate([*_format_steps(plan), *last], 1):
-        print(f"  {number}. {line}")
+        print_message(f"  {number}. {line}")
     print_problems(plan.warnings, file=sys.stdout)
     running = [m.name for m in view.voters if m.member_id in view.serving]
     remaining = [m for m in view.voters if not subject.matches(m)]
     needed = len(remaining) // 2 + 1
     spare = len([m for m in remaining if m.member_id in view.serving]) - needed
     if view.facts.alarms.is_bad:
-        print(f"  alarms that do not prevent this change: {view.facts.alarms.why}")
+        print_message(f"  alarms that do not prevent this change: {view.facts.alarms.why}")
     if not running:
-        print("  The cluster has no quorum until this member starts.")
+        print_message("  The cluster has no quorum until this member starts.")
         return
-    print(
+    print_message(
         f"  running: {', '.join(running)}. Of the {len(remaining)} other voting members, {needed} "
         f"must keep running; {spare} can fail."
     )
@@ -224,7 +275,7 @@ def _format_steps(plan: "MembershipPlan") -> Iterator[str]:
                 f"add {plan.subject.peer_url} as a learner (without a vote)",
                 "record it in the store, and write its seed with the new member list",
             ],
-            StepKind.ADOPT: [
+            StepKind.RECORD: [
                 f"record member {number} in the store: {step.why}",
                 "write its seed",
             ],

@@ -6,9 +6,10 @@ from typing import Annotated
 
 import typer
 
+from imagegen.base.problems import raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.inputs import check_ssh_options, choose_caller, load_spec_and_options
-from imagegen.cli.output import DRY_RUN
+from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.parameters import PKI
 
 
@@ -44,6 +45,7 @@ def reboot(
     is enabled in etcd, this requires a --user with the root role.
     """
     from imagegen.cli.rollout import open_rollout
+    from imagegen.cluster.adopted import find_adopted_among, note_skipped_members
     from imagegen.day2.reboot import NEEDS_REBOOT, reboot_member
 
     if not ssh:
@@ -52,14 +54,19 @@ def reboot(
     loaded, options = load_spec_and_options(spec, None, pki=pki, members=tuple(member or ()))
     caller = choose_caller(user, password_file)
     with open_rollout(loaded, options, caller, yes=yes, as_json=as_json) as rollout:
-        members = [m.name for m in rollout.expected.cluster.members]
+        cluster = rollout.expected.cluster
+        raise_errors(find_adopted_among(cluster, options.members))
+        print_problems(note_skipped_members(cluster))
+        members = [member.name for member in cluster.members]
         names = [name for name in members if name in (options.members or members)]
         if dry_run:
             rollout.show_order(names)
             for name in rollout.connect(names) if if_required else ():
                 is_needed = rollout.hosts[name].run(NEEDS_REBOOT) == 0
                 rollout.report(name, "would reboot" if is_needed else "does not need a reboot")
-            print(DRY_RUN)
+            print_message(DRY_RUN)
+            return
+        if not names:
             return
         clock = partial(datetime.now, UTC)
         reboot_one = partial(

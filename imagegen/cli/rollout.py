@@ -17,7 +17,9 @@ import typer
 from rich.live import Live
 from rich.text import Text
 
+from imagegen.cli.output import print_message
 from imagegen.cli.parameters import format_rebuild
+from imagegen.cli.terminal import escape_controls
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.resume import UnfinishedRun
 from imagegen.day2.rollout import Event, Progress, Rollout
@@ -33,7 +35,7 @@ _WARNING = "warning: "
 
 
 def describe_interruption(busy: Sequence[str]) -> str:
-    """Return what Ctrl-C has left behind, given the members that were being changed."""
+    """Return the message for Ctrl-C, which names the members that were being changed."""
     running = f"A script or reboot that has started on {busy[0]} continues there. " if busy else ""
     return (
         f"interrupted. {running}Finished members keep their changes.\n"
@@ -68,6 +70,8 @@ class InteractiveRollout(Rollout):
         Then delete this machine's copies of secrets there. With the argument `restart`, members
         that an interrupted run has restarted do not restart again.
         """
+        if not names:  # all members are adopted
+            return
         force = os.environ.get("IMAGEGEN_FORCE")
         command = (*((f"IMAGEGEN_FORCE={force}",) if force else ()), "sh", SCRIPT)
 
@@ -93,7 +97,7 @@ class InteractiveRollout(Rollout):
     ) -> None:
         """Change members like `change_members`, and continue an interrupted run of this action.
 
-        For a member whose mark has changed since that run began, call ``instead``.
+        Call ``instead`` for each member that the interrupted run has already changed.
         """
         connected, run = self._begin(names), UnfinishedRun(self.expected.store_path, action)
         finished = run.begin({name: read_mark(name) for name in connected}, datetime.now(UTC))
@@ -121,7 +125,7 @@ class InteractiveRollout(Rollout):
         leader = view.get_name(view.leader)
         lines = [f"  {name}{'  (leader)' if name == leader else ''}" for name in order]
         text = "\n".join(("over SSH, one member at a time:", *lines))
-        print(text, file=sys.stderr if self._as_json else sys.stdout, flush=True)
+        print_message(text, file=sys.stderr if self._as_json else sys.stdout, flush=True)
 
     def _begin(self, names: Sequence[str]) -> list[str]:
         """Ask before the first change, and return the members that can be changed."""
@@ -143,12 +147,12 @@ class InteractiveRollout(Rollout):
         except KeyboardInterrupt:
             events = (event for event in self._events.values() if event)
             busy = [event.member for event in events if event.progress is Progress.RUNNING]
-            print(f"\n{describe_interruption(busy)}", file=sys.stderr)
+            print_message(f"\n{describe_interruption(busy)}", file=sys.stderr)
             raise typer.Exit(130) from None
         finally:
             self._live = None
             for event in self._warnings:
-                print(
+                print_message(
                     f"warning: {event.member}: {event.message.removeprefix(_WARNING)}",
                     file=sys.stderr,
                 )
@@ -165,7 +169,7 @@ class InteractiveRollout(Rollout):
         elif self._live:
             self._live.update(self._format_states())
         else:
-            print(f"{event.member}: {event.message}", flush=True)
+            print_message(f"{event.member}: {event.message}", flush=True)
 
     def _format_states(self) -> Text:
         width = max(map(len, self._events))
@@ -173,7 +177,7 @@ class InteractiveRollout(Rollout):
             f"  {name:{width}}  {f'{event.progress:8} {event.message}' if event else 'waiting'}"
             for name, event in self._events.items()
         )
-        return Text("\n".join(lines), no_wrap=True, overflow="ellipsis")
+        return Text(escape_controls("\n".join(lines)), no_wrap=True, overflow="ellipsis")
 
     @contextmanager
     def _show_states(self) -> Iterator[None]:
@@ -186,7 +190,7 @@ class InteractiveRollout(Rollout):
             yield
         except BaseException:
             states = (f"{n}: {e.progress if e else 'waiting'}" for n, e in self._events.items())
-            print("; ".join(states), file=sys.stderr)
+            print_message("; ".join(states), file=sys.stderr)
             raise
 
 
@@ -206,11 +210,13 @@ def open_rollout(
     expected = replace(expected, cluster=Cluster(spec=loaded.spec, identity=identity))
     owner = describe_owner(os.environ.get("USER", str(os.getuid())), options.now)
     with SshHosts(expected.cluster, owner=owner, interactive=sys.stdin.isatty()) as hosts:
-        hosts.forward_ports(partial(print, file=sys.stderr if as_json else sys.stdout, flush=True))
+        hosts.forward_ports(
+            partial(print_message, file=sys.stderr if as_json else sys.stdout, flush=True)
+        )
         yield InteractiveRollout(expected, hosts, who, yes=yes, as_json=as_json)
 
 
 def print_rebuild(spec: Path, options: Options) -> None:
     """Print how to rebuild the seeds after the members have changed."""
-    print("Next: rebuild the seeds, so that new machines get the same changes:")
-    print(f"  {format_rebuild(spec, options)}")
+    print_message("Next: rebuild the seeds, so that new machines get the same changes:")
+    print_message(f"  {format_rebuild(spec, options)}")

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.cli import parameters
 from imagegen.cli.inputs import check_ssh_options, choose_caller, load_spec_and_options
-from imagegen.cli.output import DRY_RUN, print_problems
+from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI, format_command, format_rebuild
 from imagegen.documents.output_names import BUNDLE_DISC
 
@@ -70,7 +71,7 @@ def upgrade(
         announce(plan)
         raise_errors(plan.first)
         if not as_json:
-            print(DRY_RUN)
+            print_message(DRY_RUN)
     elif ssh:
         from imagegen.cli.rollout import open_rollout, print_rebuild
 
@@ -78,9 +79,11 @@ def upgrade(
             plan = plan_upgrade(who=rollout.who)
             announce(plan)
             raise_errors(plan.first)
+            if not plan.order:
+                return
             if not as_json:
                 snapshot = format_command("snapshot", "save", spec, "FILE", pki=pki)
-                print(f"Save a snapshot first: {snapshot}")
+                print_message(f"Save a snapshot first: {snapshot}")
             _upgrade_in_turn(specs, plan, rollout, options, announce)
         if not as_json:
             print_rebuild(spec, options)
@@ -88,7 +91,7 @@ def upgrade(
         plan = upgrading.upgrade(
             loaded, options, directory=directory, announce=announce, who=caller
         )
-        if not as_json:
+        if plan.order and not as_json:
             _print_next_steps(plan, spec, options)
 
 
@@ -99,7 +102,7 @@ def _upgrade_in_turn(
     options: "Options",
     announce: "Callable[[UpgradePlan], object]",
 ) -> None:
-    """Upgrade all members to the release of each spec. ``plan`` is that of the last one."""
+    """Upgrade all members to the release of each spec. ``plan`` belongs to the last spec."""
     from imagegen.day2.upgrade import upgrade
 
     target = announced = specs[-1]
@@ -111,7 +114,7 @@ def _upgrade_in_turn(
             spec,
             options,
             directory=plan.directory,
-            announce=id if spec is announced else announce,
+            announce=do_nothing if spec is announced else announce,
             who=rollout.who,
         )
         announced = spec
@@ -132,15 +135,17 @@ def _print_plan(plan: "UpgradePlan") -> None:
     print_problems(plan.problems)
     install = plan.cluster.spec.install
     newest = "" if install.release_version or install.pinned_etcd_version else " or newer"
-    print(f"upgrade to etcd {plan.version}{newest}; cluster version {plan.cluster_version.branch}")
+    print_message(
+        f"upgrade to etcd {plan.version}{newest}; cluster version {plan.cluster_version.branch}"
+    )
     for name in plan.order:
         remark = "  (leader: upgrade it last)" if name == plan.leader else ""
-        print(f"  {name} runs {plan.running.get(name, 'an unknown version')}{remark}")
+        print_message(f"  {name} runs {plan.running.get(name, 'an unknown version')}{remark}")
     if len(plan.way) > 1:
-        print("All members must run each of these versions before the next one:")
+        print_message("All members must run each of these versions before the next one:")
         for number, step in enumerate(plan.way, 1):
             source = f" ({step.source})" if step.source else ""
-            print(f"  {number}. {step}: {step.why}{source}")
+            print_message(f"  {number}. {step}: {step.why}{source}")
     sys.stdout.flush()
 
 
@@ -149,7 +154,7 @@ def _print_next_steps(plan: "UpgradePlan", spec: Path, options: "Options") -> No
     bundle = ""
     if plan.cluster.spec.install.mode == "bundle":
         bundle = f"\n     First attach the member's new seed or {BUNDLE_DISC}, written by: {build}"
-    print(f"""wrote {plan.directory}
+    print_message(f"""wrote {plan.directory}
 
 Next:
   1. Save a snapshot. If authentication is enabled in etcd, pass a --user with the root role.

@@ -11,7 +11,13 @@ from urllib.parse import urlsplit
 
 from imagegen.base.problems import Problem, raise_errors
 from imagegen.base.values import frozen, renamed
-from imagegen.cluster.identity import Identity, JoinedMember, RecordedMember, compute_instance_id
+from imagegen.cluster.identity import (
+    Identity,
+    JoinedMember,
+    MemberAdopted,
+    RecordedMember,
+    compute_instance_id,
+)
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id
 from imagegen.specification.model import MemberPlan, MetricsPlan, Spec
 from imagegen.specification.setting_types import Address
@@ -183,9 +189,30 @@ class Cluster:
 
     @cached_property
     def members(self) -> tuple[Member, ...]:
-        """Return the members in the order of the spec, except planned members."""
-        planned = self.identity.planned
-        return tuple(self._create_member(m) for m in self.spec.members if m.name not in planned)
+        """Return the members that imagegen builds and changes, in the order of the spec.
+
+        This leaves out planned members, and those that have yet to replace an adopted member.
+        """
+        return tuple(
+            member
+            for member in self.specified_members
+            if member.name not in self.identity.planned and not self.find_predecessor(member)
+        )
+
+    @cached_property
+    def specified_members(self) -> tuple[Member, ...]:
+        """Return all members of the spec, even those that the cluster does not have yet."""
+        return tuple(map(self._create_member, self.spec.members))
+
+    def find_predecessor(self, member: Member) -> MemberAdopted | None:
+        """Return the adopted member that still has the name or the peer URL of this one."""
+        adopted = self.identity.adopted
+        at_same_url = (old for old in adopted.values() if old.peer_url == member.peer_url)
+        return adopted.get(member.name) or next(at_same_url, None)
+
+    def find_successor(self, old: MemberAdopted) -> Member | None:
+        """Return the member of the spec that will replace an adopted member."""
+        return next((m for m in self.specified_members if self.find_predecessor(m) == old), None)
 
     def _create_member(self, plan: MemberPlan) -> Member:
         etcd, identity = self.spec.etcd, self.identity
@@ -215,6 +242,8 @@ class Cluster:
     @cached_property
     def cluster_id(self) -> int:
         """Return the cluster ID that etcd computes when it bootstraps. It never changes."""
+        if self.identity.adopted_id is not None:
+            return self.identity.adopted_id
         return compute_cluster_id([member.member_id for member in self.bootstrap])
 
     def joined(self, member: Member) -> JoinedMember | None:
@@ -228,8 +257,9 @@ class Cluster:
 
     @property
     def client_urls(self) -> tuple[str, ...]:
-        """Return the advertised client URLs of all members."""
-        return tuple(member.client_url for member in self.members)
+        """Return the members' client URLs. Adopted members count only while there is no other."""
+        members = self.members or self.identity.adopted.values()
+        return tuple(member.client_url for member in members)
 
     @property
     def one_credential(self) -> bool:
@@ -266,6 +296,11 @@ class Cluster:
     def others(self, member: Member) -> tuple[RecordedMember, ...]:
         """Return the other members in ETCD_INITIAL_CLUSTER."""
         return tuple(m for m in self.initial_members(member) if m.name != member.name)
+
+    def list_peers(self, member: Member) -> list[Member | MemberAdopted]:
+        """Return the other members that the cluster has now, including adopted ones."""
+        members: list[Member | MemberAdopted] = [*self.members, *self.identity.adopted.values()]
+        return [other for other in members if other.name != member.name]
 
     def initial_state(self, member: Member) -> str:
         """Return ETCD_INITIAL_CLUSTER_STATE: ``new`` to bootstrap, ``existing`` to join."""

@@ -50,6 +50,23 @@ class SnapshotRestored:
 
 
 @frozen
+class MemberAdopted:
+    """A member that was running when imagegen took its cluster over. Messages call it "old".
+
+    imagegen has not built its machine, and changes nothing on it. Its name need not be valid in a
+    spec.
+    """
+
+    KIND: ClassVar = "member-adopted"
+
+    at: datetime
+    name: str
+    member_id: int
+    peer_url: str
+    client_url: str
+
+
+@frozen
 class Identity:
     """The identity of a cluster. It is created once and saved in the store.
 
@@ -59,6 +76,9 @@ class Identity:
     ``joined`` has the members that joined later, by name. ``restored`` is the snapshot that the
     cluster was restored from, if any. ``planned`` are the names of members that are in the spec but
     have not been added to the cluster yet.
+
+    If imagegen has adopted the cluster, ``adopted_id`` is its cluster ID, which cannot be computed,
+    and ``adopted`` has the members from that time that are still in the cluster, by name.
     """
 
     store_id: str
@@ -68,6 +88,8 @@ class Identity:
     joined: Mapping[str, JoinedMember] = field(default_factory=dict)
     restored: SnapshotRestored | None = None
     planned: frozenset[str] = frozenset()
+    adopted_id: int | None = None
+    adopted: Mapping[str, MemberAdopted] = field(default_factory=dict)
 
 
 def compute_instance_id(

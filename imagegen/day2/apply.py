@@ -15,6 +15,7 @@ from pathlib import Path
 
 from imagegen.base.problems import ResultWithProblems
 from imagegen.base.values import frozen
+from imagegen.cluster.adopted import note_skipped_members
 from imagegen.day2 import scripts
 from imagegen.day2.member_update import MemberUpdate
 from imagegen.day2.revoke import CRL_SETTINGS
@@ -90,12 +91,12 @@ def apply_settings(
         directory=target,
         members=names,
         changes=tuple(item for item in differences if item.effect is changes.ChangeEffect.RESTART),
-        problems=(*prepared.problems, *problems),
+        problems=(*prepared.problems, *problems, *note_skipped_members(cluster)),
     )
 
 
 def record_apply(loaded: LoadedSpec, options: Options, names: Iterable[str]) -> None:
-    """Record that these members have corrected programs, unless the user's own have faults."""
+    """Record that these members have corrected programs, unless the user's copies are faulty."""
     if not any(find_template_faults(Templates(options.templates))):
         store = Store(options.pki, loaded.spec.cluster)
         with store.lock():

@@ -23,6 +23,10 @@ def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
     cluster = rollout.expected.cluster
     if not cluster.spec.backup:
         raise ImagegenError("the spec has no section `backup`", where=cluster.name)
+    if not cluster.members:
+        message = "has only old members, which do not make backups"
+        hint = "Save a snapshot instead: imagegen snapshot save SPEC FILE"
+        raise ImagegenError(message, where=cluster.name, hint=hint)
     problems = []
     for name in rollout.sort((member.name for member in cluster.members), rollout.probe()):
         if problem := _ask_member(rollout, name, "start-over" if start_over else "now"):

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import ImagegenError, Problem, raise_errors
 from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.day2.member.executor import MembershipExecutor
@@ -29,7 +30,7 @@ def reclaim_space(
     *,
     keep: int = 0,
     who: CallerFactory = create_caller,
-    say: Callable[[str], object] = id,
+    say: Callable[[str], object] = do_nothing,
 ) -> None:
     """Delete all but the last ``keep`` old revisions, and shrink the members' databases.
 
@@ -53,7 +54,7 @@ def reclaim_space(
 
 
 def _check_ready(view: ClusterState, cluster: str) -> None:
-    """Check that pausing a member costs no writes, and that old revisions are not evidence."""
+    """Check that a paused member does not block writes, and that the members' data is the same."""
     alarms = {alarm for raised in view.alarms.values() for alarm in raised}
     hint = "Fix this first, as `imagegen status SPEC` describes. Then run this command again"
     if "CORRUPT" in alarms or view.data.is_different:

@@ -18,9 +18,11 @@ from pathlib import Path
 
 from cryptography import x509
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import Problem, ResultWithProblems, create_warning, raise_errors
 from imagegen.base.timestamps import SOON
 from imagegen.base.values import frozen
+from imagegen.cluster.adopted import find_adopted_among, note_skipped_members
 from imagegen.cluster.cluster import TOKEN_KEY, Cluster
 from imagegen.day2 import certificates, scripts
 from imagegen.day2.member_update import MemberUpdate
@@ -112,7 +114,7 @@ def renew(
     options: Options,
     request: RenewalRequest,
     *,
-    announce: Callable[[RenewalPlan], object] = id,
+    announce: Callable[[RenewalPlan], object] = do_nothing,
 ) -> RenewalPlan:
     """Sign new certificates, save them as one generation of the store, and write the scripts.
 
@@ -189,7 +191,13 @@ def _open_plan(
             with_token_key=spec.authentication
             and bool(store.read_file_history(TOKEN_KEY) - {pki.token_key}),
             ended=any(_get_signer(ca).not_valid_after_utc < now for ca in stored.pki.authorities),
-            problems=(*loaded.problems, *stored.warnings, *issued.warnings, *token_warnings),
+            problems=(
+                *loaded.problems,
+                *stored.warnings,
+                *issued.warnings,
+                *token_warnings,
+                *note_skipped_members(cluster),
+            ),
             directory=request.directory or options.output / cluster.name / RENEW,
             members=members,
             with_keys=tuple(n for n in members if request.new_keys or n in with_older_keys),
@@ -255,6 +263,7 @@ def _choose_owners(
     cluster: Cluster, loaded: LoadedSpec, request: RenewalRequest
 ) -> list[tuple[str, str]]:
     """Return kind and name of each requested owner of certificates; all if none is named."""
+    raise_errors(find_adopted_among(cluster, request.members))
     owners = [("member", member.name) for member in cluster.members]
     owners += [("client", leaf.owner) for leaf in plan_client_leaves(cluster)]
     imported = loaded.imported or ImportedPki()

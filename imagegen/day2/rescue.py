@@ -25,6 +25,7 @@ from imagegen.output.snapshot import Snapshot, write_snapshot
 from imagegen.specification.model import Spec
 from imagegen.store.former_members import list_addresses, list_former_records
 from imagegen.store.identity import create_unbuilt_cluster
+from imagegen.store.record import ClusterRecord, MemberAdded
 from imagegen.store.store import Store
 
 _USAGE = (
@@ -48,10 +49,17 @@ def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> Re
     """Write the script for a member of the spec, or for a former member that the store lists."""
     cluster = create_unbuilt_cluster(spec)
     names = {member.name for member in cluster.members}
-    names |= set(list_addresses(list(list_former_records(Store(pki, spec.cluster)))).values())
+    records = list(list_former_records(Store(pki, spec.cluster)))
+    names |= set(list_addresses(records).values())
     if name not in names:
         hint = f"Name one of {', '.join(sorted(names))}"
         raise ImagegenError(f"--from: {name} is not a member", hint=hint)
+    if records and records[0].is_adopted and not _was_added(name, records[0]):
+        raise ImagegenError(
+            "imagegen has not built this machine, and does not run scripts on it",
+            where=name,
+            hint="Stop etcd there, and keep a copy of its whole data directory",
+        )
     # The script needs only the member's name.
     [member, *_] = cluster.members
     member = replace(member, plan=replace(member.plan, name=name))
@@ -62,6 +70,10 @@ def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> Re
     return RescueScript(
         cluster=cluster, name=name, path=output / spec.cluster / RESCUE / script.path
     )
+
+
+def _was_added(name: str, record: ClusterRecord) -> bool:
+    return any(isinstance(event, MemberAdded) and event.name == name for event in record.events)
 
 
 def fetch_rescued_snapshot(

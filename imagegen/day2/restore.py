@@ -59,6 +59,12 @@ def prepare_restore(loaded: LoadedSpec, options: Options, start: Start) -> Resto
     spec = loaded.spec
     record = Store(options.pki, spec.cluster).load_existing().record
     # The scripts change only the data, so the spec has to describe the present machines.
+    if record.adopted_members:
+        raise ImagegenError(
+            "imagegen does not change old members, so it cannot restore a snapshot on them",
+            where=", ".join(record.adopted_members),
+            hint='Restore it on new machines: see "Restore a snapshot" in `imagegen docs recovery`',
+        )
     if planned := sorted(determine_identity(spec, record, now=options.now).planned):
         hint = "remove it from the spec, and add it after the restore"
         raise ImagegenError("is not in the cluster yet", where=planned[0], hint=hint)
@@ -87,7 +93,7 @@ def _render_script(cluster: Cluster, member: Member, templates: Templates) -> Ar
 
 
 def _compose_config(cluster: Cluster, member: Member) -> dict[str, Any]:
-    """Return the configuration of `restore`, from that of a new machine's first boot."""
+    """Return the configuration of `restore`, derived from a new machine's configuration."""
     new = compose_firstboot_config(cluster, member, cluster.identity.created, Secrets.EMBED)
     settings = cluster.settings(member)
     return {

@@ -17,6 +17,7 @@ from dataclasses import field, replace
 from functools import partial
 from pathlib import Path
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -25,6 +26,7 @@ from imagegen.base.problems import (
     raise_errors,
 )
 from imagegen.base.values import frozen
+from imagegen.cluster.adopted import warn_of_missing_crl
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2 import scripts
 from imagegen.day2.certificate_selection import (
@@ -87,7 +89,7 @@ def revoke(
     request: RevocationRequest,
     *,
     directory: Path | None = None,
-    announce: Callable[[RevocationPlan], object] = id,
+    announce: Callable[[RevocationPlan], object] = do_nothing,
 ) -> RevocationPlan:
     """Add certificates to the CRLs permanently, and write a script for each member.
 
@@ -167,7 +169,13 @@ def _open_plan(
             entries=entries,
             added=added,
             own=own is not None,
-            problems=(*loaded.problems, *stored.warnings, *unconfirmed, *_find_ignored_crl(spec)),
+            problems=(
+                *loaded.problems,
+                *stored.warnings,
+                *unconfirmed,
+                *_find_ignored_crl(spec),
+                *warn_of_missing_crl(cluster),
+            ),
             directory=directory or options.output / cluster.name / REVOKE,
         )
         yield plan, partial(store.save, stored.record, pki)
@@ -203,6 +211,11 @@ def _replace_own_certificate(
 def _find_users(cluster: Cluster, entries: Iterable[RevocationEntry]) -> Iterator[Problem]:
     """Yield members that still use one of the certificates, or cannot be checked."""
     urls = {url: m.name for m in cluster.members for url in (m.client_url, m.peer_url)}
+    urls |= {
+        url: name
+        for name, old in cluster.identity.adopted.items()
+        for url in (old.client_url, old.peer_url)
+    }
     serials = {entry.serial for entry in entries}
     unreachable = {}
     for url, certificates in fetch_all_certificates(urls).items():

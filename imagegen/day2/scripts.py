@@ -10,7 +10,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from imagegen.cluster.cluster import TOKEN_KEY
+from imagegen.cluster.cluster import TOKEN_KEY, Cluster, Member
+from imagegen.cluster.identity import MemberAdopted
 from imagegen.day2.member_update import MemberUpdate
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
@@ -100,16 +101,20 @@ def _compose_config(update: MemberUpdate, files: Sequence[RenderedFile]) -> dict
             {
                 "name": other.name,
                 "peer_url": other.peer_url,
-                "http_url": cluster.http_url(other) or other.client_url,
+                "http_url": _get_http_url(cluster, other),
             }
-            for other in cluster.members
-            if other.name != member.name
+            for other in cluster.list_peers(member)
         ],
     }
 
 
+def _get_http_url(cluster: Cluster, member: Member | MemberAdopted) -> str:
+    own_url = cluster.http_url(member) if isinstance(member, Member) else None
+    return own_url or member.client_url
+
+
 def _describe_file(update: MemberUpdate, item: RenderedFile) -> dict[str, Any]:
-    """Return an entry of the member's list of files, as the script reads it."""
+    """Return one of the member's files in the format that the script reads."""
     file = item.file
     facts = ("path", "kind", "owner", "mode", "requires")
     entry = {name: getattr(file, name) for name in facts}

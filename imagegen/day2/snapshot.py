@@ -106,6 +106,7 @@ def _probe_member(
     """Return the state according to one member, and the member's ID."""
     record = expected.record
     names = [m.name for m in expected.cluster.members if m.name in record.current_members]
+    names += expected.adopted
     if name not in names:
         for probe in find_former_members(expected, who(expected.store_path)):
             if probe.status and name == urlsplit(probe.client_url).hostname:

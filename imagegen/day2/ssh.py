@@ -25,6 +25,7 @@ from threading import Thread, Timer
 from typing import IO, Self
 from urllib.parse import urlsplit
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2.ssh_errors import suggest_remedy
@@ -101,7 +102,7 @@ class SshHost:
         #: Local sockets that lead to ports of the member.
         self.forwarded: dict[tuple[str, int], Path] = {}
 
-    def connect(self, say: Callable[[str], object] = id) -> None:
+    def connect(self, say: Callable[[str], object] = do_nothing) -> None:
         """Connect and lock the member, unless this is already done.
 
         If an interrupted run of this user still has the lock, or its script has not ended, tell
@@ -171,7 +172,9 @@ class SshHost:
             message, where=name, hint=suggest_remedy(text, self._options, self._address)
         )
 
-    def run(self, program: str, data: bytes = b"", say: Callable[[str], object] = id) -> int:
+    def run(
+        self, program: str, data: bytes = b"", say: Callable[[str], object] = do_nothing
+    ) -> int:
         """Run a shell program as root, and pass each line of its output to ``say``.
 
         Return its exit status, or LOST if the connection is lost.
@@ -287,7 +290,7 @@ class SshHosts(dict[str, SshHost]):
             host.close()
         self._folder.cleanup()
 
-    def forward_ports(self, say: Callable[[str], object] = id) -> None:
+    def forward_ports(self, say: Callable[[str], object] = do_nothing) -> None:
         """Forward the ports of each member whose client port is unreachable from this machine."""
         for host in self.values():
             member, address = host.member, urlsplit(host.member.client_url)
@@ -317,7 +320,7 @@ class SshHosts(dict[str, SshHost]):
 
 
 def describe_owner(user: str, now: datetime) -> str:
-    """Return how other runs see this one while it locks a member."""
+    """Return the lock owner's description, which other runs print."""
     return f"{user}@{socket.gethostname()} (process {os.getpid()}) since {now:%Y-%m-%d %H:%M:%SZ}"
 
 

@@ -66,7 +66,8 @@ def check_status(
         who(expected.store_path).clock.sleep(LOOK_AGAIN)
         report = create_report(expected, probe_members(expected, clock=clock, who=who), at=clock())
     # If a member rejects imagegen's own certificate, its CRL cannot be tested.
-    urls = {probe.name: probe.client_url for probe in report.view.own_probes}
+    # Adopted members do not get the CRL, which findings.adopted reports.
+    urls = {p.name: p.client_url for p in report.view.own_probes if p.name not in expected.adopted}
     pki = expected.stored.pki
     crl_checks = check_revocation_lists(expected.store_path, pki, urls, now=report.at)
     caller = who(expected.store_path)
@@ -85,7 +86,7 @@ def compare_data(
 
 
 def add_clients(report: StatusReport, output: Path) -> StatusReport:
-    """Return the report with the clients that may not have got their renewed certificates."""
+    """Add the clients that may lack their renewed certificates to the report, and return it."""
     known = report.known
     handover = Handover(
         spec=known.cluster.spec, store=known.history, pki=known.stored.pki, now=report.at

@@ -15,6 +15,7 @@ from datetime import datetime
 from pathlib import Path, PurePosixPath
 from typing import Any
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -23,6 +24,7 @@ from imagegen.base.problems import (
     raise_errors,
 )
 from imagegen.base.values import frozen
+from imagegen.cluster.adopted import note_skipped_members
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import firstboot_config, guest
 from imagegen.documents.contents import MachineSources, render_etcd_dropin, render_etcd_unit
@@ -41,7 +43,7 @@ from imagegen.output.artifacts import Artifact, write_artifacts
 from imagegen.output.load import LoadedSpec, check_etcd_release
 from imagegen.output.options import Options
 from imagegen.output.pinned_files import pin_file
-from imagegen.specification.model import BundledFile, Install
+from imagegen.specification.model import BundledFile
 from imagegen.store.identity import determine_identity
 
 _USAGE = (
@@ -91,7 +93,7 @@ class UpgradePlan(ResultWithProblems):
 
 
 def split_upgrade(loaded: LoadedSpec, archives: Iterable[Path]) -> list[LoadedSpec]:
-    """Return the spec once for each release in these archives, the oldest first, then as it is."""
+    """Return a copy of the spec for each archive's release, oldest first, then the spec itself."""
     target = loaded.spec.etcd_release
     files: dict[Version, list[BundledFile]] = {}
     for path in archives:
@@ -151,7 +153,7 @@ def plan_upgrade(
                 where=f"etcd {target}",
                 what=f"the cluster is being downgraded to {downgrade.branch}",
                 hint=f"Set the spec to a {downgrade.branch} release. To stop the downgrade "
-                "instead, run `etcdctl downgrade cancel`",
+                f"instead, run `{report.format_etcdctl('downgrade cancel')}`",
             )
         )
     caller = who(expected.store_path)
@@ -184,11 +186,12 @@ def plan_upgrade(
         order=tuple(sorted((m.name for m in cluster.members), key=lambda name: name == leader)),
         leader=leader,
         way=path,
-        first=(*problems, *_check_next_release(path, version, missing, spec.install)),
+        first=(*problems, *_check_next_release(path, version, missing, report)),
         problems=(
             *loaded.problems,
             *expected.stored.warnings,
             *check_etcd_release(loaded, options.now),
+            *note_skipped_members(cluster),
         ),
         directory=directory or options.output / spec.cluster / UPGRADE,
     )
@@ -199,7 +202,7 @@ def upgrade(
     options: Options,
     *,
     directory: Path | None = None,
-    announce: Callable[[UpgradePlan], object] = id,
+    announce: Callable[[UpgradePlan], object] = do_nothing,
     who: CallerFactory = create_caller,
 ) -> UpgradePlan:
     """Write a script for each member that upgrades it to the release of the plan.
@@ -210,6 +213,8 @@ def upgrade(
     plan = plan_upgrade(loaded, options, directory=directory, who=who)
     announce(plan)
     raise_errors(plan.first)
+    if not plan.order:
+        return plan
     oldest, target = min(plan.running.values()), Version.parse(plan.version)
     if oldest.minor < FIRST_MINOR_WITH_DATABASE_MEMBERS <= target.minor:
         _refresh_member_records(plan, who(options.pki / plan.cluster.name))
@@ -236,7 +241,7 @@ def _refresh_member_records(plan: UpgradePlan, caller: Caller) -> None:
 
 
 def check_health(expected: ExpectedCluster, now: datetime, who: CallerFactory) -> StatusReport:
-    """Return the status of the cluster. An error during an election disappears: check again."""
+    """Return the status of the cluster. Check again after an error, which an election can cause."""
     report = create_report(expected, probe_members(expected, timeout=PATIENCE, who=who), at=now)
     if any(list_errors(report)):
         who(expected.store_path).clock.sleep(LOOK_AGAIN)
@@ -245,7 +250,7 @@ def check_health(expected: ExpectedCluster, now: datetime, who: CallerFactory) -
 
 
 def _fetch_version(cluster: Cluster, caller: Caller, running: Mapping[str, Version]) -> Version:
-    """Return the minor on which the members have agreed: the newest one that they report.
+    """Return the minor version on which the members have agreed: the newest one that they report.
 
     If none reports it, return the oldest minor that a member runs: it cannot be a newer one.
     """
@@ -271,14 +276,14 @@ def _check_next_release(
     path: Sequence[UpgradeStep],
     cluster_version: Version,
     missing: Sequence[UpgradeStep],
-    install: Install,
+    report: StatusReport,
 ) -> Iterator[Problem]:
     """Yield a problem if the cluster cannot run the spec's release next."""
-    target = path[-1].release
+    target, install = path[-1].release, report.known.cluster.spec.install
     if target.minor < cluster_version.minor:
         branch = cluster_version.branch
         message = f"the cluster is already at {branch}; etcd {target} would not start"
-        hint = _suggest_downgrade(target, cluster_version)
+        hint = _suggest_downgrade(target, cluster_version, report)
         yield Problem(where=f"etcd {target}", what=message, hint=hint)
     elif missing:
         architectures = install.release.sha256 if install.release else ("amd64",)
@@ -297,17 +302,19 @@ def _check_next_release(
         )
 
 
-def _suggest_downgrade(target: Version, cluster_version: Version) -> str:
+def _suggest_downgrade(target: Version, cluster_version: Version, report: StatusReport) -> str:
     """Return how to downgrade with etcdctl, which etcd supports from 3.6 on."""
     branch = cluster_version.branch
     if cluster_version.minor < FIRST_DOWNGRADABLE_MINOR:
         return f"etcd cannot be downgraded from this version: set the spec to a {branch} release"
     if target.minor < cluster_version.minor - 1:
         return f"Downgrade one minor at a time: set the spec to 3.{cluster_version.minor - 1} first"
+    validate = report.format_etcdctl(f"downgrade validate {target.branch}")
+    enable = report.format_etcdctl(f"downgrade enable {target.branch}")
+    cancel = report.format_etcdctl("downgrade cancel")
     return (
-        f"Run `etcdctl downgrade validate {target.branch}`, then `etcdctl downgrade enable "
-        f"{target.branch}`, then this command again. Until the first member is downgraded, "
-        "`etcdctl downgrade cancel` reverts this"
+        f"Run `{validate}`, then `{enable}`, then this command again. Until the first member is "
+        f"downgraded, `{cancel}` reverts this"
     )
 
 
@@ -342,8 +349,7 @@ def build_upgrade_config(
         # The current members; cluster.others() returns those at the member's first start.
         "others": [
             {"name": o.name, "member_id": format_id(o.member_id), "peer_url": o.peer_url}
-            for o in cluster.members
-            if o.name != member.name
+            for o in cluster.list_peers(member)
         ],
         "http_url": cluster.own_http_url(member),
         "peer_url": member.own_peer_url,

@@ -26,6 +26,9 @@ def render_launcher(
     ``purpose`` and the lines of ``usage`` become its first comments.
     """
     config = {"member": sources.member.name, "settings": guest.ETCD_DEFAULTS, **config}
+    if sources.cluster.identity.adopted_id is not None:
+        # The machine of an adopted member can have the same names, but not this random token.
+        config["token"] = sources.cluster.token
     return sources.templates.render(
         "launcher.sh.j2",
         purpose=purpose,

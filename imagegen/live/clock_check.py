@@ -20,12 +20,15 @@ def find_early_signing(
 
     Ask the members in ``names``, and ignore those that do not answer.
     """
-    members = [member for member in expected.cluster.members if member.name in names]
-    tasks = [partial(_fetch_time, caller, expected.cluster.http_url(member)) for member in members]
+    cluster = expected.cluster
+    urls = {member.name: cluster.http_url(member) for member in cluster.members}
+    urls |= {name: old.client_url for name, old in expected.adopted.items()}
+    asked = [name for name in urls if name in names]
+    tasks = [partial(_fetch_time, caller, urls[name]) for name in asked]
     times = caller.clock.run_concurrently(tasks, within=2 * caller.timeout)
     behind = {
-        member.name: time
-        for member, time in zip(members, times, strict=True)
+        name: time
+        for name, time in zip(asked, times, strict=True)
         if time and time < now - BACKDATED
     }
     if behind:

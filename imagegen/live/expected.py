@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from imagegen.base.problems import ImagegenError, Severity
 from imagegen.base.values import renamed
 from imagegen.cluster.cluster import Cluster, Member
-from imagegen.cluster.identity import Identity
+from imagegen.cluster.identity import Identity, MemberAdopted
 from imagegen.live.client import Caller
 from imagegen.live.handshake import Chain
 from imagegen.pki import pem
@@ -26,6 +26,7 @@ from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
 from imagegen.specification.model import Spec
 from imagegen.store.earlier import RenewedAuthority, list_renewed_authorities
 from imagegen.store.generation import name_member_pair
+from imagegen.store.links import locate_files
 from imagegen.store.record import ClusterRecord, DataLost, MemberAdded, ObservedStatus
 from imagegen.store.renamed import check_not_renamed
 from imagegen.store.store import Store, StoreContents, parse_stored_certificate
@@ -55,7 +56,12 @@ class ExpectedCluster:
             message = "has no client certificate for this cluster"
             raise ImagegenError(message, where=str(store), hint=hint)
         record = stored.record
-        identity = Identity(store_id=record.store_id, token=record.token, created=record.created)
+        identity = Identity(
+            store_id=record.store_id,
+            token=record.token,
+            created=record.created,
+            adopted=record.adopted_members,
+        )
         return cls(cluster=Cluster(spec=spec, identity=identity), stored=stored, store_path=store)
 
     @property
@@ -64,13 +70,18 @@ class ExpectedCluster:
         return self.stored.record
 
     @property
+    def adopted(self) -> Mapping[str, MemberAdopted]:
+        """Return the members that imagegen has not built, by name."""
+        return self.cluster.identity.adopted
+
+    @property
     def history(self) -> Store:
         """Return the store, for its earlier generations."""
         return Store(self.store_path.parent, self.store_path.name)
 
     @cached_property
     def renewed_authorities(self) -> tuple[RenewedAuthority, ...]:
-        """Return the CAs of which members may have an earlier certificate."""
+        """Return the renewed CAs whose earlier certificate members may still have."""
         return tuple(list_renewed_authorities(self.history, self.stored.pki))
 
     @cached_property
@@ -78,7 +89,9 @@ class ExpectedCluster:
         """Return the latest recorded ID of each member, by name."""
         ids = {member.name: member.member_id for member in self.record.members}
         for event in self.record.events:
-            if isinstance(event, MemberAdded | ObservedStatus):
+            if isinstance(event, MemberAdopted):
+                ids[event.name] = event.member_id
+            elif isinstance(event, MemberAdded | ObservedStatus):
                 ids |= {member.name: member.member_id for member in event.members}
         return ids
 
@@ -168,9 +181,10 @@ class ExpectedCluster:
         if name not in pki.members:
             return None
         pair = name_member_pair(name, pki.get_role_at(Role.PEER))
-        ca = self.store_path / pem.name_certificate_file(pki.peer_ca.name)
-        file = self.store_path / pem.name_certificate_file(pair)
-        key = self.store_path / pem.name_key_file(pair)
+        folder = locate_files(self.store_path)
+        ca = folder / pem.name_certificate_file(pki.peer_ca.name)
+        file = folder / pem.name_certificate_file(pair)
+        key = folder / pem.name_key_file(pair)
         return replace(caller, ca=ca, certificate=file, key=key)
 
 

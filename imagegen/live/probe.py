@@ -75,7 +75,7 @@ NO_METRICS = MemberMetrics()
 
 @frozen
 class MemberProbe:
-    """The answers of one member; ``member`` is None if it is not in the spec."""
+    """The answers of one member; ``member`` is None if it is adopted, or not in the spec."""
 
     name: str
     client_url: str
@@ -124,17 +124,22 @@ def probe_members(
     who: CallerFactory = create_caller,
     names: Collection[str] | None = None,
 ) -> tuple[MemberProbe, ...]:
-    """Probe the members of the spec, then those that are only in the cluster's member list.
+    """Probe adopted members and those of the spec, then those that only the cluster lists.
 
     ``who`` creates the client. ``clock`` returns the time to compare the members' clocks with.
-    ``names`` limits the probe to these members of the spec.
+    ``names`` limits the probe to these members.
     """
     caller = replace(who(known.store_path), timeout=timeout)
     caller.create_tls_context()
     probe_all = partial(_probe_concurrently, known, caller, clock)
-    members = [m for m in known.cluster.members if names is None or m.name in names]
-    unprobed = [MemberProbe(name=m.name, client_url=m.client_url, member=m) for m in members]
-    probes = probe_all(unprobed)
+    unprobed = [
+        *(
+            MemberProbe(name=m.name, client_url=m.client_url, member=m)
+            for m in known.cluster.members
+        ),
+        *(MemberProbe(name=old.name, client_url=old.client_url) for old in known.adopted.values()),
+    ]
+    probes = probe_all([probe for probe in unprobed if names is None or probe.name in names])
     probes += probe_all(_list_unprobed(known, probes) or _list_moved(known, probes, names))
     probes = tuple(probe for probe in probes if not _is_planned(known, probe, probes))
     return _drop_dead_connections(known, caller, probes)
@@ -148,13 +153,13 @@ def assume_client_url(known: ExpectedCluster, peer_url: str) -> str:
 def _list_moved(
     known: ExpectedCluster, probes: Sequence[MemberProbe], names: Collection[str] | None
 ) -> list[MemberProbe]:
-    """Return empty probes at recorded addresses that the spec has changed, if none answers."""
+    """If no member answers, return empty probes for old addresses that the spec has changed."""
     if any(probe.status for probe in probes):
         return []
     current_urls = {member.peer_url for member in known.cluster.members}
     return [
         MemberProbe(name=member.name, client_url=assume_client_url(known, member.peer_url))
-        for member in known.record.current_members.values()
+        for member in known.record.built_members.values()
         if member.peer_url not in current_urls and (not names or member.name in names)
     ]
 
@@ -202,7 +207,7 @@ def _drop_dead_connections(
     leader = next((p.name for p in answering if p.status and p.status.leader == p.member_id), "")
     if not silent or leader not in before:
         return probes
-    settings = known.cluster.settings(known.cluster.members[0])
+    settings = known.cluster.spec.etcd.explicit_variables
     caller.clock.sleep(SILENT_TIMEOUTS * int(settings.get("ETCD_ELECTION_TIMEOUT", "1000")) / 1000)
     stale = [replace(probe, metrics=NO_METRICS) for probe in answering if probe.name in before]
     tasks = [partial(fetch_metrics, known, caller, None, probe) for probe in stale]

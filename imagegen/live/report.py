@@ -16,6 +16,7 @@ from imagegen.live.cluster_state import ClusterState, describe_error
 from imagegen.live.errors import Cause, get_cause
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings import (
+    adopted,
     authorities,
     certificates,
     connectivity,
@@ -40,7 +41,7 @@ from imagegen.store.store import Store
 #: Causes come before their effects: an invalid certificate makes a member unreachable.
 CHECKS = (
     *(trust, former_members, authorities, certificates, connectivity, links),
-    *(health, data, membership, performance, versions),
+    *(health, data, membership, performance, versions, adopted),
 )
 #: Values of a member's field ``tls`` in JSON, which is older than ``facts``.
 _TLS_FAILURES: dict[Cause | None, str] = {
@@ -159,12 +160,13 @@ class StatusReport(FindingContext):
 
     def _member_to_json(self, probe: MemberProbe) -> dict[str, Any]:
         status, skew = probe.status, probe.clock_skew
-        recorded_id = self.known.member_ids.get(probe.name)
+        recorded_id, old = self.known.member_ids.get(probe.name), self.known.adopted.get(probe.name)
         status_fields = self._status_to_json(probe, status) if status else None
         return {
             **self._older_fields_to_json(probe, status_fields or {}),
             "name": probe.name,
-            "in_spec": probe.member is not None,
+            "in_spec": bool(probe.member or (old and self.known.cluster.find_successor(old))),
+            "adopted": old is not None,
             "client_url": probe.client_url,
             "state": self.state_of(probe),
             "facts": self.view.get_facts(probe).to_json(),

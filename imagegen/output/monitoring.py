@@ -27,8 +27,8 @@ FILES = frozenset(
 
 
 def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Iterator[Artifact]:
-    """Render the files; none if the spec has neither renewal nor backups."""
-    if not (cluster.spec.renewal or cluster.spec.backup):
+    """Render the files; none without renewal and backups, or if all members are adopted."""
+    if not (cluster.members and (cluster.spec.renewal or cluster.spec.backup)):
         return
     credentials = pki.client_credentials
     client = credentials.get(PROMETHEUS_CLIENT) or credentials.get(DEFAULT_CLIENT)
@@ -61,7 +61,7 @@ def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Itera
 
 
 def _list_client_expiry(cluster: Cluster, pki: Pki) -> dict[str, tuple[int, int]]:
-    """Return when the certificate of each client in this build begins and ends, in Unix time."""
+    """Return the validity period of each client certificate in this build, in Unix time."""
     names = (DEFAULT_CLIENT, *(client.name for client in cluster.spec.clients))
     return {
         name: (

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime
 from pathlib import Path
 
 from imagegen.base.problems import (
@@ -17,20 +16,21 @@ from imagegen.base.problems import (
 )
 from imagegen.base.timestamps import format_timestamp
 from imagegen.base.values import frozen
+from imagegen.cluster.adopted import find_adopted_among, note_unbuilt_members
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import SnapshotRestored
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.output.load import LoadedSpec
+from imagegen.output.manifest import read_manifest
 from imagegen.output.options import Options
 from imagegen.output.snapshot import check_snapshot_version
 from imagegen.output.store_guard import check_store_may_be_created
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import Pki
-from imagegen.pki.pem import parse_certificates
 from imagegen.store.identity import build_record, determine_identity
 from imagegen.store.record import ClusterRecord
-from imagegen.store.store import Store, StoreContents
+from imagegen.store.store import Store, StoreContents, parse_stored_certificate
 
 
 @frozen
@@ -84,6 +84,7 @@ def prepare_with_store(
     spec = loaded.spec
     record: ClusterRecord | None = stored.record if stored else None
     identity = determine_identity(spec, record, now=options.now, new_cluster=options.new_cluster)
+    raise_errors(find_adopted_among(Cluster(spec=spec, identity=identity), options.members))
     message, hint = "is not in the cluster yet", "add it: imagegen member add SPEC {}"
     raise_errors(
         Problem(where=name, what=message, hint=hint.format(name))
@@ -116,35 +117,50 @@ def prepare_with_store(
             *loaded.problems,
             *(stored.warnings if stored else ()),
             *issued.warnings,
-            *(_note_valid_certificates(cluster, stored.pki, options.now) if stored else ()),
+            *(_note_valid_certificates(cluster, stored.pki, options) if stored else ()),
             *_list_notes(cluster, record, options),
         ),
     )
 
 
-def _note_valid_certificates(cluster: Cluster, pki: Pki, now: datetime) -> Iterator[Problem]:
-    """Return notes on members and clients that left the spec while their certificates are valid."""
+def _note_valid_certificates(cluster: Cluster, pki: Pki, options: Options) -> Iterator[Problem]:
+    """Return notes on members and clients that the spec lacks while their certificates are valid.
+
+    A spec may lack a client by mistake, as after a restore of the store. So suggest a revocation
+    only if the last build had the client. A member is missing only if it has left the cluster.
+    """
     members = {name: credentials.server for name, credentials in pki.members.items()}
     current = {member.name for member in cluster.spec.members}
     clients = {leaf.owner for leaf in plan_client_leaves(cluster)}
     # In layout shared, the certificate of a removed member may still belong to current ones.
     present = {credential for name, credential in members.items() if name in current}
-    removed = {
-        **{f"client {n}": item for n, item in pki.client_credentials.items() if n not in clients},
-        **{f"member {n}": item for n, item in members.items() if item not in present},
+    missing = {
+        **{("client", n): item for n, item in pki.client_credentials.items() if n not in clients},
+        **{("member", n): item for n, item in members.items() if item not in present},
     }
     revoked = pki.revoked
-    for name, credential in removed.items():
-        with suppress(ValueError):  # members do not accept a damaged certificate
-            certificate = parse_certificates(credential.certificate_pem)[0]
+    for (kind, name), credential in missing.items():
+        for certificate in parse_stored_certificate(credential.certificate_pem):
             expiry = certificate.not_valid_after_utc
-            if certificate.serial_number not in revoked and expiry > now:
-                yield create_note(
-                    name,
-                    "is no longer in the spec, but the cluster accepts its certificate until "
-                    f"{expiry:%Y-%m-%d}",
-                    f"revoke it: imagegen certs revoke SPEC --{name}",
-                )
+            if certificate.serial_number in revoked or expiry <= options.now:
+                continue
+            accepted = f"the cluster accepts its certificate until {expiry:%Y-%m-%d}"
+            if kind == "member" or name in _list_built_clients(options.output / cluster.name):
+                message = f"is no longer in the spec, but {accepted}"
+                hint = f"revoke it: imagegen certs revoke SPEC --{kind} {name}"
+            else:
+                message = f"is in the store, but not in the spec; {accepted}"
+                hint = f"if it is still in use, add `{{name: {name}}}` to `clients` in the spec"
+            yield create_note(f"{kind} {name}", message, hint)
+
+
+def _list_built_clients(directory: Path) -> set[str]:
+    """Return the clients of the last build; none if its manifest is missing or damaged."""
+    with suppress(ImagegenError):
+        return {
+            str(item.get("name")) for item in (read_manifest(directory) or {}).get("clients", ())
+        }
+    return set()
 
 
 def _list_notes(
@@ -169,6 +185,8 @@ def _list_notes(
             f"add one at a time: imagegen member add SPEC {planned[0]}"
             + (f"; {restart}" if restart else ""),
         )
+    if not options.for_running_cluster:
+        yield from note_unbuilt_members(cluster)
     if options.start and not options.start.bump_revision:
         bump = " or add --bump-revision 1000000000" if cluster.spec.etcd_version.minor > 4 else ""
         message = f"clients that watch keys, such as Kubernetes, miss changes: restart them{bump}"

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from imagegen.base.problems import ImagegenError
-from imagegen.cluster.identity import RecordedMember
+from imagegen.cluster.identity import MemberAdopted, RecordedMember
 from imagegen.store.generation import RECORD, read_record
 from imagegen.store.record import ClusterRecord, MemberAdded, ObservedStatus
 from imagegen.store.store import Store
@@ -42,9 +42,11 @@ def _read_records(store: Store) -> Iterator[ClusterRecord]:
                 yield record
 
 
-def _list_members(record: ClusterRecord) -> Iterator[RecordedMember]:
+def _list_members(record: ClusterRecord) -> Iterator[RecordedMember | MemberAdopted]:
     yield from record.members
     for event in record.events:
-        if isinstance(event, MemberAdded | ObservedStatus):
+        if isinstance(event, MemberAdopted):
+            yield event
+        elif isinstance(event, MemberAdded | ObservedStatus):
             # A status has all peer URLs of a member in one text.
             yield from (m for m in event.members if m.name and "," not in m.peer_url)

@@ -16,6 +16,8 @@ from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, sugg
 from imagegen.specification.model import Spec
 from imagegen.store.record import ClusterRecord
 
+_CHANGE_TOKEN = "Change the token, or remove it to get a random one"  # noqa: S105  # a hint
+
 
 def determine_identity(
     spec: Spec,
@@ -28,12 +30,12 @@ def determine_identity(
     """Return the recorded identity. Create a new identity for a first build or ``new_cluster``.
 
     Members that are only in the spec are planned: ``imagegen member add`` adds them one by one.
+    The spec need not have adopted members.
     """
     if record is None or new_cluster:
         if record is not None and spec.token == record.token:
             message = f"--new-cluster needs a new token, but the spec still sets {spec.token}"
-            hint = "Change the token, or remove it to get a random one"
-            raise ImagegenError(message, where="token", hint=hint)
+            raise ImagegenError(message, where="token", hint=_CHANGE_TOKEN)
         if spec.bootstrap_until and spec.bootstrap_until < now:
             raise ImagegenError(
                 f"{format_timestamp(spec.bootstrap_until)} is in the past, so no member would "
@@ -41,11 +43,16 @@ def determine_identity(
                 where="bootstrap_until",
                 hint="Set a later time. Or remove the setting, which allows 30 days",
             )
-        return Identity(
+        identity = Identity(
             store_id=random_hex(16),
             token=spec.token or f"{spec.cluster}-{random_hex(8)}",
             created=now.astimezone(UTC).replace(microsecond=0),
         )
+        # The record of an adopted cluster does not have the token that its ID comes from.
+        if record and Cluster(spec=spec, identity=identity).cluster_id == record.cluster_id:
+            message = "would give the new cluster the ID of the old one"
+            raise ImagegenError(message, where="token", hint=_CHANGE_TOKEN)
+        return identity
     identity = Identity(
         store_id=record.store_id,
         token=record.token,
@@ -53,10 +60,13 @@ def determine_identity(
         bootstrap=record.members,
         joined=record.joined_members,
         restored=record.restored_snapshot,
+        adopted_id=record.cluster_id if record.is_adopted else None,
+        adopted=record.adopted_members,
     )
-    if problems := _find_differences(Cluster(spec=spec, identity=identity), record):
+    cluster = Cluster(spec=spec, identity=identity)
+    if problems := _find_differences(cluster, record):
         raise ProblemsError(problems)
-    planned = {member.name for member in spec.members} - record.current_members.keys()
+    planned = {member.name for member in cluster.members} - record.current_members.keys()
     return replace(identity, planned=frozenset(planned))
 
 
@@ -69,7 +79,7 @@ def create_unbuilt_cluster(spec: Spec) -> Cluster:
 def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
     """Return a problem for each kind of difference between the spec and the store's record."""
     in_spec = {member.name: member.peer_url for member in cluster.members}
-    recorded = {member.name: member.peer_url for member in record.current_members.values()}
+    recorded = {member.name: member.peer_url for member in record.built_members.values()}
     new_names = {url: name for name, url in in_spec.items() if name not in recorded}
     missing = sorted(recorded.keys() - in_spec.keys())
     renamed = {name: new_names[recorded[name]] for name in missing if recorded[name] in new_names}
@@ -99,7 +109,11 @@ def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
     restart = give_advice(Advice.NEW_CLUSTER, {Evidence.NEVER_RAN})
     new_token = "Change `token` in the spec. " if token == record.token else ""
     hints = " ".join(f"{problem.hint}." for problem in problems)
-    hint = f"{new_token}{restart[0].upper()}{restart[1:]}. If members are running: {hints}"
+    hint = (
+        f"{new_token}{restart[0].upper()}{restart[1:]}. If the machines have booted but never "
+        "formed a cluster, power them off, rebuild in the same way, and create them again. "
+        f"If members are running: {hints}"
+    )
     message = "; ".join(problem.what for problem in problems)
     return [Problem(where=problems[0].where, what=message, hint=hint)]
 
@@ -108,7 +122,7 @@ def explain_removed(names: Iterable[str]) -> str:
     """Return what to do about members of the cluster that were removed from the spec."""
     return (
         f"Add {', '.join(names)} to the spec again. To remove a member from the cluster on "
-        'purpose, see "Members" in docs/operations.md'
+        "purpose, see `imagegen docs members`"
     )
 
 

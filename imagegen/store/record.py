@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
-from dataclasses import fields, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields, replace
 from datetime import datetime
 from typing import Any, ClassVar, TypeAlias, TypeVar, get_args
 
 from imagegen.base.timestamps import format_timestamp, parse_timestamp
 from imagegen.base.values import frozen
-from imagegen.cluster.identity import JoinedMember, RecordedMember, SnapshotRestored
+from imagegen.cluster.identity import JoinedMember, MemberAdopted, RecordedMember, SnapshotRestored
 from imagegen.etcd.ids import format_id
 
 T = TypeVar("T")
@@ -32,7 +32,7 @@ _JSON_TYPES = {"str": str, "int": int, "bool": bool, "datetime": str}
 
 def _to_document(value: Any) -> dict[str, Any]:
     """Return the fields of a value by name, except fields that are None."""
-    named = ((field.name, getattr(value, field.name)) for field in fields(value))
+    named = ((item.name, getattr(value, item.name)) for item in fields(value))
     return {name: _write_field(name, content) for name, content in named if content is not None}
 
 
@@ -52,9 +52,7 @@ def _from_document(cls: type[T], document: Mapping[str, Any]) -> T:
     """
     expected: Any = cls  # tells mypy to accept this class as a dataclass
     present = [f for f in fields(expected) if f.default is not None or f.name in document]
-    return cls(
-        **{field.name: _read_field(document, field.name, str(field.type)) for field in present}
-    )
+    return cls(**{item.name: _read_field(document, item.name, str(item.type)) for item in present})
 
 
 def _read_field(document: Mapping[str, Any], name: str, kind: str) -> Any:
@@ -176,6 +174,7 @@ class ProgramsApplied:
 
 Event: TypeAlias = (
     SnapshotRestored
+    | MemberAdopted
     | MemberAdded
     | MemberRemoved
     | MemberPromoted
@@ -205,6 +204,65 @@ def read_event(entry: Mapping[str, Any]) -> Event | None:
     return next((_from_document(kind, entry) for kind in kinds), None)
 
 
+@dataclass
+class _Membership:
+    """The members of a cluster by name, while its events are applied one after another."""
+
+    current: dict[str, RecordedMember] = field(default_factory=dict)
+    joined: dict[str, JoinedMember] = field(default_factory=dict)
+    adopted: dict[str, MemberAdopted] = field(default_factory=dict)
+    #: Every ID that a name has had.
+    ids: dict[str, tuple[int, ...]] = field(default_factory=dict)
+
+    def enter(self, member: RecordedMember) -> None:
+        """Make a member the current one of its name."""
+        self.current[member.name] = member
+        self.ids[member.name] = (*self.ids.get(member.name, ()), member.member_id)
+        self.adopted.pop(member.name, None)
+
+    def apply(self, event: Event) -> None:
+        """Change the members as an event describes."""
+        if isinstance(event, MemberAdopted):
+            self.enter(
+                RecordedMember(name=event.name, peer_url=event.peer_url, member_id=event.member_id)
+            )
+            self.adopted[event.name] = event
+        elif isinstance(event, MemberAdded):
+            earlier_ids = self.ids.get(event.name, ())
+            self.enter(event.member)
+            self.joined[event.name] = JoinedMember(
+                member_id=event.member.member_id,
+                members=event.members,
+                replaced_count=len(earlier_ids),
+                earlier_ids=earlier_ids,
+            )
+        elif isinstance(event, MemberRemoved):
+            self.current.pop(event.name)
+            self.joined.pop(event.name, None)
+            self.adopted.pop(event.name, None)
+        elif isinstance(event, MemberPromoted):
+            self.joined[event.name] = replace(self.joined[event.name], promoted=True)
+
+    def apply_status(self, status: ObservedStatus) -> None:
+        """Apply replacements that only a status report shows.
+
+        A store restored from a backup lacks the events since that backup.
+        """
+        listed = tuple(member for member in status.members if member.name)
+        names = [member.name for member in listed]
+        for member in listed:
+            recorded = self.current.get(member.name, member)
+            if names.count(member.name) > 1:
+                continue  # two members have this name: unclear which one is meant
+            if recorded.member_id == member.member_id or recorded.peer_url != member.peer_url:
+                continue
+            if old := self.adopted.get(member.name):
+                # Nothing shows that imagegen has built the new machine.
+                self.apply(replace(old, member_id=member.member_id))
+            else:
+                self.apply(MemberAdded(at=status.at, name=member.name, members=listed))
+
+
 @frozen
 class ClusterRecord:
     """The values with which a cluster was bootstrapped, and the events since then.
@@ -212,6 +270,8 @@ class ClusterRecord:
     ``members`` are the initial members and never change. :attr:`current_members` follows from them
     and the events. ``observed`` contains the events as JSON objects, so that events from newer
     versions of imagegen are kept.
+
+    An adopted cluster does not have initial members, so its seeds can only join it.
     """
 
     cluster: str
@@ -268,61 +328,43 @@ class ClusterRecord:
     @property
     def current_members(self) -> dict[str, RecordedMember]:
         """Return the current members by name."""
-        return self._apply_events()[0]
+        return self._apply_events().current
 
     @property
     def joined_members(self) -> dict[str, JoinedMember]:
         """Return how each member that joined after the bootstrap was added, by name."""
-        return self._apply_events()[1]
+        return self._apply_events().joined
+
+    @property
+    def is_adopted(self) -> bool:
+        """Tell whether the cluster was already running when imagegen took it over."""
+        return not self.members
+
+    @property
+    def adopted_members(self) -> dict[str, MemberAdopted]:
+        """Return the current members that imagegen has not built, by name."""
+        return self._apply_events().adopted if self.is_adopted else {}
+
+    @property
+    def built_members(self) -> dict[str, RecordedMember]:
+        """Return the current members that imagegen has built, by name."""
+        adopted = self.adopted_members
+        return {name: item for name, item in self.current_members.items() if name not in adopted}
 
     @property
     def restored_snapshot(self) -> SnapshotRestored | None:
         """Return the snapshot from which the cluster was bootstrapped, if any."""
         return next((event for event in self.events if isinstance(event, SnapshotRestored)), None)
 
-    def _apply_events(self) -> tuple[dict[str, RecordedMember], dict[str, JoinedMember]]:
-        """Return the current members, and the members that joined after the bootstrap."""
-        present = {member.name: member for member in self.members}
-        ids: dict[str, tuple[int, ...]] = {
-            name: (member.member_id,) for name, member in present.items()
-        }
-        joined: dict[str, JoinedMember] = {}
-        for event in self._list_changes(present):
-            if isinstance(event, MemberAdded):
-                present[event.name] = event.member
-                earlier_ids = ids.get(event.name, ())
-                ids[event.name] = (*earlier_ids, event.member.member_id)
-                joined[event.name] = JoinedMember(
-                    member_id=event.member.member_id,
-                    members=event.members,
-                    replaced_count=len(earlier_ids),
-                    earlier_ids=earlier_ids,
-                )
-            elif isinstance(event, MemberRemoved):
-                present.pop(event.name)
-                joined.pop(event.name, None)
-            elif isinstance(event, MemberPromoted):
-                joined[event.name] = replace(joined[event.name], promoted=True)
-        return present, joined
-
-    def _list_changes(self, present: Mapping[str, RecordedMember]) -> Iterator[Event]:
-        """Yield the events, and replacements that only a status report shows.
-
-        A store restored from a backup lacks the events since that backup. ``present`` contains the
-        members after the events yielded so far.
-        """
+    def _apply_events(self) -> _Membership:
+        membership = _Membership()
+        for member in self.members:
+            membership.enter(member)
         for event in self.events:
-            yield event
+            membership.apply(event)
             if isinstance(event, ObservedStatus) and event.cluster_id == self.cluster_id:
-                listed = tuple(member for member in event.members if member.name)
-                names = [member.name for member in listed]
-                for member in listed:
-                    recorded = present.get(member.name, member)
-                    if names.count(member.name) > 1:
-                        continue  # two members have this name: unclear which one is meant
-                    is_new = recorded.member_id != member.member_id
-                    if is_new and recorded.peer_url == member.peer_url:
-                        yield MemberAdded(at=event.at, name=member.name, members=listed)
+                membership.apply_status(event)
+        return membership
 
     def to_json(self) -> str:
         """Return the contents of ``cluster.json``. IDs have the format of etcdctl."""
@@ -336,7 +378,7 @@ class ClusterRecord:
         if format_version != FORMAT:
             raise ValueError(f"format {format_version!r} is not supported, only {FORMAT}")
         record = _from_document(cls, document)
-        if unknown_keys := document.keys() - {"format"} - {field.name for field in fields(cls)}:
+        if unknown_keys := document.keys() - {"format"} - {item.name for item in fields(cls)}:
             raise ValueError(f"unknown fields: {', '.join(sorted(unknown_keys))}")
         try:
             _ = record.current_members, record.restored_snapshot

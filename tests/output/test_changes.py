@@ -263,11 +263,13 @@ def test_adding_and_removing_a_client(built):
     assert "imagegen certs revoke SPEC --client NAME" in shown
     assert "removed: client/backup-key.pem" in shown
     (built / "out/icc-etcd/client/mine.pem").write_text("added by the user")
-    for _ in range(2):  # The note is repeated until the certificate is revoked.
+    # The note is repeated until the certificate is revoked. Only the last build shows a removal.
+    for is_removal in (True, False):
         run = Run("build", SPEC, "--force", cwd=built)
         assert run.status == 0, run.err
         assert "note: client backup: " in run.err
-        assert "imagegen certs revoke SPEC --client backup" in run.err
+        assert ("imagegen certs revoke SPEC --client backup" in run.err) is is_removal
+        assert ("add `{name: backup}` to `clients`" in run.err) is not is_removal
     remaining = {path.name for path in (built / "out/icc-etcd/client").iterdir()}
     assert remaining == {"ca.pem", "client.pem", "client-key.pem", "etcdctl.env", "mine.pem"}
     assert Run("certs", "revoke", SPEC, "--client", "backup", cwd=built).status == 0

@@ -124,12 +124,16 @@ class Site:
                 output += line
             try:
                 assert "\nwrote " in output, output
-                self.lab.new_machine(name).boot()
+                self.boot(name)
                 output += process.communicate()[0]
             finally:
                 process.kill()
         assert process.returncode == 0, output
         return output
+
+    def boot(self, name: str) -> None:
+        """Boot a new machine from a member's seed."""
+        self.lab.new_machine(name).boot()
 
     def rescue(self, command: str) -> str:
         """Run `snapshot rescue` and the steps that it prints. Return the output of the script."""

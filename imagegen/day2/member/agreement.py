@@ -25,10 +25,11 @@ def wait_for_agreement(
     After a leader is lost, the others need some seconds to elect another, and do not all notice
     at the same time. A lagging member of etcd 3.4 answers with outdated data.
 
-    Return without a quorum if it needs only the new member with the peer URL ``joining``.
+    Do not wait for a quorum that lacks only the new member with the peer URL ``joining``.
     """
     record, cluster = expected.record, expected.cluster
-    if not any(member.name in record.current_members for member in cluster.members):
+    is_known = any(member.name in record.current_members for member in cluster.members)
+    if not (is_known or expected.adopted):
         raise ImagegenError(
             "no member of the spec is in the store's member list",
             where=cluster.name,

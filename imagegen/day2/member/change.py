@@ -10,10 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from functools import cached_property
 from pathlib import Path
 from typing import Literal
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import ImagegenError, ProblemsError, raise_errors
 from imagegen.base.values import frozen
 from imagegen.cluster.identity import RecordedMember
@@ -33,6 +35,7 @@ from imagegen.day2.member.safety import (
     find_down_members,
     find_quota_problems,
     find_version_problems,
+    find_wrong_package,
 )
 from imagegen.documents.output_names import get_member_folder
 from imagegen.documents.templates import Templates
@@ -73,8 +76,8 @@ class MemberRequest:
     options: Options
     name: str
     who: CallerFactory
-    say: Callable[[str], object] = id
-    announce: Callable[[MembershipPlan], object] = id
+    say: Callable[[str], object] = do_nothing
+    announce: Callable[[MembershipPlan], object] = do_nothing
     #: The ID of a member to replace even if it still answers.
     lost: int | None = None
 
@@ -104,6 +107,14 @@ class JoinResult:
     promoted: bool = False
 
 
+class _Promotion(Enum):
+    """The results of an attempt to promote a learner."""
+
+    DONE = auto()
+    NOT_STARTED = auto()
+    BEHIND = auto()
+
+
 def plan_addition(
     loaded: LoadedSpec, options: Options, name: str, *, who: CallerFactory = create_caller
 ) -> MembershipPlan:
@@ -119,9 +130,9 @@ def add_member(
     *,
     who: CallerFactory = create_caller,
     wait: float = 0.0,
-    say: Callable[[str], object] = id,
-    announce: Callable[[MembershipPlan], object] = id,
-    wrote: Callable[[JoinResult], object] = id,
+    say: Callable[[str], object] = do_nothing,
+    announce: Callable[[MembershipPlan], object] = do_nothing,
+    wrote: Callable[[JoinResult], object] = do_nothing,
 ) -> JoinResult:
     """Add the member as a learner, write its seed, and promote it once it has started.
 
@@ -151,9 +162,9 @@ def replace_member(
     lost: int | None = None,
     who: CallerFactory = create_caller,
     wait: float = 0.0,
-    say: Callable[[str], object] = id,
-    announce: Callable[[MembershipPlan], object] = id,
-    wrote: Callable[[JoinResult], object] = id,
+    say: Callable[[str], object] = do_nothing,
+    announce: Callable[[MembershipPlan], object] = do_nothing,
+    wrote: Callable[[JoinResult], object] = do_nothing,
 ) -> JoinResult:
     """Remove the member, add it as a learner, write its seed, and promote it once it has started.
 
@@ -181,8 +192,8 @@ def remove_member(
     name: str,
     *,
     who: CallerFactory = create_caller,
-    say: Callable[[str], object] = id,
-    announce: Callable[[MembershipPlan], object] = id,
+    say: Callable[[str], object] = do_nothing,
+    announce: Callable[[MembershipPlan], object] = do_nothing,
 ) -> MembershipPlan:
     """Remove a member from the cluster by its name or ID, even if spec and record lack it.
 
@@ -199,9 +210,11 @@ def remove_member(
 
 def _join(request: MemberRequest, wait: float, wrote: Callable[[JoinResult], object]) -> JoinResult:
     """Take all remaining steps until the member is in the cluster and can vote."""
-    store, name = request.store, request.name
+    store = request.store
     with store.open_locked() as stored:
         plan = _change_members(request, stored)
+    name = plan.subject.name  # the request may name an adopted member instead of its successor
+    request = replace(request, name=name)
     if not wait:  # its seed would be the same, and the member cannot start from it a second time
         _check_learner_answers(plan)
     result = JoinResult(plan=plan, promoted=not plan.steps)
@@ -209,10 +222,11 @@ def _join(request: MemberRequest, wait: float, wrote: Callable[[JoinResult], obj
         # Build only this member, and overwrite its previous seed.
         previous_options = read_previous_member_options(request.loaded.spec, request.options, name)
         built = build_cluster(request.loaded, replace(previous_options, force=True))
-        result = replace(result, built=built, folder=built.directory / get_member_folder(name))
+        folder = built.directory / get_member_folder(name)
+        result = replace(result, built=built, folder=folder)
         wrote(result)
         [member_id] = (m.member_id for m in built.cluster.members if m.name == name)
-        result = replace(result, promoted=_promote(request, member_id, wait))
+        result = replace(result, promoted=_promote(request, member_id, folder, wait))
     if result.promoted:
         with store.open_locked() as stored:
             joined_member = stored.record.joined_members.get(name)
@@ -232,6 +246,7 @@ def _check_learner_answers(plan: MembershipPlan) -> None:
 def _change_members(request: MemberRequest, stored: StoreContents) -> MembershipPlan:
     """Plan the change, then take the steps that edit the member list and record a new member."""
     plan = _make_plan(request, stored)
+    request.store.check_writable()
     request.announce(plan)
     executor, view, subject = request.executor, plan.view, plan.subject
     for step in plan.steps:
@@ -241,7 +256,7 @@ def _change_members(request: MemberRequest, stored: StoreContents) -> Membership
             elif step.act is StepKind.REMOVE:
                 executor.remove(view, step.member_id)
                 view = view.without_member(step.member_id)
-            elif step.act in (StepKind.ADD, StepKind.ADOPT):
+            elif step.act in (StepKind.ADD, StepKind.RECORD):
                 member_id, listed_members = step.member_id, view.members
                 if step.act is StepKind.ADD:
                     raise_errors(find_down_members(view))
@@ -288,8 +303,8 @@ def _make_plan(request: MemberRequest, stored: StoreContents) -> MembershipPlan:
     steps = plan_add(view, subject) if is_new else plan_replace(view, subject, request.lost)
     plan = MembershipPlan(subject=subject, view=view, steps=steps)
     if steps:
-        _check_output_locations(request)
-        raise_errors(find_quota_problems(expected.cluster, request.name, view))
+        _check_output_locations(request, subject.name)
+        raise_errors(find_quota_problems(expected.cluster, subject.name, view))
     if any(step.act is StepKind.ADD for step in steps):
         raise_errors(find_unknown_cas(expected, view))
         _check_seed(request, plan, stored)
@@ -304,12 +319,12 @@ def _compare_removed_data(plan: MembershipPlan, request: MemberRequest) -> Membe
     return replace(plan, view=hash_members(plan.view, request.executor.caller))
 
 
-def _check_output_locations(request: MemberRequest) -> None:
+def _check_output_locations(request: MemberRequest, name: str) -> None:
     """Check that the change can be recorded and the seed can be written."""
     store, options = request.store, request.options
     directory = options.output / store.cluster
     check_store_matches(read_manifest(directory), store, options)
-    for place in (store.path, options.output, directory / get_member_folder(request.name)):
+    for place in (store.path, options.output, directory / get_member_folder(name)):
         check_output_space(place, REQUIRED_SPACE)
 
 
@@ -317,6 +332,8 @@ def _check_seed(request: MemberRequest, plan: MembershipPlan, stored: StoreConte
     """Build the seed in memory, so that an error appears before the cluster is changed."""
     loaded, view, subject = request.loaded, plan.view, plan.subject
     raise_errors(find_version_problems(loaded.spec, view, request.store.path))
+    if stored.record.is_adopted:
+        raise_errors(find_wrong_package(loaded.spec))
     options = read_previous_member_options(loaded.spec, request.options, subject.name)
     removed_ids = {step.member_id for step in plan.steps}
     new_member = ListedMember(
@@ -363,17 +380,26 @@ def list_initial_members(
     return tuple(sorted(members, key=lambda member: member.name))
 
 
-def _promote(request: MemberRequest, member_id: int, wait: float) -> bool:
-    """Promote the member once it has started and caught up. Return False after ``wait`` seconds."""
+def _promote(request: MemberRequest, member_id: int, folder: Path, wait: float) -> bool:
+    """Promote the member once it has started and caught up. Return False after ``wait`` seconds.
+
+    ``folder`` has the member's seed.
+    """
+    reasons = {
+        _Promotion.NOT_STARTED: f"{request.name} has not started yet"
+        + (f". Boot a new VM from {folder}/ now" if wait else ""),
+        _Promotion.BEHIND: f"{request.name} has not caught up yet",
+    }
     expected = ExpectedCluster.load(request.loaded.spec, request.options.pki)
     clock, reported = request.executor.caller.clock, ""
     deadline = clock.now() + wait
     while True:
         try:
             with _add_retry_hint():
-                reason = _try_to_promote(expected, request, member_id)
-            if not reason:
+                promotion = _try_to_promote(expected, request, member_id)
+            if promotion is _Promotion.DONE:
                 return True
+            reason = reasons[promotion]
         except ImagegenError as error:
             if clock.now() >= deadline:
                 raise
@@ -386,8 +412,10 @@ def _promote(request: MemberRequest, member_id: int, wait: float) -> bool:
         clock.sleep(2)
 
 
-def _try_to_promote(expected: ExpectedCluster, request: MemberRequest, member_id: int) -> str:
-    """Promote the member if possible. Return why it cannot vote yet, or an empty string."""
+def _try_to_promote(
+    expected: ExpectedCluster, request: MemberRequest, member_id: int
+) -> _Promotion:
+    """Promote the member if that is possible now."""
     name, executor = request.name, request.executor
     joining = next((m.peer_url for m in expected.cluster.members if m.name == name), "")
     view = wait_for_agreement(expected, executor.caller, joining)
@@ -395,15 +423,15 @@ def _try_to_promote(expected: ExpectedCluster, request: MemberRequest, member_id
     if learner is None:
         raise ImagegenError("was removed from the cluster", where=name, hint=RETRY_HINT)
     if not learner.client_urls:
-        return f"{name} has not started yet"
+        return _Promotion.NOT_STARTED
     if not learner.is_learner:
-        return ""
+        return _Promotion.DONE
     if member_id not in view.statuses:
         # etcd would promote a learner that is down, and then need its vote for a quorum.
         raise explain_silent_learner(view, learner)
     if executor.promote(view.choose_member_url(), member_id):
-        return ""
-    return f"{name} has not caught up yet"
+        return _Promotion.DONE
+    return _Promotion.BEHIND
 
 
 @contextmanager

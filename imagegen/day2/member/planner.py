@@ -9,7 +9,7 @@ cluster's own member list, so an interrupted change continues where it stopped.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import field, replace
 from enum import StrEnum
 
 from imagegen.base.problems import ImagegenError, Problem, raise_errors
@@ -31,7 +31,9 @@ class StepKind(StrEnum):
     ADD = "add"
     #: Record a member that the cluster already lists, because an earlier run was interrupted or
     #: the store is out of date.
-    ADOPT = "adopt"
+    RECORD = "adopt"
+    #: The earlier name of RECORD. The step has nothing to do with `imagegen adopt`.
+    ADOPT = RECORD
     WAIT = "wait"
     PROMOTE = "promote"
 
@@ -58,6 +60,8 @@ class PlannedMember:
     recorded_ids: frozenset[int] = frozenset()
     #: The names of the spec's members by peer URL.
     names: Mapping[str, str] = field(default_factory=dict)
+    #: Whether ``known_id`` is that of an adopted member, whose machine imagegen has not built.
+    is_adopted: bool = False
 
     def is_recorded(self, listed: ListedMember) -> bool:
         """Return whether the record says how the listed member joined the cluster."""
@@ -87,17 +91,22 @@ class MembershipPlan:
         """Return how to save the data of removed members, if the others may lack some of it."""
         removed_ids = {step.member_id for step in self.steps if step.act is StepKind.REMOVE}
         removed = [member for member in self.view.members if member.member_id in removed_ids]
-        return tuple(safety.find_unique_data(self.view, removed))
+        return tuple(
+            safety.find_unique_data(self.view, removed, is_adopted=self.subject.is_adopted)
+        )
 
 
 def find_joining_member(
     name: str, cluster: Cluster, record: ClusterRecord, *, is_new: bool
 ) -> PlannedMember:
     """Return the member to add or replace, with the peer URL from the spec."""
+    if subject := _find_successor(name, cluster, record, is_new=is_new):
+        return subject
     recorded = record.current_members.get(name)
     urls = {member.name: member.peer_url for member in cluster.members}
     if name not in urls:
-        raise ImagegenError("is not in the spec", where=name, hint=f"Name one of {', '.join(urls)}")
+        hint = f"Name one of {', '.join(member.name for member in cluster.specified_members)}"
+        raise ImagegenError("is not in the spec", where=name, hint=hint)
     if not is_new and not recorded:
         raise ImagegenError(
             "is not in the store's member list",
@@ -120,10 +129,41 @@ def find_joining_member(
     return _make_planned_member(name, urls[name], cluster, record)
 
 
+def _find_successor(
+    name: str, cluster: Cluster, record: ClusterRecord, *, is_new: bool
+) -> PlannedMember | None:
+    """Return the member that replaces an adopted member, by the name of either; else None."""
+    member = next((member for member in cluster.specified_members if member.name == name), None)
+    old = cluster.find_predecessor(member) if member else cluster.identity.adopted.get(name)
+    if old is None:
+        return None
+    member = member or cluster.find_successor(old)
+    if member is None:
+        raise ImagegenError(
+            "is an old member, and the spec does not have a member with its name or address",
+            where=name,
+            hint=f"To replace it at the same address, add a member at {old.peer_url} to the spec. "
+            "For a machine with another address, see `imagegen docs adopt`",
+        )
+    if is_new:
+        raise ImagegenError(
+            f"has the name or the address of the old member {old.name}, at {old.peer_url}",
+            where=name,
+            hint="Give the new member a name and an address of its own. Or replace the old one: "
+            f"imagegen member replace SPEC {member.name} --id {format_id(old.member_id)}",
+        )
+    subject = _make_planned_member(member.name, member.peer_url, cluster, record)
+    return replace(subject, known_id=old.member_id, is_adopted=True)
+
+
 def find_leaving_member(
     name: str, cluster: Cluster, record: ClusterRecord, view: ClusterState
 ) -> PlannedMember:
     """Find a member by its name or ID, in the record or in the cluster's member list."""
+    for old in cluster.identity.adopted.values():
+        successor = cluster.find_successor(old)
+        if name.lower() == format_id(old.member_id) or (successor and successor.name == name):
+            name = old.name
     if name in record.current_members:
         url = record.current_members[name].peer_url
         other_urls = {m.peer_url for m in record.current_members.values() if m.name != name}
@@ -150,7 +190,8 @@ def _make_planned_member(
         known_id=recorded.member_id if recorded else None,
         joined=name in record.joined_members,
         recorded_ids=frozenset(member.member_id for member in record.current_members.values()),
-        names={member.peer_url: member.name for member in cluster.members},
+        names={member.peer_url: member.name for member in cluster.specified_members},
+        is_adopted=name in cluster.identity.adopted,
     )
 
 
@@ -198,36 +239,51 @@ def plan_replace(
     steps: list[MembershipStep] = []
     existing: ListedMember | None = None
     for member in matching:
-        reason = _explain_removal(view, subject, member, lost)
-        if reason is None:
-            existing = member
-        elif not reason:
-            problems.append(safety.explain_not_lost(view, subject.name, member))
-        else:
-            problems += safety.find_quorum_loss(view, member)
-            steps += _plan_removal(view, member, reason)
+        match _decide_removal(view, subject, member, lost):
+            case _Keep():
+                existing = member
+            case _Unsafe():
+                problems.append(safety.explain_not_lost(view, subject.name, member))
+            case _Remove(why=why):
+                problems += safety.find_quorum_loss(view, member)
+                steps += _plan_removal(view, member, why)
     raise_errors(problems)
     prerequisite = "" if existing else _find_prerequisite(view, matching)
     return (*steps, *_plan_join_steps(subject, existing, prerequisite))
 
 
-def _explain_removal(
+class _Keep:
+    """The listed member is the replacement from an earlier run."""
+
+
+class _Unsafe:
+    """The listed member may still be running, so only its ID permits its removal."""
+
+
+@frozen
+class _Remove:
+    """The listed member has to leave the cluster."""
+
+    why: str
+
+
+def _decide_removal(
     view: ClusterState, subject: PlannedMember, member: ListedMember, lost: int | None
-) -> str | None:
-    """Return why a member must be removed; None to keep it, empty if removing it is not safe."""
+) -> _Keep | _Unsafe | _Remove:
+    """Decide what happens to a listed member that has the place of the member to replace."""
     if member.member_id == lost:
-        return "its ID was given with --id"
+        return _Remove(why="its ID was given with --id")
     # A member with another peer URL is the old one: the spec has changed its address.
     evidence = view.collect_evidence(member)
     if member.is_learner and member.client_urls and Evidence.EMPTY in evidence:
-        return "it has lost its data"
+        return _Remove(why="it has lost its data")
     may_stay = subject.peer_url in member.peer_urls and Evidence.CORRUPT not in evidence
     if member.is_learner and may_stay:
-        return None
+        return _Keep()
     if view.is_lost(member):
-        return f"it is lost: {view.explain_down(member)}"
+        return _Remove(why=f"it is lost: {view.explain_down(member)}")
     came_back = may_stay and subject.is_recorded(member)
-    return None if came_back and member.member_id in view.statuses else ""
+    return _Keep() if came_back and member.member_id in view.statuses else _Unsafe()
 
 
 def _find_prerequisite(view: ClusterState, removed: Sequence[ListedMember]) -> str:
@@ -284,7 +340,7 @@ def _plan_join_steps(
         yield MembershipStep(act=StepKind.ADD, why=prerequisite)
     elif not subject.is_recorded(listed):
         why = "the cluster already lists it"
-        yield MembershipStep(act=StepKind.ADOPT, member_id=member_id, why=why)
+        yield MembershipStep(act=StepKind.RECORD, member_id=member_id, why=why)
     # Promote the member only after the others list it as started, which first boot requires.
     if listed is None or not listed.client_urls:
         yield MembershipStep(act=StepKind.WAIT, member_id=member_id)

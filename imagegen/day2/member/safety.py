@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from imagegen.base.problems import ImagegenError, Problem, create_warning
+from imagegen.base.wording import format_count
 from imagegen.cluster.cluster import Cluster
 from imagegen.etcd import versions
 from imagegen.etcd.destructive_advice import RESCUE, Advice, Evidence, give_advice
@@ -15,7 +16,7 @@ from imagegen.live.cluster_state import ClusterState
 from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.findings.performance import format_size
 from imagegen.live.messages import ListedMember
-from imagegen.specification.model import Spec
+from imagegen.specification.model import Release, Spec
 
 
 def find_other_changes(
@@ -39,7 +40,9 @@ def find_other_changes(
             yield Problem(where=name, what=message, hint=hint)
 
 
-def find_unique_data(view: ClusterState, removed: Sequence[ListedMember]) -> Iterator[Problem]:
+def find_unique_data(
+    view: ClusterState, removed: Sequence[ListedMember], *, is_adopted: bool = False
+) -> Iterator[Problem]:
     """Yield a warning for each member whose disk may have writes that the others lack."""
     for member in removed:
         if reason := view.explain_unique_data(member):
@@ -47,6 +50,8 @@ def find_unique_data(view: ClusterState, removed: Sequence[ListedMember]) -> Ite
             # The etcd of a removed member stops, so it cannot send a snapshot.
             command = RESCUE.format(name=member.name)
             hint = f"If the disk is readable, keep it until you have saved its data: `{command}`"
+            if is_adopted:
+                hint = "If the disk is readable, keep a copy of etcd's data directory"
             yield create_warning(member.name, message, hint)
 
 
@@ -61,10 +66,11 @@ def find_quorum_loss(view: ClusterState, removed: ListedMember) -> Iterator[Prob
         hint = "Add another member first. Removing this one would destroy the cluster's data"
         yield Problem(where=removed.name, what="is the only voting member", hint=hint)
     elif len(remaining) - len(down) < needed:
+        voters = format_count(len(remaining), "member")
         reasons = (f"{view.get_name(m.member_id)}: {view.explain_down(m)}" for m in down)
         yield Problem(
             where=removed.name,
-            what=f"without it the cluster needs {needed} of {len(remaining)} members, but has only "
+            what=f"without it the cluster needs {needed} of {voters}, but has only "
             f"{len(remaining) - len(down)} running; {'; '.join(reasons)}",
             hint="Removing this member would lose quorum permanently. Start the other members "
             "first.",
@@ -189,12 +195,37 @@ def find_version_problems(spec: Spec, view: ClusterState, store: Path) -> Iterat
         yield Problem(where="etcd.version", what=message, hint=hint)
 
 
+def find_wrong_package(spec: Spec) -> Iterator[Problem]:
+    """Yield a problem if a new machine would install another minor version than `etcd.version`.
+
+    `imagegen adopt` knows the version of a cluster, but not where new machines can get it.
+    """
+    install, version = spec.install, spec.etcd.version
+    has_own_source = install.apt and (install.apt.mirror or install.apt.sources)
+    if not version or install.mode != "package" or has_own_source:
+        return
+    packaged = install.etcd_version(spec.distribution)
+    if packaged.branch != version.branch:
+        yield Problem(
+            where="install",
+            what=f"a new machine would install etcd {packaged}, but the cluster runs {version}",
+            hint=suggest_pinning(version),
+        )
+
+
+def suggest_pinning(version: versions.Version, spec: str = "SPEC") -> str:
+    """Return how to make new machines install this release."""
+    url = Release(version=str(version), sha256={}).get_url("amd64")
+    archive = url.rpartition("/")[2]
+    return f"Pin that release: curl -LO {url} && imagegen pin {archive} >> {spec}"
+
+
 def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iterator[Problem]:
     """Yield a problem if a new member's quota is too small for the running cluster.
 
     A member that reaches its quota raises an alarm, and then all members reject writes.
     """
-    [member] = (member for member in cluster.members if member.name == name)
+    [member] = (member for member in cluster.specified_members if member.name == name)
     quota = read_quota(cluster.settings(member))
     if quota == NO_QUOTA:
         return

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from shlex import quote
 
 from imagegen.cluster.cluster import Member
+from imagegen.cluster.identity import MemberAdopted
 from imagegen.documents import guest
 from imagegen.etcd.destructive_advice import Advice, Evidence
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id, format_id
 from imagegen.live.cluster_state import describe_error
 from imagegen.live.errors import Cause, DeniedError, get_cause
+from imagegen.live.findings.adopted import has_left
 from imagegen.live.findings.context import (
     FIX_CERTIFICATE_FIRST,
     RESTORE_QUORUM_FIRST,
@@ -58,8 +61,10 @@ def _report_other_machine(context: FindingContext, probe: MemberProbe, owner: st
 
 
 def _is_expected_elsewhere(context: FindingContext, probe: MemberProbe) -> bool:
-    """Return whether the member has moved in the spec only, which findings.membership reports."""
+    """Tell whether the member has left, or has moved in the spec only. Other findings say so."""
     recorded = context.known.record.current_members.get(probe.name)
+    if probe.name in context.known.adopted:
+        return has_left(context, probe.name)
     if not (probe.member and recorded and context.view.members) or probe.peer.is_open:
         return False
     urls = {url for member in context.view.members for url in member.peer_urls}
@@ -110,6 +115,8 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
         )
     elif is_connected:
         hint = "The other members reach it: check the network and firewall to its client port."
+    elif old := context.known.adopted.get(probe.name):
+        hint = f"Start etcd on its machine.{_suggest_giving_up(context, probe, old)}"
     else:
         is_plain = context.known.cluster.spec.is_plain
         log = "/var/log/cloud-init-output.log" if is_plain else guest.RESULT
@@ -126,6 +133,19 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
     if replacement and is_replaceable and not is_connected:
         hint += f" If its machine or disk is lost, replace it: {replacement}"
     return hint
+
+
+def _suggest_giving_up(context: FindingContext, probe: MemberProbe, old: MemberAdopted) -> str:
+    """Return how to continue without an adopted member that is lost; else an empty text."""
+    evidence = context.view.collect_evidence(context.view.find_listed_member(probe))
+    if not {Evidence.GONE, Evidence.OTHERS_SERVE} <= evidence:
+        return ""
+    successor = context.known.cluster.find_successor(old)
+    command = f"replace SPEC {successor.name}" if successor else f"remove SPEC {quote(old.name)}"
+    return (
+        f" If its machine is lost, keep its disk and run `imagegen member {command}` "
+        f"({Evidence.OTHERS_SERVE}; {Evidence.GONE})"
+    )
 
 
 def _explain_not_joined(context: FindingContext) -> str:
@@ -175,7 +195,7 @@ def _check_permissions(context: FindingContext) -> Iterator[Finding]:
 
 
 def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Finding:
-    """Explain from which other cluster the member may be, and what to do about it."""
+    """Explain which other cluster the member may belong to, and what to do about it."""
     name, foreign_id, record = probe.name, format_id(probe.cluster_id), context.known.record
     replacement = "Keep its data directory until you know that the other cluster does not need it."
     if advice := context.advise(Advice.REPLACE, probe, Evidence.OTHER_CLUSTER):
@@ -196,6 +216,7 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
             f"bootstrapped with {token}, or has the data directory of an earlier bootstrap"
         )
         hint = f"Set ETCD_INITIAL_CLUSTER_TOKEN to {record.token} if it differs. {replacement}"
+        hint = replacement if record.is_adopted else hint  # the token is unknown
         return error("wrong-token", name, message, hint)
     peer_urls = ", ".join(sorted(urls)) or "peer URLs unknown"
     message = f"a member of cluster {foreign_id} ({peer_urls}) answers at this address"

@@ -20,7 +20,7 @@ from imagegen.store.identity import explain_removed, explain_renamed
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
-    """Report members that the spec or the cluster lacks, that have never started, and learners."""
+    """Report learners, unstarted members, and members missing from the spec or the cluster."""
     if not context.view.members:
         if moved := context.known.moved_names:
             message = "the spec has other addresses than the store's record"
@@ -52,7 +52,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
                 hint = explain_renamed({entry.name: member.name})
             yield warning("name", member.name, message, hint)
     for entry in dict.fromkeys(entries.values()):
-        if entry.name not in missing:
+        if entry.name not in missing and entry.name not in context.known.adopted:
             yield _report_unexpected_member(context, entry)
     for entry in context.view.members:
         if entry.is_learner:
@@ -104,7 +104,8 @@ def _report_learner(context: FindingContext, entry: ListedMember) -> Finding:
     status = context.view.statuses.get(member_id)
     behind = context.view.count_entries_behind(status) if status else None
     message = f"{name} ({format_id(member_id)}) is a learner, without a vote"
-    message += "" if behind is None else f", {behind:,} entries behind the leader"
+    entries = "entry" if behind == 1 else "entries"
+    message += "" if behind is None else f", {behind:,} {entries} behind the leader"
     command = context.format_etcdctl(f"member promote {format_id(member_id)}")
     for joined_name, joined in context.known.record.joined_members.items():
         if joined.member_id == member_id:

@@ -1,0 +1,165 @@
+"""``imagegen adopt``: take over a running cluster that imagegen has not built."""
+
+import re
+from pathlib import Path
+from shlex import quote
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from imagegen.base.problems import create_warning
+from imagegen.base.wording import format_count
+from imagegen.cli import parameters
+from imagegen.cli.inputs import _read_secret, parse_now, read_passphrase
+from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
+from imagegen.cli.parameters import PKI, format_command
+
+if TYPE_CHECKING:
+    from imagegen.day2.adopt.adoption import Adoption, AdoptionRequest
+    from imagegen.live.client import Caller
+
+
+def _check_name(name: str) -> str:
+    from imagegen.specification.setting_types import HOST_LABEL, LABEL
+
+    if not re.fullmatch(LABEL, name):
+        raise typer.BadParameter(HOST_LABEL.hint)
+    return name
+
+
+def adopt(
+    name: Annotated[
+        str,
+        typer.Argument(metavar="NAME", help="Name to give the cluster.", callback=_check_name),
+    ],
+    endpoint: Annotated[str, typer.Option(metavar="URL", help="Client URL of a member.")],
+    ca: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Required: CA of servers and clients.")
+    ] = None,
+    ca_key: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Required: private key of that CA.")
+    ] = None,
+    cert: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="Required: client certificate that etcd accepts."),
+    ] = None,
+    key: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Required: private key of that certificate.")
+    ] = None,
+    peer_ca: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="CA of peers, if they have their own.")
+    ] = None,
+    peer_ca_key: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Private key of the CA of peers.")
+    ] = None,
+    user: Annotated[
+        str | None,
+        typer.Option(metavar="NAME", help="Connect as this etcd user, which needs the role root."),
+    ] = None,
+    password_file: parameters.PasswordFile = None,
+    config: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="Copy etcd's settings from a member's file: kubeadm's etcd.yaml, /etc/etcd.env, "
+            "/etc/default/etcd or etcd.conf.yml.",
+        ),
+    ] = None,
+    dry_run: parameters.DryRun = False,
+    output: Annotated[Path, typer.Option("-o", "--output", help="Spec to write.")] = Path(
+        "cluster.yaml"
+    ),
+    pki: parameters.Pki = PKI,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+) -> None:
+    """Take over a running cluster, to move it to new machines without downtime.
+
+    This asks the cluster for its IDs, members, version and quota, and tests that its members
+    accept new certificates. It writes a spec, and a store with the keys of the CAs. It does not
+    change the cluster, and no command changes a file on its old members.
+
+    Afterwards, `imagegen status` shows the next step. See `imagegen docs adopt`.
+    """
+    from imagegen.day2.adopt import adoption as adopting
+
+    adopting.check_endpoint(endpoint)  # first, because a cluster without TLS has no files to pass
+    if peer_ca_key and not peer_ca:
+        raise typer.BadParameter("--peer-ca-key requires --peer-ca")
+    request = adopting.AdoptionRequest(
+        name=name,
+        endpoint=endpoint,
+        caller=_create_caller(ca, cert, key, user, password_file),
+        ca_key=ca_key,
+        peer_ca=peer_ca,
+        peer_ca_key=peer_ca_key,
+        config=config,
+        spec=output,
+        pki=pki,
+        now=parse_now(None),
+        passphrase=read_passphrase(ca_passphrase_file),
+    )
+    adoption = adopting.plan_adoption(request)
+    _print_cluster(adoption, output)
+    if dry_run:
+        print_message(f"would write {pki / name}, and {output}:\n")
+        print_message(adoption.spec_text, wrap=False)
+        print_message(DRY_RUN)
+        return
+    adopting.save_adoption(adoption, request)
+    print_message(f"wrote {output}, and {pki / name} with the keys of the CAs")
+    _print_next_steps(adoption, request, password_file)
+
+
+def _create_caller(
+    ca: Path | None,
+    cert: Path | None,
+    key: Path | None,
+    user: str | None,
+    password_file: Path | None,
+) -> "Caller":
+    from imagegen.live.client import Caller, PasswordLogin
+
+    if not (ca and cert and key):
+        raise typer.BadParameter("--ca, --cert and --key are required")
+    if password_file and not user:
+        raise typer.BadParameter("--password-file requires --user")
+    # Without a password, the user is the common name of the certificate.
+    password = _read_secret(password_file, "IMAGEGEN_ETCD_PASSWORD") if user else None
+    login = PasswordLogin(user, password) if user and password else None
+    return Caller(ca=ca, certificate=cert, key=key, login=login)
+
+
+def _print_cluster(adoption: "Adoption", spec_path: Path) -> None:
+    from imagegen.day2.member.safety import suggest_pinning
+    from imagegen.etcd.ids import format_id
+
+    spec, members = adoption.spec, adoption.record.adopted_members.values()
+    print_message(
+        f"{spec.cluster}: {format_count(len(members), 'member')}, cluster ID "
+        f"{format_id(adoption.record.cluster_id)}, etcd {spec.etcd_version}"
+    )
+    rows = ((old.name, format_id(old.member_id), old.client_url) for old in members)
+    print_table(("OLD MEMBER", "ID", "CLIENT URL"), rows)
+    print_problems(adoption.problems)
+    packaged = spec.install.etcd_version(spec.distribution)
+    if packaged < spec.etcd_version:
+        message = f"new machines would install etcd {packaged}, older than {spec.etcd_version}"
+        hint = suggest_pinning(spec.etcd_version, quote(str(spec_path)))
+        print_problems([create_warning("install", message, hint)])
+
+
+def _print_next_steps(
+    adoption: "Adoption", request: "AdoptionRequest", password_file: Path | None
+) -> None:
+    login: list[object] = []
+    if adoption.has_authentication:
+        login = ["--user", request.caller.user]
+        login += ["--password-file", password_file] if password_file else []
+    spec, pki = request.spec, request.pki
+    print_message(f"""
+Next:
+  1. Describe the new machines in {spec}: their network, and your SSH key.
+  2. Save the cluster's data:
+       {format_command("snapshot", "save", spec, "before-move.db", *login, pki=pki)}
+  3. Move one member at a time. This shows the next command:
+       {format_command("status", spec, *login, pki=pki)}""")

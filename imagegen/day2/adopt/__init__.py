@@ -1,0 +1,1 @@
+"""Take over a running cluster that imagegen has not built."""

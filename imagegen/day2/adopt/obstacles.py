@@ -1,0 +1,116 @@
+"""Find what has to change in a running cluster before imagegen can adopt it."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from ipaddress import ip_address
+from urllib.parse import urlsplit
+
+from imagegen.base.problems import Problem
+from imagegen.day2.adopt.survey import Survey, choose_client_url
+from imagegen.etcd.ids import format_id
+from imagegen.etcd.versions import Version, is_corrupting
+from imagegen.live.messages import ListedMember
+
+OLDEST_VERSION = Version(3, 4)
+
+ADD_TLS = (
+    "Give the members TLS on a second pair of ports first. Create a CA and a certificate for each "
+    "member. Restart one member at a time with these files, with https URLs added to its listen "
+    "URLs, and an https URL as its advertised client URL. Then run `etcdctl member update ID "
+    '--peer-urls=https://ADDRESS:PORT` for each member. See "Plain HTTP" in `imagegen docs adopt`'
+)
+ADD_CA = (
+    "Pass the key with {option}. If it is lost, create a new CA. Restart one member at a time with "
+    "the old and the new CA in its CA files, and give clients both. Then pass the file with both "
+    'CAs, and the new key. See "The CA key is lost" in `imagegen docs adopt`'
+)
+
+
+def explain_plain_http(where: str, url: str) -> Problem:
+    """Describe a URL without TLS."""
+    return Problem(where=where, what=f"{url} is plain HTTP, but new members use TLS", hint=ADD_TLS)
+
+
+def explain_missing_key(option: str) -> Problem:
+    """Describe that the key of a CA was not passed with this option."""
+    message = "is missing: imagegen needs the CA's key to sign the certificates of new members"
+    return Problem(where=option, what=message, hint=ADD_CA.format(option=option))
+
+
+def find_obstacles(survey: Survey, etcdctl: Sequence[str]) -> Iterator[Problem]:
+    """Yield an error for each obstacle. ``etcdctl`` are options that connect to the cluster."""
+    names = [member.name for member in survey.members]
+    for member in survey.members:
+        if not member.client_urls or member.is_learner:
+            yield _explain_unfinished(member, etcdctl)
+            continue
+        yield from _check_urls(member, etcdctl)
+        # ETCD_INITIAL_CLUSTER of a new member lists the others as NAME=URL,NAME=URL.
+        is_unfit = re.search("[,=]", member.name) or not member.name.isprintable()
+        if is_unfit or not member.name or names.count(member.name) > 1:
+            yield Problem(
+                where=format_id(member.member_id),
+                what=f"new members cannot tell this one from others by its name {member.name!r}",
+                hint="Restart it with an ETCD_NAME that is unique, and has no comma or `=`",
+            )
+    if survey.version < OLDEST_VERSION or is_corrupting(survey.version):
+        yield Problem(
+            where=f"etcd {survey.version}",
+            what="new members cannot run this version: it is too old, or corrupts data under load",
+            hint="Upgrade all members first, to 3.4 or to 3.5.3 or newer",
+        )
+
+
+def _format_command(etcdctl: Sequence[str], verb: str, member: ListedMember, *more: str) -> str:
+    return shlex.join(("etcdctl", "member", verb, format_id(member.member_id), *more, *etcdctl))
+
+
+def _explain_unfinished(member: ListedMember, etcdctl: Sequence[str]) -> Problem:
+    """Describe a member whose addition has not finished."""
+    remove = _format_command(etcdctl, "remove", member)
+    if not member.client_urls:
+        return Problem(
+            where=f"member {format_id(member.member_id)} at {', '.join(member.peer_urls)}",
+            what="was added, but has never started",
+            hint=f"Start it, or undo its addition: `{remove}`",
+        )
+    promote = _format_command(etcdctl, "promote", member)
+    return Problem(
+        where=member.name,
+        what="is a learner, so another change is in progress",
+        hint=f"Promote it: `{promote}`. Or undo its addition: `{remove}`",
+    )
+
+
+def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Problem]:
+    plain_urls = [url for url in member.peer_urls if not url.startswith("https://")]
+    plain_urls += [] if choose_client_url(member) else member.client_urls
+    [url, *other_urls] = member.peer_urls
+    if plain_urls:
+        yield explain_plain_http(member.name, plain_urls[0])
+    elif other_urls:
+        update = _format_command(etcdctl, "update", member, f"--peer-urls={url}")
+        hint = f"Keep the one that new members can reach, such as: `{update}`"
+        yield Problem(where=member.name, what="has several peer URLs", hint=hint)
+    elif not is_address(urlsplit(url).hostname):
+        new_url = f"https://ADDRESS:{urlsplit(url).port}"
+        update = _format_command(etcdctl, "update", member, f"--peer-urls={new_url}")
+        yield Problem(
+            where=member.name,
+            what=f"its peer URL {url} has a host name, but new members use only IP addresses",
+            hint="Overwrite its peer certificate with one that also has its IP address; etcd does "
+            f'not need a restart. Then run `{update}`. See "Host names in peer URLs" in `imagegen '
+            "docs adopt`",
+        )
+
+
+def is_address(host: str | None) -> bool:
+    """Tell whether the host of a URL is an IP address."""
+    try:
+        ip_address(host or "")
+    except ValueError:
+        return False
+    return True

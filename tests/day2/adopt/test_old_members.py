@@ -1,0 +1,233 @@
+"""What the other commands do with old members. tests/real_etcd moves real clusters."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import jsonschema
+import pytest
+
+from imagegen.base.package_files import load_schema
+from imagegen.base.problems import ImagegenError
+from imagegen.cli import member
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.apply import apply_settings
+from imagegen.day2.certificate_selection import RevocationRequest
+from imagegen.day2.member.change import (
+    plan_addition,
+    plan_replacement,
+    remove_member,
+    replace_member,
+)
+from imagegen.day2.renew import RenewalRequest, renew
+from imagegen.day2.rescue import write_rescue_script
+from imagegen.day2.restore import prepare_restore
+from imagegen.day2.revoke import revoke
+from imagegen.day2.snapshot import choose_source
+from imagegen.day2.ssh import SshHosts
+from imagegen.day2.upgrade import upgrade
+from imagegen.etcd.ids import format_id
+from imagegen.live.report import save_observation
+from imagegen.output.build import build_cluster
+from imagegen.store.identity import determine_identity
+from imagegen.store.record import ClusterRecord
+from tests.conftest import NOW
+from tests.day2.adopt.adopted import NEW_MEMBER, OLD_NAMES, AdoptedCluster
+from tests.helpers.schemas import forbid_more_fields
+from tests.live.simulated import Killed
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> AdoptedCluster:
+    return AdoptedCluster(tmp_path)
+
+
+@pytest.fixture
+def mixed(site: AdoptedCluster) -> AdoptedCluster:
+    """Return the cluster after a new member has replaced etcd1."""
+    site.replace("etcd1", "etcd1")
+    return site
+
+
+def get_hint(site: AdoptedCluster) -> str:
+    """Return the next step that the status of a healthy cluster suggests."""
+    report = site.check_status()
+    assert report.healthy, report.findings
+    [note] = (note for note in report.notes if note.kind == "old-members")
+    return note.hint
+
+
+def list_folders(directory: Path) -> list[str]:
+    return sorted(path.name for path in directory.glob("*"))
+
+
+def test_the_record_survives_its_file(mixed):
+    record = ClusterRecord.from_json(mixed.record.to_json())
+    assert record.has_run
+    assert tuple(record.adopted_members) == OLD_NAMES[1:]
+    assert tuple(record.built_members) == ("etcd1",)
+
+
+def test_status_names_the_old_members(site):
+    report = site.check_status()
+    [note] = (note for note in report.notes if note.kind == "old-members")
+    assert all(name in note.what for name in OLD_NAMES)
+    document = report.to_json()
+    jsonschema.validate(document, forbid_more_fields(load_schema("live/status")))
+    assert [(m["adopted"], m["in_spec"]) for m in document["members"]] == [(True, True)] * 3
+
+
+def test_a_member_leaves_only_after_another_has_joined(site):
+    site.edit_spec(members=[NEW_MEMBER])
+    assert "member add SPEC new" in get_hint(site)
+    assert "remove" not in get_hint(site)
+    site.add("new")
+    name = get_hint(site).rpartition("member remove SPEC ")[2]
+    remove_member(site.loaded, site.options, name, who=site.who)
+    assert len(site.record.adopted_members) == 2
+    assert "remove" not in get_hint(site)
+
+
+@pytest.mark.parametrize("name", ["cp-2", "cp-2.example.com"])
+def test_an_old_member_is_replaced_by_either_name(site, name):
+    assert site.replace(name, "cp-2.example.com").promoted
+    assert set(site.record.current_members) == {"etcd1", "cp-2", "Node_3"}
+    assert "cp-2" not in get_hint(site)
+
+
+def test_the_successor_may_have_another_address(site):
+    site.edit_spec(members=[NEW_MEMBER | {"name": "etcd1"}])
+    assert site.check_status().healthy
+    assert site.replace("etcd1", "etcd1").promoted
+    assert site.record.built_members["etcd1"].peer_url == "https://192.0.2.21:2380"
+
+
+@pytest.mark.parametrize("call", ["after remove", "after add_learner"])
+def test_an_interrupted_replacement_continues(site, call):
+    def kill(name: str) -> None:
+        if name == call:
+            raise Killed
+
+    site.cluster.on_call = kill
+    with pytest.raises(Killed):
+        site.replace("node-3", "Node_3")
+    site.cluster.on_call = lambda _: None
+    report = site.check_status()
+    save_observation(report, site.options.pki)
+    assert any("member replace SPEC node-3" in finding.hint for finding in report.findings)
+    assert site.replace("node-3", "Node_3").promoted
+    assert site.check_status().healthy
+
+
+def test_a_running_old_member_is_replaced_only_by_its_id(site):
+    with pytest.raises(ImagegenError, match="is not lost"):
+        plan_replacement(site.loaded, site.options, "cp-2", who=site.who)
+    with pytest.raises(ImagegenError, match="the address of the old member cp-2"):
+        plan_addition(site.loaded, site.options, "cp-2", who=site.who)
+
+
+def test_the_hint_for_a_lost_old_member_works(site):
+    site.cluster.stop("Node_3")
+    [finding] = (item for item in site.check_status().findings if item.kind == "unreachable")
+    assert "`imagegen member replace SPEC node-3`" in finding.hint
+    plan = replace_member(site.loaded, site.options, "node-3", who=site.who).plan
+    assert "rescue" not in plan.warnings[0].hint
+
+
+def test_the_machine_of_a_removed_old_member_is_kept(site, monkeypatch, capsys):
+    monkeypatch.setattr(member, "choose_caller", lambda *_: site.who)
+    member.remove(
+        site.path, format_id(site.cluster.server("Node_3").member_id), pki=site.options.pki
+    )
+    output = capsys.readouterr().out
+    assert "delete" not in output
+    assert "control plane" in output
+    assert "Also remove node-3 from" in output
+
+
+def test_a_member_that_was_replaced_by_hand_stays_old(site):
+    observation = site.check_status().observation()
+    members = tuple(replace(m, member_id=m.member_id + 1) for m in observation.members)
+    record = site.record.add_event(replace(observation, members=members))
+    assert not record.built_members
+    assert set(record.current_members.values()) == set(members)
+
+
+def test_a_new_member_needs_the_minor_version_of_the_cluster(site):
+    site.edit_spec(distribution="debian-12")
+    with pytest.raises(ImagegenError, match=r"would install etcd 3\.4\.23"):
+        site.replace("etcd1", "etcd1")
+    assert len(site.cluster.state.members) == 3
+
+
+def test_no_seed_can_start_a_second_cluster(site):
+    built = site.run("build SPEC")
+    assert built.status == 0, built.err
+    assert "old members do not have seeds" in built.err
+    assert not list_folders(site.folder / "out/prod/members")
+    assert "192.0.2.13:2379" in (site.folder / "out/prod/client/etcdctl.env").read_text()
+    cluster = site.replace("etcd1", "etcd1").built.cluster
+    assert [cluster.initial_state(member) for member in cluster.members] == ["existing"]
+    assert cluster.cluster_id == site.cluster.cluster_id
+    build_cluster(site.loaded, replace(site.options, force=True))
+    assert list_folders(site.folder / "out/prod/members") == ["etcd1"]
+
+
+def test_a_new_cluster_cannot_get_the_old_id(site):
+    site.edit_spec(token="old-token")
+    with pytest.raises(ImagegenError, match="the ID of the old one"):
+        determine_identity(site.loaded.spec, site.record, now=NOW, new_cluster=True)
+
+
+@pytest.mark.parametrize("command", ["check SPEC out", "diff SPEC", "certs list SPEC"])
+def test_offline_commands_accept_a_spec_without_the_old_members(site, command):
+    site.edit_spec(members=[NEW_MEMBER])
+    assert site.run("build SPEC").status == 0
+    result = site.run(command)
+    assert result.status == 0, result.out + result.err
+
+
+@pytest.mark.parametrize("command", ["build SPEC --member cp-2", "render SPEC --member cp-2"])
+def test_an_old_member_has_no_documents(site, command):
+    result = site.run(command)
+    assert (result.status, "is an old member" in result.err) == (1, True), result.err
+
+
+@pytest.mark.parametrize("has_new_member", [False, True])
+def test_scripts_skip_old_members(site, has_new_member):
+    if has_new_member:
+        site.replace("etcd1", "etcd1")
+    loaded, options = site.loaded, site.options
+    for result in (
+        apply_settings(loaded, options),
+        upgrade(loaded, options, who=site.who),
+        renew(loaded, options, RenewalRequest()),
+        revoke(loaded, options, RevocationRequest(clients=("client",))),
+    ):
+        assert list_folders(result.directory) == ["etcd1"] * has_new_member
+        assert any("skipped" in p.what and "Node_3" in p.where for p in result.problems)
+
+
+def test_a_script_checks_the_old_members_and_its_machine(mixed):
+    script = (apply_settings(mixed.loaded, mixed.options).directory / "etcd1/apply.sh").read_text()
+    assert all(json.dumps(name) in script for name in OLD_NAMES)
+    assert f'"token": "{mixed.record.token}"' in script
+
+
+def test_ssh_does_not_know_old_machines(mixed, monkeypatch):
+    monkeypatch.setattr(SshHosts, "forward_ports", lambda *_: None)
+    with open_rollout(mixed.loaded, mixed.options, mixed.who, yes=True, as_json=False) as rollout:
+        assert list(rollout.hosts) == ["etcd1"]
+
+
+def test_snapshots_come_from_old_members_only_through_their_etcd(mixed):
+    spec, options = mixed.loaded.spec, mixed.options
+    assert choose_source(spec, options.pki, name="Node_3", who=mixed.who).name == "Node_3"
+    for name in ("Node_3", "node-3"):
+        with pytest.raises(ImagegenError, match="has not built this machine"):
+            write_rescue_script(spec, name, output=options.output, pki=options.pki)
+    assert write_rescue_script(spec, "etcd1", output=options.output, pki=options.pki).path.exists()
+    with pytest.raises(ImagegenError, match="does not change old members"):
+        prepare_restore(mixed.loaded, options, start=None)

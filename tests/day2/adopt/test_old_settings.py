@@ -1,0 +1,104 @@
+"""imagegen.day2.adopt.old_settings: the configuration files of other tools."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from imagegen.base.problems import ImagegenError
+from imagegen.day2.adopt.old_settings import read_old_settings, select_settings
+from imagegen.etcd.versions import Version
+
+EXPECTED = {
+    "ETCD_NAME": "a",
+    "ETCD_SNAPSHOT_COUNT": "10000",
+    "ETCD_PEER_CLIENT_CERT_AUTH": "true",
+    "ETCD_LOG_OUTPUTS": "stderr,stdout",
+}
+FILES = {
+    "environment": """\
+# Environment file for etcd
+ETCD_NAME="a"
+ETCD_SNAPSHOT_COUNT=10000
+ETCD_PEER_CLIENT_CERT_AUTH=true
+ETCD_LOG_OUTPUTS='stderr,stdout'
+ETCD_WAL_DIR=
+ETCDCTL_ENDPOINTS=https://127.0.0.1:2379
+""",
+    "pod": """\
+kind: Pod
+spec:
+  containers:
+  - name: other
+    command: [other, --name=b]
+  - name: etcd
+    command: [etcd, --name=a, --peer-client-cert-auth]
+    args: [--snapshot-count, 10000]
+    env:
+    - {name: ETCD_LOG_OUTPUTS, value: "stderr,stdout"}
+    - {name: GOMAXPROCS, value: "2"}
+""",
+    "etcd.conf.yml": """\
+name: a
+wal-dir:
+snapshot-count: 10000
+log-outputs: [stderr, stdout]
+client-transport-security:
+peer-transport-security:
+  client-cert-auth: true
+""",
+}
+
+
+@pytest.mark.parametrize("kind", FILES)
+def test_each_format_gives_variables(kind, tmp_path):
+    (path := tmp_path / "config").write_text(FILES[kind])
+    assert read_old_settings(path) == EXPECTED
+
+
+@pytest.mark.parametrize(
+    "content",
+    [b"", b"\xff\x00\xfe", b"- list", b"a: [", b"kind: Pod", b"kind: Pod\nspec: {containers: 1}",
+     b"1: 2", b"peer-transport-security: text", b"cluster: demo", b"ETCD_NAME=a\n" * 50_000],
+    ids=range(10),
+)  # fmt: skip
+def test_another_file_is_an_error(content, tmp_path):
+    (path := tmp_path / "config").write_bytes(content)
+    with pytest.raises(ImagegenError, match="does not contain settings of etcd"):
+        read_old_settings(path)
+
+
+def select(**settings: str) -> tuple[dict[str, str], list[str]]:
+    """Return the variables that are kept, and the places of the warnings."""
+    kept, warnings = select_settings(settings, Version(3, 5, 36), Path("file"))
+    return kept, [warning.where for warning in warnings]
+
+
+def test_tuning_is_kept_and_identity_is_dropped_silently():
+    tuning = {"ETCD_ELECTION_TIMEOUT": "5000", "ETCD_LISTEN_METRICS_URLS": "http://127.0.0.1:2381"}
+    silent = {
+        "ETCD_INITIAL_CLUSTER_TOKEN": "k8s_etcd",
+        "ETCD_ENABLE_V2": "false",
+        "ETCD_PROXY": "off",
+    }
+    assert select(**tuning, **silent) == (tuning, [])
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("ETCD_FORCE_NEW_CLUSTER", "true"),
+        ("ETCD_STRICT_RECONFIG_CHECK", "false"),
+        ("ETCD_UNKNOWN", "1"),
+        ("ETCD_CLIENT_CRL_FILE", "/etc/crl.der"),
+        ("ETCD_AUTH_TOKEN", "jwt,priv-key=/etc/jwt.key,sign-method=RS256"),
+        ("ETCD_LOG_OUTPUTS", "/var/log/etcd.log"),
+        ("ETCD_LISTEN_METRICS_URLS", "http://10.0.0.11:2381"),
+        ("ETCD_CIPHER_SUITES", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"),
+        ("ETCD_HEARTBEAT_INTERVAL", "900"),
+        ("ETCD_CORS", "a\nb"),
+    ],
+)
+def test_a_setting_that_new_members_cannot_have_is_named(name, value):
+    assert select(**{name: value}) == ({}, [f"file: {name}"])

@@ -1,0 +1,365 @@
+"""Move clusters of other tools as docs/adopt.md describes, while a client writes."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count
+from pathlib import Path
+from threading import Event, Thread
+
+import pytest
+
+from imagegen.documents import guest
+from imagegen.documents.env_file import parse_env
+
+from .lab import eventually
+from .old_cluster import (
+    OLD_ADDRESSES,
+    SECTIONS,
+    SSL,
+    Move,
+    add_machines,
+    create_ca,
+    get_block,
+    list_commands,
+    list_member_settings,
+    list_tls_settings,
+    open_move,
+    sign,
+)
+from .versions import RELEASED
+
+pytestmark = pytest.mark.etcd
+
+#: Debian 13's package, and the release that kubeadm and kubespray install.
+PACKAGE, RELEASE = "3.5", "3.6"
+on_package = pytest.mark.parametrize("etcd", [PACKAGE])
+daily_on_package = pytest.mark.parametrize(
+    "etcd", [PACKAGE, pytest.param(RELEASE, marks=pytest.mark.full)]
+)
+#: The ID in the page's examples.
+EXAMPLE_ID = "8e9e05c52164694d"
+FIRST_URL = f"https://{OLD_ADDRESSES[0]}:2379"
+NAMES = ("cp-1", "cp-2", "cp-3")
+[BY_HAND] = list_commands("From a cluster made by hand")
+
+
+@pytest.fixture
+def move(etcd: str, tmp_path: Path) -> Iterator[Move]:
+    with open_move(etcd, tmp_path) as opened:
+        yield opened
+
+
+def form_with_kubeadm(move: Move, *names: str) -> None:
+    hosts = dict(zip(names, OLD_ADDRESSES, strict=False))
+    for name in names:
+        move.add_kubeadm_machine(name, hosts)
+    move.form()
+
+
+def fill_in(command: str, move: Move, name: str, address: str, url: str = FIRST_URL) -> str:
+    """Return the page's `etcdctl member update` for this member, with the variables it assumes."""
+    command = command.replace(EXAMPLE_ID, move.get_id(name, url))
+    ca, certificate, key = move.credentials
+    variables = f"ETCDCTL_ENDPOINTS={url} ETCDCTL_CACERT={ca} ETCDCTL_CERT={certificate}"
+    return f"{variables} ETCDCTL_KEY={key} {command.replace(OLD_ADDRESSES[0], address)}"
+
+
+def test_every_command_of_the_page_is_played():
+    source = Path(__file__).read_text()
+    assert all(f'list_commands("{title}")' in source for title in SECTIONS if list_commands(title))
+
+
+@daily_on_package
+def test_kubeadm_to_new_machines(move):
+    [adopt] = list_commands("From kubeadm")
+    [rotate] = list_commands("After the last old member")
+    form_with_kubeadm(move, *NAMES)
+    with move.written_to():
+        move.adopt(adopt)
+        assert move.spec["etcd"]["settings"]["ETCD_SNAPSHOT_COUNT"] == "10000"
+        for command in list_commands("Move the members"):
+            move.run(command)
+        move.list_new_machines()
+        for command in list_commands("To new addresses"):
+            move.change(command)
+    assert move.read_hint("shared-ca").endswith(rotate.replace("cluster.yaml", "SPEC"))
+    assert "step 1 of 3" in move.run(rotate)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("etcd", [PACKAGE, RELEASE])
+def test_kubeadm_at_the_same_addresses(move):
+    [adopt] = list_commands("From kubeadm")
+    [replace] = list_commands("At the same addresses")
+    form_with_kubeadm(move, *(f"{name}.example.com" for name in NAMES))
+    with move.written_to():
+        move.adopt(adopt)
+        assert [member["name"] for member in move.spec["members"]] == list(NAMES)
+        output = move.change(replace.replace(EXAMPLE_ID, move.get_id("cp-1.example.com")))
+        assert "Power off the old machine" in output
+        assert move.follow_status() == ["replace", "replace"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("etcd", [PACKAGE, RELEASE])
+def test_kubeadm_from_a_single_member(move):
+    [adopt] = list_commands("From kubeadm")
+    form_with_kubeadm(move, "cp-1")
+    with move.written_to():
+        move.adopt(adopt)
+        assert "member replace" not in move.read_hint()
+        move.list_new_machines()
+        assert move.follow_status() == ["add", "add", "add", "remove"]
+
+
+#: The tuning in kubespray's /etc/etcd.env, with a larger quota than its default.
+KUBESPRAY = {
+    "ETCD_INITIAL_CLUSTER_TOKEN": "k8s_etcd",
+    "ETCD_ELECTION_TIMEOUT": "5000",
+    "ETCD_HEARTBEAT_INTERVAL": "250",
+    "ETCD_AUTO_COMPACTION_RETENTION": "8",
+    "ETCD_METRICS": "basic",
+    "ETCD_PROXY": "off",
+    "ETCD_QUOTA_BACKEND_BYTES": str(4 * 2**30),
+    "ETCDCTL_ENDPOINTS": "https://127.0.0.1:2379",
+}
+
+
+@daily_on_package
+def test_kubespray(move):
+    [adopt] = list_commands("From kubespray")
+    add_machines(move, ("etcd1", "etcd2", "etcd3"), **KUBESPRAY)
+    sign(move.folder, "admin-node1")
+    (move.folder / "ssl").symlink_to(".")
+    shutil.copy(move["etcd1"].folder / guest.ETCD_DEFAULTS.lstrip("/"), move.folder / "etcd.env")
+    move.form()
+    with move.written_to():
+        assert "left out" not in move.adopt(adopt)
+        etcd = move.spec["etcd"]
+        assert etcd["quota"] == "4GiB"
+        move.edit_spec(etcd=etcd | {"quota": "1GiB"})
+        replace = f"imagegen member replace cluster.yaml etcd1 --id {move.get_id('etcd1')}"
+        assert "etcd.quota: 4GiB" in move.run(replace, status=1)
+        move.edit_spec(etcd=etcd)
+        assert move.follow_status() == ["replace"] * 3
+    assert move["etcd1"].settings["ETCD_ELECTION_TIMEOUT"] == "5000"
+    assert move["etcd1"].settings["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("etcd", ["3.4", PACKAGE, max(RELEASED)])
+def test_one_certificate_for_all(move):
+    create_ca(move.folder)
+    sign(move.folder, "admin")
+    sign(move.folder, "kubernetes", (*OLD_ADDRESSES, "127.0.0.1"))
+    hosts = dict(zip(("etcd_1", "etcd_2", "Node3"), OLD_ADDRESSES, strict=True))
+    for name, address in hosts.items():
+        settings = list_member_settings(name, hosts, address) | list_tls_settings("kubernetes")
+        move.add_machine(name, address, settings)
+    move.form()
+    with move.written_to():
+        move.adopt(BY_HAND)
+        assert move.follow_status() == ["replace"] * 3
+
+
+@pytest.mark.full
+@on_package
+def test_members_changed_since_the_bootstrap(move):
+    """The token is unknown, and the ID of the cluster does not follow from its members."""
+    add_machines(move, NAMES, ETCD_INITIAL_CLUSTER_TOKEN="forgotten")
+    move.form()
+    last, member_id = move["cp-3"], move.get_id("cp-3")
+    for change in (f"remove {member_id}", f"add cp-3 --peer-urls={last.peer_url}"):
+        eventually(lambda c=change: move.etcdctl(FIRST_URL, f"member {c}").returncode == 0, change)
+    last.kill()
+    shutil.rmtree(move.get_data("cp-3"))
+    move.restart(last, last.client_url, ETCD_INITIAL_CLUSTER_STATE="existing")
+    with move.written_to():
+        move.adopt(BY_HAND)
+        move.list_new_machines()
+        assert move.follow_status() == ["add"] * 3 + ["remove"] * 3
+
+
+@pytest.mark.full
+@on_package
+def test_two_cas(move):
+    [adopt] = list_commands("With two CAs")
+    add_machines(move, NAMES)
+    create_ca(move.folder, "peer-ca")
+    for machine in move.old:
+        sign(move.folder, "peer", machine.addresses, ca="peer-ca")
+        move.copy_certificates(machine)
+        machine.settings.update(list_tls_settings(f"member-{machine.name}", "peer", "peer-ca"))
+    move.form()
+    with move.written_to():
+        assert "--peer-ca and --peer-ca-key" in move.run(BY_HAND, status=1)
+        move.adopt(adopt)
+        assert move.follow_status() == ["replace"] * 3
+    assert not move.read_hint("shared-ca")
+
+
+@pytest.mark.full
+@on_package
+def test_host_names_in_peer_urls(move):
+    [update] = list_commands("Host names in peer URLs")
+    create_ca(move.folder)
+    sign(move.folder, "admin")
+    hosts = {name: f"{name}.test" for name in NAMES}
+    addresses = dict(zip(NAMES, OLD_ADDRESSES, strict=True))
+    for name, address in addresses.items():
+        sign(move.folder, "server", (address, "127.0.0.1"))
+        sign(move.folder, "peer", (hosts[name],))
+        settings = list_member_settings(name, hosts, address) | list_tls_settings("server", "peer")
+        machine = move.add_machine(name, address, settings)
+        (machine.folder / "etc/hosts").write_text(
+            "".join(f"{addresses[n]} {hosts[n]}\n" for n in NAMES)
+        )
+    move.form()
+    with move.written_to():
+        assert move.run(BY_HAND, status=1).count("has a host name") == 3
+        for name, address in addresses.items():
+            sign(move.folder, "peer", (hosts[name], address))
+            for file in ("peer.pem", "peer-key.pem"):
+                shutil.copy(move.folder / file, move[name].folder / SSL.lstrip("/"))
+            move.run(fill_in(update, move, name, address))
+        move.adopt(BY_HAND)
+        assert move.follow_status() == ["replace"] * 3
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("etcd", [PACKAGE, RELEASE])
+@pytest.mark.parametrize("has_password", [True, False])
+def test_authentication(move, has_password):
+    [adopt] = list_commands("With authentication")
+    add_machines(move, NAMES)
+    sign(move.folder, "nobody")
+    move.form()
+    (move.folder / "root-password").write_text("secret\n")
+    for command in (
+        *("user add root:secret", "user grant-role root root"),
+        *("user add admin --no-password", "user grant-role admin root", "auth enable"),
+    ):
+        assert move.etcdctl(FIRST_URL, command).returncode == 0
+    with move.written_to():
+        refusal = move.run(BY_HAND.replace("admin", "nobody"), status=1)
+        assert "Pass a user with the role root" in refusal
+        output = move.adopt(adopt.replace("admin", "nobody") if has_password else BY_HAND)
+        [login] = re.findall(r"imagegen status cluster.yaml (--user .*)", output)
+        assert move.follow_status(login) == ["replace"] * 3
+
+
+@contextmanager
+def written_over_http(move: Move) -> Iterator[set[str]]:
+    """Write with etcdctl while the context is open, and yield the acknowledged keys."""
+    keys, done = set[str](), Event()
+
+    def write() -> None:
+        for number in count():
+            url, key = f"http://{OLD_ADDRESSES[number % 3]}:2379", f"/plain/{number}"
+            if move.etcdctl(url, f"put {key} value --command-timeout=1s").returncode == 0:
+                keys.add(key)
+            if done.wait(0.1):
+                return
+
+    (thread := Thread(target=write)).start()
+    try:
+        eventually(lambda: bool(keys), "a client writes")
+        yield keys
+    finally:
+        done.set()
+        thread.join()
+
+
+@pytest.mark.full
+@on_package
+def test_plain_http(move):
+    [update, adopt] = list_commands("Plain HTTP")
+    hosts = dict(zip(NAMES, OLD_ADDRESSES, strict=True))
+    for name, address in hosts.items():
+        move.add_machine(name, address, list_member_settings(name, hosts, address, "http"))
+    plain_url, url = f"http://{OLD_ADDRESSES[0]}:2379", f"https://{OLD_ADDRESSES[0]}:2479"
+    move.form(plain_url)
+    with written_over_http(move) as keys:
+        assert '"Plain HTTP"' in move.run(f"imagegen adopt prod --endpoint {plain_url}", status=1)
+        create_ca(move.folder)
+        sign(move.folder, "admin")
+        for name, address in hosts.items():
+            sign(move.folder, "member", (address,))
+            move.copy_certificates(move[name])
+            settings = parse_env(get_block("Plain HTTP", "sh").replace(OLD_ADDRESSES[0], address))
+            move.restart(move[name], f"https://{address}:2479", **settings)
+        assert move.run(adopt, status=1).count(":2380 is plain HTTP") == 3
+        for name, address in hosts.items():
+            move.run(fill_in(update, move, name, address, url))
+    with move.written_to(port=2479):
+        move.adopt(adopt)
+        assert move.follow_status() == ["replace"] * 3
+    move.check_keys(keys)
+
+
+@pytest.mark.full
+@on_package
+def test_the_ca_key_is_lost(move):
+    *create, adopt = list_commands("The CA key is lost")
+    add_machines(move, NAMES)
+    (move.folder / "ca-key.pem").unlink()
+    move.form()
+    with move.written_to():
+        without_key = BY_HAND.replace("--ca-key ca-key.pem", "")
+        assert '"The CA key is lost"' in move.run(without_key, status=1)
+        for command in create:
+            move.run(command)
+        assert move.run(adopt, status=1).count("rejects a new certificate") == 6
+        shutil.copy(move.folder / "both-cas.pem", move.folder / "ca.pem")  # for the clients
+        for machine in move.old:
+            shutil.copy(move.folder / "both-cas.pem", machine.folder / SSL.lstrip("/") / "ca.pem")
+            move.restart(machine, machine.client_url)
+        move.adopt(adopt)
+        assert move.follow_status() == ["replace"] * 3
+
+
+@on_package
+def test_refusals(move):
+    """Each hint works as printed, and a refusal writes nothing."""
+
+    def refuse(finding: str) -> list[str]:
+        output = move.run(BY_HAND, status=1)
+        assert finding in output
+        assert not [*move.folder.glob("cluster.yaml"), *move.folder.glob("pki")]
+        return re.findall("`(etcdctl .*?)`", " ".join(output.split()))
+
+    add_machines(move, NAMES[:2])
+    first, second = move.old
+    first.settings["ETCD_INITIAL_CLUSTER"] = f"cp-1={first.peer_url}"
+    move.restart(first, FIRST_URL)
+    add = f"member add cp-2 --learner --peer-urls={second.peer_url}"
+    assert move.etcdctl(FIRST_URL, add).returncode == 0
+    [remove] = refuse("has never started")
+    move.run(remove)
+    assert move.etcdctl(FIRST_URL, add).returncode == 0
+    second.settings["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
+    second.start()
+    eventually(lambda: "unstarted" not in move.etcdctl(FIRST_URL, "member list").stdout, "it joins")
+    promote, _ = refuse("is a learner")
+    move.run(f"until {promote}; do sleep 1; done")
+    second.kill()
+    refuse("does not have a quorum")
+    move.restart(second, second.client_url, ETCD_PEER_CERT_ALLOWED_CN="member-cp-1")
+    refuse("rejects a new certificate")
+    move.restart(second, second.client_url, ETCD_PEER_CERT_ALLOWED_CN="")
+    shown = move.run(f"{BY_HAND} --dry-run")
+    assert not [*move.folder.glob("cluster.yaml"), *move.folder.glob("pki")]
+    move.adopt(BY_HAND)
+    assert (move.folder / "cluster.yaml").read_text() in shown
+    assert "already exists" in move.run(BY_HAND, status=1)
+    assert "already has this cluster" in move.run(
+        f"{BY_HAND} -o b.yaml".replace("prod", "b"), status=1
+    )
+    spec = move.spec
+    (move.folder / "cluster.yaml").unlink()  # as after an interruption
+    move.run(BY_HAND)
+    assert move.spec == spec
