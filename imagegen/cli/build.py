@@ -16,7 +16,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError, Problem, create_warning, raise_errors
 from imagegen.cli import parameters
-from imagegen.cli.build_report import format_next_steps, print_build_report
+from imagegen.cli.build_report import print_build_report
 from imagegen.cli.inputs import parse_now, read_passphrase
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI
@@ -25,7 +25,7 @@ from imagegen.documents.output_names import Software
 from imagegen.media.encodings import Encoding
 
 if TYPE_CHECKING:
-    from imagegen.output.build import FailedBuild
+    from imagegen.output.build import BuiltCluster, FailedBuild
     from imagegen.output.load import LoadedSpec
     from imagegen.output.options import Options, Start
 
@@ -102,7 +102,6 @@ def build(
     The first build of a cluster also creates its store, which holds the CAs and keys.
     Back up the store: it cannot be regenerated.
     """
-    from imagegen.output.build import BuiltCluster, build_fleet
     from imagegen.output.load import check_exposed_keys, load_specs
     from imagegen.output.options import Options
     from imagegen.targets.target import PayloadOptions
@@ -134,23 +133,45 @@ def build(
     if from_snapshot or bump_revision:
         options = replace(options, start=_read_start(loaded, options, from_snapshot, bump_revision))
     _warn_if_not_ignored(options.output, options.pki)
+    results, failures = _build_and_report(loaded, options, jobs, quiet=quiet, verbose=verbose)
+    if results and not quiet:
+        _print_next_steps(results, loaded, options, verbose=verbose)
+    if failures:
+        _print_failures(failures, len(loaded), pki)
+        raise typer.Exit(1)
+
+
+def _build_and_report(
+    loaded: "list[LoadedSpec]", options: "Options", jobs: int, *, quiet: bool, verbose: bool
+) -> "tuple[list[BuiltCluster], list[FailedBuild]]":
+    """Build the clusters, and report each one when it is done. Return results and failures."""
+    from imagegen.output.build import FailedBuild, build_fleet
+
     results, failures = [], []
     printed: set[Problem] = set()
-    building = build_fleet(loaded, options, jobs=jobs)
-    for result in show_progress(building, len(loaded), "clusters"):
-        if not isinstance(result, BuiltCluster):
+    for result in show_progress(build_fleet(loaded, options, jobs=jobs), len(loaded), "clusters"):
+        if isinstance(result, FailedBuild):
             failures.append(result)
             continue
         results.append(result)
-        print_build_report(result, printed, quiet=quiet, verbose=verbose, dry_run=dry_run)
+        print_build_report(result, printed, quiet=quiet, verbose=verbose, dry_run=options.dry_run)
         printed.update(result.problems)
-    if dry_run and results and not quiet:
+    return results, failures
+
+
+def _print_next_steps(
+    results: "list[BuiltCluster]", loaded: "list[LoadedSpec]", options: "Options", *, verbose: bool
+) -> None:
+    """Print what to do with the clusters whose files were written."""
+    from imagegen.cli.next_steps import Build, format_next_steps
+
+    paths = {item.spec.cluster: item.path for item in loaded}
+    written = [result for result in results if result.changes or verbose]
+    if options.dry_run:
         print_message(DRY_RUN)
-    elif (written := [r for r in results if r.changes or verbose]) and not quiet:
-        print_message(format_next_steps(written, options, specs, verbose=verbose))
-    _print_failures(failures, len(loaded), pki)
-    if failures:
-        raise typer.Exit(1)
+    elif written:
+        builds = [Build(result, paths[result.cluster.name], options) for result in written]
+        print_message(format_next_steps(builds, verbose=verbose))
 
 
 def _warn_if_not_ignored(*roots: Path) -> None:
@@ -176,14 +197,15 @@ def _warn_if_not_ignored(*roots: Path) -> None:
 def _print_failures(failures: "list[FailedBuild]", clusters: int, pki: Path) -> None:
     """Print which clusters were not built and why, with complete commands in the hints."""
     sys.stdout.flush()
+    pki_option = () if pki == PKI else ("--pki", pki)
     for failed in failures:
         print_message(f"{failed.path}: not built", file=sys.stderr)
-        spec = shlex.join(map(str, (failed.path, *(() if pki == PKI else ("--pki", pki)))))
+        spec = shlex.join(map(str, (failed.path, *pki_option)))
         print_problems(
             replace(problem, hint=spec.join(re.split(r"\bSPEC\b", problem.hint)))
             for problem in failed.error.problems
         )
-    if failures and clusters > 1:
+    if clusters > 1:
         print_message(f"{len(failures)} of {clusters} clusters not built", file=sys.stderr)
 
 

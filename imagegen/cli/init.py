@@ -26,8 +26,8 @@ QUESTIONS = {
 }
 #: Printed if the user has not said which program will use the cluster.
 OTHER_PROGRAMS = (
-    "For Kubernetes or Patroni, delete it and repeat this command with `--for kubeadm` or "
-    "`--for patroni`: kubeadm rejects the etcd of most distributions."
+    "For Kubernetes or Patroni, delete this file and repeat the command with `--for kubeadm` or "
+    "`--for patroni`. kubeadm rejects the etcd of most distributions."
 )
 
 

@@ -37,13 +37,13 @@ def wrap_text(text: str, width: int) -> str:
 
 
 def _join_continued_lines(lines: list[str], width: int) -> list[str]:
-    """Join a step that is too wide with its next line, so that the step is wrapped as a whole."""
+    """Join an indented line that is too wide with the rest of its sentence."""
     joined = lines[:1]
     for line in lines[1:]:
         previous, text = joined[-1], line.lstrip()
-        is_continued = 0 < len(line) - len(text) == len(_get_margin(previous))
+        is_continued = 2 < len(line) - len(text) == len(_get_margin(previous))
         is_prose = not (_is_code(previous) or _is_code(line) or _COMMAND.match(text))
-        is_open = previous.lstrip()[:1].isdecimal() and not previous.endswith(":")
+        is_open = not previous.endswith((".", ":"))
         if is_continued and is_prose and is_open and cell_len(previous) > width:
             joined[-1] = f"{previous} {text}"
         else:

@@ -91,11 +91,14 @@ def add_previous_targets(
 ) -> Options:
     """Add the targets of earlier builds to the options, so that their files are kept.
 
-    With ``force``, or if the spec names the targets, targets of earlier builds are dropped.
+    Only a spec that names its targets drops the others. Private keys that were kept out of
+    user-data also stay out, until the options or the spec choose another way.
     """
-    if options.force or (options.targets is None and spec.targets):
+    recorded = _read_recorded_options(directory, manifest, options)
+    previous = {name: recorded[name] for name in options.members if name in recorded} or recorded
+    options = _keep_separate_keys(spec, previous, options)
+    if options.targets is None and spec.targets:
         return options
-    previous = _read_recorded_options(directory, manifest, options)
     targets = resolve_targets(spec, options)
     earlier = {target for built in previous.values() for target in built.targets or ()} - {*targets}
     if not earlier:
@@ -109,6 +112,14 @@ def add_previous_targets(
         payload=replace(payload, seed_url=seed_url),
         plain=None if resolve_secrets(spec, options) else first.plain,
     )
+
+
+def _keep_separate_keys(spec: Spec, previous: Mapping[str, Options], options: Options) -> Options:
+    """Return the options with the ``--secrets`` that all these members were last built with."""
+    ways = {built.secrets for built in previous.values()}
+    if resolve_secrets(spec, options) or spec.is_plain or len(ways) != 1 or Secrets.EMBED in ways:
+        return options
+    return replace(options, secrets=ways.pop())
 
 
 def _read_recorded_options(

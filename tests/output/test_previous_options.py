@@ -56,10 +56,9 @@ def test_options_are_recorded_for_each_member(folder):
         folder, "--member", name, "--target", "ec2", "--secrets", "external", "--force"
     )
     first, *rest = [entry["options"] for entry in manifest["members"]]
-    plain = {"encoding": "plain", "limit": None, "seed_url": None}
     external = {"secrets": "external", "document_secrets": "external"}
-    assert first == {"targets": ["ec2"]} | external | plain
     encoded = {"encoding": "gzip+base64", "limit": 40000, "seed_url": None}
+    assert first == {"targets": ["ec2", "generic", "nocloud-iso"]} | external | encoded
     defaults = {"targets": ["generic", "nocloud-iso"], "secrets": None, "document_secrets": "split"}
     assert rest == [defaults | encoded] * len(rest)
     assert not has_changes(folder)
