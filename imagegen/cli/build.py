@@ -16,7 +16,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError, Problem, create_warning, raise_errors
 from imagegen.cli import parameters
-from imagegen.cli.build_report import print_build_report
+from imagegen.cli.build_report import print_build_report, select_content_changes
 from imagegen.cli.inputs import parse_now, read_passphrase
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI
@@ -166,7 +166,7 @@ def _print_next_steps(
     from imagegen.cli.next_steps import Build, format_next_steps
 
     paths = {item.spec.cluster: item.path for item in loaded}
-    written = [result for result in results if result.changes or verbose]
+    written = [result for result in results if select_content_changes(result.changes) or verbose]
     if options.dry_run:
         print_message(DRY_RUN)
     elif written:

@@ -1,7 +1,8 @@
-"""The report of a build: what was written, and the operator's next steps."""
+"""The report of a build: its problems, its members and the files that it wrote."""
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from imagegen.base.problems import Problem
@@ -12,6 +13,7 @@ from imagegen.cli.output import print_message, print_notes, print_problems, prin
 CHANGES = ("added", "changed", "removed")
 
 if TYPE_CHECKING:
+    from imagegen.cluster.cluster import Cluster
     from imagegen.output.artifacts import FileChanges
     from imagegen.output.build import BuiltCluster
 
@@ -28,10 +30,7 @@ def print_build_report(
 
     Problems in ``printed`` were already shown for another cluster, and are not repeated.
     """
-    from imagegen.cluster.hardware import list_mac_addresses
-    from imagegen.etcd.ids import format_id
-
-    cluster, changes = built.cluster, built.changes
+    changes = built.changes
     problems = [problem for problem in built.problems if problem not in printed]
     if not verbose:
         problems = list(_summarize_notes(problems, is_first=not (changes.changed or not changes)))
@@ -40,25 +39,50 @@ def print_build_report(
         return
     if verbose:
         print_notes(built.notes)
-    if not dry_run and (changes or verbose):  # the IDs of a new cluster are not final in a dry run
-        print_message(
-            f"{cluster.name}: {format_count(len(cluster.members), 'member')}, cluster ID "
-            f"{format_id(cluster.cluster_id)}, token {cluster.token}"
-        )
-        rows = (
-            (m.name, format_id(m.member_id), m.client_url, list_mac_addresses(cluster, m)[0] or "-")
-            for m in cluster.members
-        )
-        print_table(("MEMBER", "ID", "CLIENT URL", "MAC"), rows)
+    # The IDs of a new cluster are not final in a dry run.
+    if not dry_run and (select_content_changes(changes) or verbose):
+        _print_members(built.cluster)
     if built.notes and not verbose:
         print_message(_summarize_certificates(built.notes))
+    _print_changes(built.directory, changes, dry_run=dry_run)
+
+
+def select_content_changes(changes: "FileChanges") -> "FileChanges":
+    """Return the changes without those that only correct a mode."""
+    changed = tuple(name for name in changes.changed if name not in changes.modes)
+    return replace(changes, changed=changed, modes=())
+
+
+def _print_members(cluster: "Cluster") -> None:
+    from imagegen.cluster.hardware import list_mac_addresses
+    from imagegen.etcd.ids import format_id
+
+    print_message(
+        f"{cluster.name}: {format_count(len(cluster.members), 'member')}, cluster ID "
+        f"{format_id(cluster.cluster_id)}, token {cluster.token}"
+    )
+    rows = (
+        (m.name, format_id(m.member_id), m.client_url, list_mac_addresses(cluster, m)[0] or "-")
+        for m in cluster.members
+    )
+    print_table(("MEMBER", "ID", "CLIENT URL", "MAC"), rows)
+
+
+def _print_changes(directory: Path, changes: "FileChanges", *, dry_run: bool) -> None:
     if not changes:
-        print_message(f"{built.directory}: up to date, nothing written")
-        return
-    for line in format_changed_files(replace(changes, added=())):
-        print_message(line)
-    counts = ", ".join(f"{len(getattr(changes, verb))} {verb}" for verb in CHANGES)
-    print_message(f"{built.directory}: files {counts}")
+        print_message(f"{directory}: up to date, nothing written")
+    if changes.modes:
+        verb = "would correct" if dry_run else "corrected"
+        print_message(f"{directory}: {verb} the mode of {_count_modes(changes)}")
+    if content := select_content_changes(changes):
+        for line in format_changed_files(replace(content, added=())):
+            print_message(line)
+        counts = ", ".join(f"{len(getattr(content, verb))} {verb}" for verb in CHANGES)
+        print_message(f"{directory}: files {counts}")
+
+
+def _count_modes(changes: "FileChanges") -> str:
+    return format_count(len(changes.modes), "file or directory", "files and directories")
 
 
 def _summarize_notes(problems: Iterable[Problem], *, is_first: bool) -> Iterator[Problem]:
@@ -82,5 +106,8 @@ def _summarize_certificates(notes: Sequence[str]) -> str:
 
 def format_changed_files(changes: "FileChanges") -> Iterator[str]:
     """Yield a line for each file that a build adds, changes or removes."""
+    content = select_content_changes(changes)
     for verb in CHANGES:
-        yield from (f"  {verb}: {path}" for path in getattr(changes, verb))
+        yield from (f"  {verb}: {path}" for path in getattr(content, verb))
+    if changes.modes:
+        yield f"  only the mode differs: {_count_modes(changes)}"

@@ -10,6 +10,7 @@ from functools import cached_property
 from pathlib import Path, PurePosixPath
 from shlex import quote
 
+from imagegen.cli.build_report import select_content_changes
 from imagegen.cli.parameters import OUT, format_command
 from imagegen.documents import guest
 from imagegen.documents.output_names import (
@@ -47,7 +48,8 @@ class Build:
         self.built, self.spec_path, self.options = built, spec_path, options
         self.name, self.spec = built.cluster.name, built.cluster.spec
         self.store = Store(options.pki, self.name)
-        self.written = (*built.changes.added, *built.changes.changed)
+        self.changes = select_content_changes(built.changes)
+        self.written = (*self.changes.added, *self.changes.changed)
         #: The members whose seeds were built.
         self.members = options.members or tuple(member.name for member in built.cluster.members)
         #: The name that stands for each of them in a sentence.
@@ -121,7 +123,7 @@ def _format_for_running(build: Build) -> str:
         "that added it."
         for name in joining
     ]
-    if any(name.startswith(f"{MEMBERS}/") for name in build.built.changes.changed):
+    if any(name.startswith(f"{MEMBERS}/") for name in build.changes.changed):
         steps.append(
             "If you have changed etcd settings and not applied them yet:"
             + build.format_command("apply", "--ssh")

@@ -674,7 +674,7 @@ def test_identical_notes_of_several_clusters_are_printed_once(tmp_path):
     run = Run("build", *sorted(tmp_path.glob("*.yaml")), cwd=tmp_path)
     assert run.status == 0, run.err
     assert run.err.count("etcd 3.5.16") == 1
-    assert "imagegen status SPEC --wait" in run.out
+    assert f"imagegen status {tmp_path}/four.yaml --wait" in run.out
     for name in ("three", "four"):
         assert run.err.count(f"{name}.yaml: install.release.version: ") == 1
 

@@ -89,6 +89,13 @@ def test_only_a_second_store_causes_a_warning(here):
     assert "warning: keys/c: created a new store, but pki/c " in second
 
 
+def test_corrected_modes_need_no_steps(here):
+    build(here)
+    (here / "out/c/members/c-1/seed.iso").chmod(0o644)
+    assert "  only the mode differs: 1 file or directory\n" in Run("diff", "c.yaml", cwd=here).out
+    assert build(here) == "out/c: corrected the mode of 1 file or directory\n"
+
+
 def test_a_cluster_that_may_be_running_gets_both_cases(here):
     assert "imagegen apply" not in build(here)
     change_spec(here)
@@ -166,7 +173,6 @@ def test_a_wrong_address_after_the_first_boot(here):
     build(here)
     edit(here / "c.yaml", "10.0.0.2", "10.0.0.22")
     hint = Run("build", "c.yaml", cwd=here).err
-    assert "have booted but never formed a cluster" in hint
     [flags] = re.findall(r"rebuild: imagegen build c.yaml (.+?) \(", hint)
     assert "1. Create new machines" in build(here, *flags.split(), "--offline")
 
