@@ -61,10 +61,11 @@ def list_anchors(text: str) -> set[str]:
 
 
 def list_shell_lines(text: str) -> Iterator[str]:
-    """Yield each command line in a code block, without its prompt."""
+    """Yield each command line in a code block, without its prompt and its line breaks."""
     for _, language, block in _FENCE.findall(text):
         if language in ("console", "sh"):
-            yield from re.findall(r"^ *(?:[\w-]*[$#] )(.*)$", block, re.MULTILINE)
+            joined = re.sub(r"\\\n *", "", block)
+            yield from re.findall(r"^ *(?:[\w-]*[$#] )(.*)$", joined, re.MULTILINE)
     yield from re.findall(r"^    (?:[\w-]*[$#] )(.*)$", _FENCE.sub("", text), re.MULTILINE)
 
 

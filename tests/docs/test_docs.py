@@ -112,7 +112,7 @@ def test_commands_in_the_text_exist(page: Path) -> None:
         elif word.startswith("make "):
             assert is_target(word.split()[1]), word
         elif word.startswith("--"):
-            assert word.split()[0] in OPTIONS | OTHER_OPTIONS, word
+            assert re.split("[ =]", word)[0] in OPTIONS | OTHER_OPTIONS, word
 
 
 @every_page
