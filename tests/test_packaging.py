@@ -1,7 +1,8 @@
-"""Wheel, sdist and editable installs contain the program and its templates."""
+"""Wheel, sdist and editable installs contain the program, its templates and its manual."""
 
 from __future__ import annotations
 
+import ast
 import os
 import re
 import shutil
@@ -9,17 +10,22 @@ import subprocess
 import sys
 import tomllib
 import zipfile
+from importlib.metadata import packages_distributions
 from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from imagegen._version import __version__
 from imagegen.base.commit import COMMIT_FILE
+from imagegen.cli.manual import find_examples, find_pages
 from imagegen.documents import guest
 from imagegen.documents.program import join_program
 from imagegen.documents.templates import NAMES
 from tests.conftest import EXAMPLES, ROOT
+from tests.docs.messages import find_checkout_paths, find_docs_arguments, list_texts
+from tests.docs.pages import list_links
 from tests.documents.rendered import files_in
 
 #: The commit of the sdist, as git would print it.
@@ -92,11 +98,17 @@ def test_wheel_has_the_marker_for_type_checkers(wheel_of_the_sdist):
     assert "imagegen/py.typed" in zipfile.ZipFile(wheel_of_the_sdist).namelist()
 
 
-def test_installed_wheel_works(wheel_of_the_sdist, tmp_path):
-    """Check also that commands do not write to the installed files."""
-    home = tmp_path / "installed"
+@pytest.fixture(scope="module")
+def home(wheel_of_the_sdist, tmp_path_factory) -> Path:
+    """Install the wheel outside of the checkout, and return its directory."""
+    home = tmp_path_factory.mktemp("installed")
     run("-m", "pip", "install", "--quiet", "--no-deps", "--target", home, wheel_of_the_sdist,
-        cwd=tmp_path)  # fmt: skip
+        cwd=home)  # fmt: skip
+    return home
+
+
+def test_installed_wheel_works(home, tmp_path):
+    """Check also that commands do not write to the installed files."""
     module_path = run("-c", "import imagegen; print(imagegen.__file__)", cwd=tmp_path, path=home)
     assert module_path.strip().startswith(str(home))
     version = run("-m", "imagegen", "--version", cwd=tmp_path, path=home)
@@ -114,6 +126,60 @@ def test_installed_wheel_works(wheel_of_the_sdist, tmp_path):
     program = join_program("firstboot", frozenset({"packages"}))
     assert files_in(user_data)[guest.PROGRAM]["content"] == program
     assert (tmp_path / "out/small/members/small-1/seed.iso").is_file()
+
+
+def test_messages_do_not_name_files_of_the_checkout(home):
+    texts = list_texts(home / "imagegen")
+    assert [(place, path) for place, text in texts for path in find_checkout_paths(text)] == []
+
+
+def test_installed_manual_has_every_page_and_each_section_that_a_message_names(home, tmp_path):
+    texts = [text for _, text in list_texts(home / "imagegen")]
+    named = {arguments for text in texts for arguments in find_docs_arguments(text)}
+    assert any(arguments[0] == "recovery" and arguments[1:] for arguments in named)
+    named |= {(), *((name,) for name in (*find_pages(), *find_examples()))}
+    program = f"""from imagegen.cli.entry import app
+for arguments in {sorted(named)}:
+    assert not app(["docs", *arguments], standalone_mode=False)"""
+    assert "One survivor\n---" in run("-c", program, cwd=tmp_path, path=home)
+
+
+@pytest.mark.parametrize(
+    ("text", "paths", "arguments"),
+    [
+        ("see docs/recovery.md", ["docs/recovery.md"], []),
+        ("see https://etcd.io/docs/v3.5/tuning", [], []),
+        ("run `imagegen docs examples/release.yaml`", [], [("examples/release.yaml",)]),
+        ("see: imagegen docs recovery no-quorum.", [], [("recovery", "no-quorum")]),
+        ('follow "No quorum" in `imagegen docs recovery`', [], [("recovery", "No quorum")]),
+    ],
+)
+def test_references_are_found(text, paths, arguments):
+    assert (find_checkout_paths(text), [*find_docs_arguments(text)]) == (paths, arguments)
+
+
+def test_description_for_a_package_index_has_no_relative_links(home):
+    [metadata] = home.glob("imagegen-*.dist-info/METADATA")
+    description = metadata.read_text(encoding="utf-8").partition("\n\n")[2]
+    assert "imagegen docs" in description
+    assert all(link.startswith("https://") for link in list_links(description))
+
+
+def test_every_imported_library_is_declared(home):
+    """A library that arrives only through another one may disappear with its next release."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    declared = {Requirement(line).name for line in project["dependencies"]}
+    imported = set()
+    for path in home.glob("imagegen/**/*.py"):
+        # cloud-init's own Python runs the probe.
+        if path.name != "cloud_init_probe.py" and "frozen" not in path.parts:
+            nodes = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
+            imported |= {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
+            imported |= {node.names[0].name for node in nodes if isinstance(node, ast.Import)}
+    libraries = {name.partition(".")[0] for name in imported}
+    libraries -= {"imagegen", *sys.stdlib_module_names}
+    distributions = packages_distributions()
+    assert {canonicalize_name(distributions[name][0]) for name in libraries} == declared
 
 
 @pytest.mark.programs
