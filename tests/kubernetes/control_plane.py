@@ -14,9 +14,7 @@ from tests.real_etcd.lab import PATH, Lab, Machine, eventually
 
 #: Seconds for a step that takes less than a minute on an idle machine.
 PATIENCE = 600
-#: The addresses of the machines, by their names.
-ADDRESSES = {"cp-1": "10.240.0.51", "cp-2": "10.240.0.52"}
-HOSTS = "127.0.0.1 localhost\n" + "".join(f"{a} {name}\n" for name, a in ADDRESSES.items())
+VERSION = "v1.34.3"
 #: kubeadm's checks of the machine need a container runtime, and the addons need a kubelet.
 _KUBEADM = """#!/bin/sh
 case $1 in
@@ -43,24 +41,18 @@ class ControlPlane(Machine):
         echo on
         sleep infinity & wait"""
 
-    def __init__(self, name: str, folder: Path, lab: Lab, closing: ExitStack) -> None:
+    def __init__(self, name: str, address: str, folder: Path, lab: Lab, closing: ExitStack) -> None:
         super().__init__(folder, ("etc", "usr/local/sbin", "var/lib", "var/log"))
         closing.callback(self.close)
-        self.name, self.address = name, ADDRESSES[name]
+        self.name, self.address = name, address
         for file in ("group", "login.defs", "nsswitch.conf", "passwd", "shadow"):
             shutil.copy(f"/etc/{file}", folder / "etc")
-        (folder / "etc/hosts").write_text(HOSTS)
+        shutil.copy(lab.operator.folder / "etc/hosts", folder / "etc")
         self.install("kubeadm", _KUBEADM.format(program=find_kubernetes() / "kubeadm"))
         self.run("hostname", name)
-        lab.operator.ip(
-            f"link add name {name} type veth peer name eth0 netns {self.pid}",
-            f"link set {name} master lan0 up",
-        )
-        self.ip(
-            f"address add {self.address}/24 dev eth0",
-            "link set eth0 up",
-            "route add default via 10.240.0.1",
-        )
+        lab.connect(self, [address], name)
+        # kubeadm uses the address of the interface with the default route.
+        self.ip(f"route add default via {address.rpartition('.')[0]}.1")
         kubelet = (sys.executable, str(Path(__file__).with_name("kubelet.py")))
         self.type(f"{shlex.join(kubelet)} </dev/null >/var/log/kubelet.log 2>&1 &")
 

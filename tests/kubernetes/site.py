@@ -9,12 +9,15 @@ from contextlib import ExitStack, contextmanager
 from itertools import count
 from pathlib import Path
 
+import yaml
+
+from imagegen.output.pinned_files import format_install_section, pin_file
 from tests.conftest import ROOT
 from tests.real_etcd.booted import Booted
 from tests.real_etcd.lab import Lab, eventually
 from tests.real_etcd.sshd import Ssh
 
-from .control_plane import HOSTS, PATIENCE, ControlPlane
+from .control_plane import PATIENCE, ControlPlane
 from .load import KEY_PREFIX, Load
 
 #: The operator has no terminal, and so cannot answer questions.
@@ -24,9 +27,15 @@ exec {sys.executable} -u -m imagegen "$@"
 """
 
 
-def read_blocks(title: str, page: str = "kubernetes") -> list[list[tuple[str, str]]]:
+def format_url(neighbour: str) -> str:
+    """Return the URL of releases on the operator's machine, in the network of this address."""
+    operator = f"{neighbour.rpartition('.')[0]}.1"
+    return f"http://{operator}:8080/etcd-v{{version}}-linux-{{architecture}}.tar.gz"
+
+
+def read_blocks(title: str) -> list[list[tuple[str, str]]]:
     """Return the prompt and the command of each line, for each code block in a section."""
-    text = (ROOT / f"docs/{page}.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/kubernetes.md").read_text(encoding="utf-8")
     section = text.partition(f"\n## {title}\n")[2].partition("\n## ")[0]
     blocks = re.findall(r"```console\n(.*?)```", section, re.DOTALL)
     assert blocks, title
@@ -36,12 +45,18 @@ def read_blocks(title: str, page: str = "kubernetes") -> list[list[tuple[str, st
 class Site:
     """The machines, and the operator's directory with cluster.yaml, out and pki."""
 
-    def __init__(self, lab: Lab, folder: Path, closing: ExitStack) -> None:
-        self.lab, self.folder, self._closing = lab, folder, closing
+    def __init__(
+        self, lab: Lab, folder: Path, closing: ExitStack, addresses: Mapping[str, str]
+    ) -> None:
+        """``addresses`` are those of the control-plane machines, by their names."""
+        self.lab, self.folder, self._closing, self._addresses = lab, folder, closing, addresses
+        web = (sys.executable, "-m", "http.server", "8080", "--directory", str(folder))
+        closing.enter_context(lab.operator.while_running(*web))
         self.ssh = Ssh(lab, folder / "ssh")
         self.machines: dict[str, ControlPlane] = {}
         self._loads = count()
-        (lab.operator.folder / "etc/hosts").write_text(HOSTS)
+        hosts = (f"{address} {name}\n" for name, address in addresses.items())
+        (lab.operator.folder / "etc/hosts").write_text("".join(("127.0.0.1 localhost\n", *hosts)))
         self.install("imagegen", IMAGEGEN)
         self.install("scp", f'#!/bin/sh\nexec /usr/bin/scp -F {self.ssh.folder}/config "$@"\n')
 
@@ -53,7 +68,8 @@ class Site:
 
     def add_machine(self, name: str) -> ControlPlane:
         """Start a control-plane machine on which kubeadm has not run yet."""
-        machine = ControlPlane(name, self.folder / "lab" / name, self.lab, self._closing)
+        folder = self.folder / "lab" / name
+        machine = ControlPlane(name, self._addresses[name], folder, self.lab, self._closing)
         self.ssh.start_server(machine, name)
         self.machines[name] = machine
         return machine
@@ -72,6 +88,16 @@ class Site:
             command = " ".join(values.get(word, word) for word in line.split(" "))
             output += (self if prompt == "$" else self.machines[prompt[:-1]]).type(command)
         return output
+
+    def edit_spec(self, **sections: object) -> None:
+        path = self.folder / "cluster.yaml"
+        path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | sections))
+
+    def offer_release(self, archive: Path) -> None:
+        """Pin a release in the spec, which members download from the operator's machine."""
+        install = yaml.safe_load(format_install_section([pin_file(archive)], bundle=False))
+        install["install"]["release"]["url"] = format_url(self._addresses["cp-1"])
+        self.edit_spec(**install)
 
     def boot_member(self, command: str, name: str) -> None:
         """Run a command that waits for a member's new machine, and boot that meanwhile."""

@@ -16,22 +16,21 @@ from pathlib import Path
 import pytest
 import yaml
 
-from imagegen.output.pinned_files import pin_file
 from tests.helpers.releases import real_archive
 from tests.real_etcd.booted import Booted
 from tests.real_etcd.lab import Lab, require_lab
 
-from .control_plane import find_kubernetes
-from .site import Site, read_blocks
+from .control_plane import VERSION, find_kubernetes
+from .site import Site, format_url, read_blocks
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.xdist_group("kubernetes")]
 
 ETCD = "3.5.36"
-URL = "http://10.240.0.1:8080/etcd-v{version}-linux-{architecture}.tar.gz"
+ADDRESSES = {"cp-1": "10.240.0.51", "cp-2": "10.240.0.52"}
 #: The operator's changes in kubeadm.yaml. Without a version, kubeadm would look one up online.
-EDITOR = """#!/bin/sh
+EDITOR = f"""#!/bin/sh
 sed -i 's/^# controlPlaneEndpoint: .*/controlPlaneEndpoint: cp-1:6443/' "$1"
-echo 'kubernetesVersion: v1.34.3' >>"$1"
+echo 'kubernetesVersion: {VERSION}' >>"$1"
 """
 
 
@@ -48,7 +47,7 @@ def build_seeds(folder: Path) -> None:
 
     run(init)
     spec = yaml.safe_load((folder / "cluster.yaml").read_text())
-    spec["install"]["release"]["url"] = URL
+    spec["install"]["release"]["url"] = format_url(ADDRESSES["cp-1"])
     spec["clients"].append({"name": "stolen"})
     (folder / "cluster.yaml").write_text(yaml.safe_dump(spec))
     run(build)
@@ -63,20 +62,13 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with ExitStack() as closing:
         closing.callback(shutil.rmtree, folder / "lab", ignore_errors=True)
         lab = Lab(folder / "out/kube", ETCD, folder / "lab", closing, machine=Booted)
-        web = (sys.executable, "-m", "http.server", "8080", "--directory", str(folder))
-        closing.enter_context(lab.operator.while_running(*web))
+        site = Site(lab, folder, closing, ADDRESSES)
         lab.form()
-        site = Site(lab, folder, closing)
         site.install("editor", EDITOR)
         site.add_machine("cp-1")
         [block] = read_blocks("Start Kubernetes")
         (folder / "kubeadm.log").write_text(site.play(block))
         yield site
-
-
-def edit_spec(site: Site, **sections: object) -> None:
-    path = site.folder / "cluster.yaml"
-    path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | sections))
 
 
 def restart_api_server(site: Site) -> None:
@@ -151,8 +143,7 @@ def test_renewal_and_revocation(site):
 def test_upgrades(site):
     via, _ = real_archive(site.folder, "3.6")
     archive, version = real_archive(site.folder, "3.7")
-    release = {"version": version, "url": URL, "sha256": {"amd64": pin_file(archive).sha256}}
-    edit_spec(site, install={"mode": "release", "release": release})
+    site.offer_release(archive)
     with site.losing_nothing():
         site.type(f"imagegen upgrade cluster.yaml --via {via.name} --ssh")
     assert {member.ask("/version")["etcdserver"] for member in site.lab.members} == {version}
@@ -178,10 +169,13 @@ def test_restore_without_a_raised_revision(site):
 
 @pytest.mark.full
 def test_authentication(site):
-    edit_spec(site, clients=[{"name": "kube-apiserver", "for": "kube-apiserver"}])
-    site.type("imagegen build cluster.yaml --force")
+    """Follow docs/authentication.md."""
+    clients = [{"name": "kube-apiserver", "for": "kube-apiserver"}, {"name": "stolen"}]
+    site.edit_spec(authentication=True, clients=clients)
     with site.losing_nothing():
-        site.type("imagegen auth apply cluster.yaml")
+        site.type("imagegen build cluster.yaml --force")
+        site.type("imagegen apply cluster.yaml --ssh")
+        site.type("imagegen auth apply cluster.yaml --yes")
     assert "Authentication Status: true" in site.lab.etcdctl("auth", "status")
 
 

@@ -16,7 +16,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from datetime import UTC, datetime
 from functools import cached_property
@@ -342,7 +342,7 @@ class Lab:
         folder = self._folder / f"{entry['name']}-{number}"
         member = self._machine_kind(folder, entry, user_data, self._etcd, self._own)
         self._closing.callback(member.close)
-        self._connect(member, number)
+        self.connect(member, member.addresses, str(number))
         return member
 
     def new_machine(self, name: str) -> Member:
@@ -356,12 +356,12 @@ class Lab:
         self.members = [member for member in self.members if member.name != name] + [new]
         return new
 
-    def _connect(self, member: Member, number: int) -> None:
-        """Give a member the addresses in its URLs, with one bridge for each network.
+    def connect(self, machine: Machine, addresses: Iterable[str], label: str) -> None:
+        """Give a machine these addresses, with one bridge for each network.
 
         The bridges are on the operator's machine, which is connected to all networks.
         """
-        for card, address in enumerate(member.addresses):
+        for card, address in enumerate(addresses):
             length = PREFIX_LENGTHS[ip_address(address).version]
             network = ip_network(f"{address}/{length}", strict=False)
             if network not in self._bridges:
@@ -371,14 +371,14 @@ class Lab:
                     f"address add {network[1]}/{length} dev {bridge} nodad",
                     f"link set {bridge} up",
                 )
-            port = f"port{number}-{card}"
+            port = f"port{label}-{card}"
             self.operator.ip(
-                f"link add name {port} type veth peer name eth{card} netns {member.pid}",
+                f"link add name {port} type veth peer name eth{card} netns {machine.pid}",
                 f"link set {port} master {self._bridges[network]} up",
             )
             # Without duplicate address detection (nodad), because etcd cannot bind to a tentative
             # address.
-            member.ip(
+            machine.ip(
                 f"address add {address}/{length} dev eth{card} nodad",
                 f"link set eth{card} up",
             )

@@ -1,0 +1,90 @@
+"""Move kubeadm's stacked etcd to new machines as docs/adopt.md says, while Kubernetes runs."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from textwrap import dedent
+
+import pytest
+import yaml
+
+from tests.conftest import require_program
+from tests.helpers.releases import real_archive
+from tests.real_etcd.booted import Booted
+from tests.real_etcd.lab import eventually, require_lab
+from tests.real_etcd.old_cluster import OLD_ADDRESSES, SECTIONS, MixedLab, get_block, list_commands
+
+from .control_plane import PATIENCE, VERSION, ControlPlane, find_kubernetes
+from .site import Site
+
+pytestmark = [pytest.mark.kubernetes, pytest.mark.full]
+
+#: The version for which kubeadm writes etcd.yaml.
+ETCD = "3.6"
+MANIFESTS = "/etc/kubernetes/manifests"
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    """Start one control-plane machine with stacked etcd."""
+    require_lab(ETCD)
+    find_kubernetes()
+    (tmp_path / "manifest.json").write_text('{"members": []}')
+    with ExitStack() as closing:
+        closing.callback(shutil.rmtree, tmp_path / "lab", ignore_errors=True)
+        lab = MixedLab(tmp_path, ETCD, tmp_path / "lab", closing, machine=Booted)
+        lab.use_output(tmp_path / "out/prod")
+        lab.client = tmp_path / "out/prod/client"
+        site = Site(lab, tmp_path, closing, {"cp-1": OLD_ADDRESSES[0]})
+        machine = site.add_machine("cp-1")
+        machine.install("etcd", f'#!/bin/sh\nexec {require_program(f"etcd-{ETCD}")} "$@"\n')
+        machine.type(f"kubeadm init --kubernetes-version {VERSION}")
+        yield site
+
+
+def point_kubernetes_at_the_new_members(machine: ControlPlane) -> None:
+    section = SECTIONS["Point Kubernetes at the new members"]
+    flag, external = map(dedent, re.findall(r"```text\n(.*?) *```", section, re.DOTALL))
+    before = machine.api_server
+    machine.type(f"sed -i 's|--etcd-servers=.*|{flag.strip()}|' {MANIFESTS}/kube-apiserver.yaml")
+    eventually(lambda: machine.api_server not in ("", before), "a restart", seconds=PATIENCE)
+    machine.wait_until_ready()
+    editor = f"""#!{sys.executable}
+import pathlib, sys, yaml
+file = pathlib.Path(sys.argv[1])
+config_map = yaml.safe_load(file.read_text())
+settings = yaml.safe_load(config_map["data"]["ClusterConfiguration"]) | {yaml.safe_load(external)}
+config_map["data"]["ClusterConfiguration"] = yaml.safe_dump(settings)
+file.write_text(yaml.safe_dump(config_map))
+"""
+    machine.install("edit-etcd", editor)
+    [edit] = re.findall("`(kubectl .*?)`", section)
+    machine.type(f"EDITOR=edit-etcd {edit}")
+
+
+def test_stacked_etcd_becomes_external(site):
+    machine = site.machines["cp-1"]
+    [adopt] = list_commands("From kubeadm")
+    *additions, removal, _, _ = list_commands("To new addresses")
+    archive, _ = real_archive(site.folder, ETCD)
+    assert "etcd-server" in machine.type("kubeadm certs check-expiration")
+    with site.losing_nothing(restarts=True):
+        site.type(f"scp -r root@cp-1:/etc/kubernetes . && {adopt}")
+        site.edit_spec(**yaml.safe_load(get_block("To new addresses", "yaml")))
+        site.offer_release(archive)
+        for command in list_commands("Move the members"):
+            site.type(command)
+        for command in additions:
+            site.boot_member(command, command.split()[4])
+        point_kubernetes_at_the_new_members(machine)
+        site.type(removal)
+        machine.type(f"mv {MANIFESTS}/etcd.yaml /etc/kubernetes/")
+        eventually(lambda: not machine.run("pgrep", "etcd").stdout, "the old member has stopped")
+    assert "cp-1" not in site.lab.etcdctl("member", "list")
+    assert "etcd-server" not in machine.type("kubeadm certs check-expiration")
+    assert "certs rotate-ca" in site.type("imagegen status cluster.yaml --wait 5m")
