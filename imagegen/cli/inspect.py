@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
-from imagegen.cli.output import print_notes
+from imagegen.cli.output import print_message, print_notes
 
 
 def inspect(
@@ -67,7 +67,7 @@ def inspect(
         extra = {"cloud_init": asdict(verdict)} if verdict else {}
         print(json.dumps(report.to_json() | extra, indent=2))
     else:
-        print("\n".join([*report.lines(), *(verdict.to_lines() if verdict else [])]))
+        print_message("\n".join([*report.lines(), *(verdict.to_lines() if verdict else [])]))
     if not report.accepted:
         raise typer.Exit(1)
 

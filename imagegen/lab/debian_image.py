@@ -10,6 +10,7 @@ import fcntl
 import os
 import re
 import shutil
+import signal
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -175,6 +176,8 @@ def _run_mmdebstrap(
     with subprocess.Popen(
         command,
         env=environment,
+        process_group=0,  # after a failure, mmdebstrap sends SIGHUP to its whole process group
+        stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
         text=True,
@@ -186,7 +189,8 @@ def _run_mmdebstrap(
                 if step := _STEP.fullmatch(log[-1]):
                     announce(step[1])
         except BaseException:
-            process.terminate()
+            os.killpg(process.pid, signal.SIGTERM)
+            process.communicate()  # its children also write to the directory that is removed next
             raise
     return process.returncode, log
 

@@ -120,4 +120,6 @@ def test_one_member_is_not_plural(tmp_path):
     built = Run("build", "cluster.yaml", "--verbose", cwd=tmp_path)
     assert ": 1 member, " in built.out
     assert " 1 day " in built.err
-    assert not re.search(r"\b1 [a-z]+[^si]s\b", built.out + built.err)
+    inspected = Run("inspect", "out/icc-etcd/members/icc-etcd-1/seed.iso", cwd=tmp_path)
+    assert ", 1 private key\n" in inspected.out
+    assert not re.search(r" 1 [a-z]+[^si]s\b", built.out + built.err + inspected.out)

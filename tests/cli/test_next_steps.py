@@ -173,6 +173,7 @@ def test_a_wrong_address_after_the_first_boot(here):
     build(here)
     edit(here / "c.yaml", "10.0.0.2", "10.0.0.22")
     hint = Run("build", "c.yaml", cwd=here).err
+    assert "have booted but never formed a cluster" in hint
     [flags] = re.findall(r"rebuild: imagegen build c.yaml (.+?) \(", hint)
     assert "1. Create new machines" in build(here, *flags.split(), "--offline")
 

@@ -352,8 +352,12 @@ def test_slow_or_broken_kvm_is_not_used(monkeypatch, seconds, status, works):
 
 
 def test_the_steps_of_a_new_image_are_announced_while_it_is_made(tmp_path):
-    """The program waits until its first step was announced, and then fails."""
-    script = 'echo "I: extracting archives..." >&2; read -r _ <"$0"; echo "E: no space" >&2; exit 1'
+    """The program waits until its first step was announced, and then fails as mmdebstrap does."""
+    script = """
+        echo "I: extracting archives..." >&2
+        read -r _ <"$0"
+        echo "E: no space" >&2
+        trap '' HUP; kill -HUP 0; exit 1"""
     os.mkfifo(answer := tmp_path / "answer")
     steps = []
 
@@ -361,6 +365,6 @@ def test_the_steps_of_a_new_image_are_announced_while_it_is_made(tmp_path):
         steps.append(step)
         answer.write_text("\n")
 
-    command = ("timeout", "60", "sh", "-c", script, str(answer))
+    command = ("sh", "-c", script, str(answer))
     status, log = debian_image._run_mmdebstrap(command, os.environ, announce)
     assert (steps, status, log[-1]) == (["extracting archives"], 1, "E: no space")

@@ -9,6 +9,7 @@ from typing import Any
 
 from imagegen.base.problems import Problem, Severity
 from imagegen.base.values import frozen
+from imagegen.base.wording import format_count
 from imagegen.inspection.seed.findings import SeedOutcome
 
 #: The forms of a seed that is not an image.
@@ -136,7 +137,8 @@ def _convert_to_json(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _format_user_data(user_data: UserDataSummary) -> Iterator[str]:
-    yield f"user-data: {user_data.commands} commands, {user_data.private_keys} private keys"
+    commands = format_count(user_data.commands, "command")
+    yield f"user-data: {commands}, {format_count(user_data.private_keys, 'private key')}"
     for title, values in (
         ("hostname", (user_data.hostname,)),
         ("packages", user_data.packages),
@@ -145,7 +147,7 @@ def _format_user_data(user_data: UserDataSummary) -> Iterator[str]:
         if any(values):
             yield f"  {title}: {', '.join(values)}"
     for file in user_data.files:
-        keys = f", {file.private_keys} private keys" if file.private_keys else ""
+        keys = f", {format_count(file.private_keys, 'private key')}" if file.private_keys else ""
         outcome = "" if file.outcome is SeedOutcome.USED else f", {file.outcome}"
         yield f"  {file.path}: {file.size} bytes, {file.mode} {file.owner}{keys}{outcome}"
         for certificate in file.certificates:
