@@ -10,7 +10,7 @@ import typer
 from imagegen.base.problems import create_warning
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
-from imagegen.cli.inputs import _read_secret, parse_now, read_passphrase
+from imagegen.cli.inputs import parse_now, read_passphrase, read_password
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 from imagegen.cli.parameters import PKI, format_command
 
@@ -124,7 +124,7 @@ def _create_caller(
     if password_file and not user:
         raise typer.BadParameter("--password-file requires --user")
     # Without a password, the user is the common name of the certificate.
-    password = _read_secret(password_file, "IMAGEGEN_ETCD_PASSWORD") if user else None
+    password = read_password(password_file) if user else None
     login = PasswordLogin(user, password) if user and password else None
     return Caller(ca=ca, certificate=cert, key=key, login=login)
 

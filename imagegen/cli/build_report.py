@@ -57,10 +57,13 @@ def _print_members(cluster: "Cluster") -> None:
     from imagegen.cluster.hardware import list_mac_addresses
     from imagegen.etcd.ids import format_id
 
-    print_message(
-        f"{cluster.name}: {format_count(len(cluster.members), 'member')}, cluster ID "
-        f"{format_id(cluster.cluster_id)}, token {cluster.token}"
-    )
+    identity = cluster.identity
+    members = format_count(len(cluster.members) + len(identity.adopted), "member")
+    # The ID of an adopted cluster does not come from the token in its store.
+    token = f", token {cluster.token}" if identity.adopted_id is None else ""
+    print_message(f"{cluster.name}: {members}, cluster ID {format_id(cluster.cluster_id)}{token}")
+    if not cluster.members:  # adopted members do not get seeds
+        return
     rows = (
         (m.name, format_id(m.member_id), m.client_url, list_mac_addresses(cluster, m)[0] or "-")
         for m in cluster.members

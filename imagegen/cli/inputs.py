@@ -101,10 +101,15 @@ def choose_caller(user: str | None, password_file: Path | None) -> "CallerFactor
     from imagegen.live.client import caller_as, create_caller
 
     if user is not None:
-        return caller_as(user, _read_secret(password_file, "IMAGEGEN_ETCD_PASSWORD"))
+        return caller_as(user, read_password(password_file))
     if password_file:
         raise typer.BadParameter("--password-file requires --user")
     return create_caller
+
+
+def read_password(file: Path | None) -> bytes | None:
+    """Return the password of an etcd user, if there is one."""
+    return _read_secret(file, "IMAGEGEN_ETCD_PASSWORD")
 
 
 def read_passphrase(file: Path | None) -> bytes | None:

@@ -6,11 +6,12 @@ import re
 import shlex
 import shutil
 import subprocess
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
 
-from imagegen.cluster.identity import RecordedMember
+from imagegen.cluster.identity import MemberAdopted, RecordedMember
 from imagegen.output.key_files import find_key_files
 from imagegen.store.record import MemberAdded, ObservedStatus
 from imagegen.store.store import Store
@@ -155,6 +156,22 @@ def test_the_seed_of_a_joining_member_is_kept(here):
     assert "Boot a new machine from out/c/members/c-1," in output
     assert "rm out/c/members/c-2/" in output
     assert "out/c/members/c-1/" not in output
+
+
+def test_an_adopted_cluster_gets_no_steps_about_seeds(here):
+    build(here, "-o", "first")
+    store = Store(here / "pki", "c")
+    with store.open_locked() as stored:
+        record = replace(stored.record, members=(), cluster_id=0xABC)
+        for old in stored.record.members:
+            client_url = old.peer_url.replace("2380", "2379")
+            adopted = MemberAdopted(at=NOW, **asdict(old), client_url=client_url)
+            record = record.add_event(adopted)
+        store.replace(record, stored.pki)
+    output = build(here)
+    assert output.startswith("c: 3 members, cluster ID abc\n")
+    assert "c is running" in output
+    assert not re.search("MEMBER|members/|Power on", output)
 
 
 def test_each_cluster_of_a_fleet_gets_its_own_advice(here):
