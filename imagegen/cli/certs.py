@@ -30,7 +30,12 @@ def list_(
     pki: parameters.Pki = PKI,
     output: Annotated[
         Path | None,
-        typer.Option("-o", "--output", help="Compare with the build output in this directory."),
+        typer.Option(
+            "-o",
+            "--output",
+            help="Compare with the build output in this directory.",
+            readable=False,
+        ),
     ] = None,
     within: Annotated[
         int,

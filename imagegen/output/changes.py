@@ -21,6 +21,7 @@ import yaml
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
+from imagegen.base.wording import format_count
 from imagegen.base.yaml import load_untrusted_mapping
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
@@ -177,7 +178,9 @@ def _compare_texts(what: str, before: str, after: str, effect: ChangeEffect) -> 
         lines = difflib.unified_diff(before.splitlines(), after.splitlines(), lineterm="", n=0)
         changed = list(lines)[2:]
         if len(changed) > MAX_DIFF_LINES:
-            changed[MAX_DIFF_LINES:] = [f"({len(changed) - MAX_DIFF_LINES} more lines)"]
+            changed[MAX_DIFF_LINES:] = [
+                f"({format_count(len(changed) - MAX_DIFF_LINES, 'more line')})"
+            ]
         yield _create_change(what, "", "\n".join(changed), effect)
 
 
