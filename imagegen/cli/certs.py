@@ -12,7 +12,7 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.cli import parameters
 from imagegen.cli.inputs import check_ssh_options, load_spec_and_options, parse_now
-from imagegen.cli.output import DRY_RUN, print_problems, print_table
+from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 from imagegen.cli.parameters import OUT, PKI, format_command, format_rebuild
 from imagegen.documents.output_names import CLIENT, RENEW, SCRIPT
 
@@ -80,7 +80,7 @@ def list_(
         rows += [{"cluster": name, **item.to_json()} for item in certificates]
         if not as_json:
             if len(specs) > 1:
-                print(f"{name}:")
+                print_message(f"{name}:")
             print_table(COLUMNS, map(_format_row, certificates))
         expiring = [problem for item in certificates for problem in item.find_problems(within)]
         expiring += renewed
@@ -179,25 +179,25 @@ def renew(
         run = renewal.plan_renewal if dry_run else renewal.renew
         _print_published(run(loaded, options, request), spec, options)
         if dry_run:
-            print(DRY_RUN)
+            print_message(DRY_RUN)
         return
     # If a run with the same options was interrupted today, do not sign the certificates again.
     marker = (directory or options.output / loaded.spec.cluster / RENEW) / "unfinished"
     started = f"{options.now:%Y-%m-%d} {request}"
     if ssh and marker.exists() and marker.read_text() == started:
-        print("continuing an interrupted renewal")
+        print_message("continuing an interrupted renewal")
         request = replace(request, before=0, new_keys=False)
     if dry_run:
         _print_renewal(renewal.plan_renewal(loaded, options, request), options.pki)
-        print(DRY_RUN)
+        print_message(DRY_RUN)
         return
     plan = renewal.renew(
         loaded, options, request, announce=lambda plan: _print_renewal(plan, options.pki)
     )
     if plan.signed:
-        print(f"saved the certificates in {options.pki / plan.cluster.name}")
+        print_message(f"saved the certificates in {options.pki / plan.cluster.name}")
     if plan.members:
-        print(f"wrote {plan.directory}")
+        print_message(f"wrote {plan.directory}")
     if ssh and plan.members:
         from imagegen.cli.rollout import open_rollout, print_rebuild
 
@@ -215,19 +215,19 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
 
     print_problems(plan.problems)
     for line in plan.signed:
-        print(f"sign {line}")
+        print_message(f"sign {line}")
     if not plan.signed:
-        print("no certificates to renew")
+        print_message("no certificates to renew")
     for name in plan.members:
         keys = " and private keys" if name in plan.with_keys or plan.with_token_key else ""
-        print(f"write {plan.directory / name / SCRIPT}{keys}")
+        print_message(f"write {plan.directory / name / SCRIPT}{keys}")
     if plan.with_cas:
         ca = pki / plan.cluster.name / name_certificate_file(plan.pki.ca.name)
-        print(f"copy to all clients: {ca}, the renewed CA certificate")
+        print_message(f"copy to all clients: {ca}, the renewed CA certificate")
     for name in plan.clients:
         keys = f" and {name}-key.pem" if name in plan.new_keys else ""
         file = pki / plan.cluster.name / "clients" / f"{name}.pem"
-        print(f"copy to client {name!r}: {file}{keys}")
+        print_message(f"copy to client {name!r}: {file}{keys}")
     sys.stdout.flush()
 
 
@@ -236,16 +236,16 @@ def _print_published(plan: "RenewalPlan", spec: Path, options: "Options") -> Non
     if plan.signed:
         print_problems(plan.problems)
     for line in plan.signed:
-        print(f"sign {line}")
+        print_message(f"sign {line}")
     for path in plan.published:
-        print(f"wrote {path}")
+        print_message(f"wrote {path}")
     if plan.clients:
-        print(f"""
+        print_message(f"""
 Next: these clients still use their old certificates: {", ".join(plan.clients)}
 Write their new files, then copy them from {options.output / plan.cluster.name / CLIENT}:
   {format_rebuild(spec, options)}""")
     if plan.signed and plan.with_cas:
-        print(f"""
+        print_message(f"""
 Next: a CA was renewed, and members read CAs only at startup. Write the members' scripts:
   {format_command("certs", "renew", spec, "--before", "0", pki=options.pki)}""")
 
@@ -260,7 +260,7 @@ def _print_steps_after_renewal(plan: "RenewalPlan", spec: Path, options: "Option
     elif plan.with_keys or plan.with_cas or plan.with_token_key:
         order = """
      Update one member at a time, because the script may restart etcd."""
-    print(f"""
+    print_message(f"""
 Next:
   1. Copy each directory in {plan.directory} to its member, and run there as root:
        sh {SCRIPT}
@@ -332,14 +332,14 @@ def revoke(
     if dry_run:
         plan = revocation.plan_revocation(loaded, options, request, directory=directory)
         _print_revocation(plan)
-        print(DRY_RUN)
+        print_message(DRY_RUN)
         return
     plan = revocation.revoke(
         loaded, options, request, directory=directory, announce=_print_revocation
     )
     if plan.added:
-        print(f"saved the revocations in {options.pki / plan.cluster.name}")
-    print(f"wrote {plan.directory}")
+        print_message(f"saved the revocations in {options.pki / plan.cluster.name}")
+    print_message(f"wrote {plan.directory}")
     if ssh:
         from imagegen.cli.rollout import open_rollout, print_rebuild
 
@@ -348,7 +348,7 @@ def revoke(
             rollout.run_scripts(plan.directory, names)
         revocation.record_crl_settings(plan, options)
         restart = format_command("apply", spec, "--ssh", "--restart", pki=options.pki)
-        print(f"etcd does not check open connections again. To close them, run: {restart}")
+        print_message(f"etcd does not check open connections again. To close them, run: {restart}")
         print_rebuild(spec, options)
         return
     _print_steps_after_revocation(plan, spec, options)
@@ -366,11 +366,13 @@ def _print_revocation(plan: "RevocationPlan") -> None:
     print_problems(plan.problems)
     for entry in plan.entries:
         verb = "revoke" if entry in plan.added else "already revoked:"
-        print(f"{verb} {entry.of}: serial {entry.serial:x}")
+        print_message(f"{verb} {entry.of}: serial {entry.serial:x}")
     if plan.own:
-        print("imagegen itself uses the client `client`: a new certificate is issued for it")
+        print_message(
+            "imagegen itself uses the client `client`: a new certificate is issued for it"
+        )
     for member in plan.cluster.members:
-        print(f"write {plan.directory / member.name / SCRIPT}")
+        print_message(f"write {plan.directory / member.name / SCRIPT}")
     sys.stdout.flush()
 
 
@@ -379,7 +381,7 @@ def _print_steps_after_revocation(plan: "RevocationPlan", spec: Path, options: "
     if plan.own:
         client_note = f"""
      Until then, members reject the certificate in {options.output / plan.cluster.name / CLIENT}."""
-    print(f"""
+    print_message(f"""
 Next:
   1. Copy each directory in {plan.directory} to its member, and run there as root:
        sh {SCRIPT}

@@ -11,7 +11,7 @@ import typer
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import check_ssh_options, load_spec_and_options
-from imagegen.cli.output import DRY_RUN, print_problems
+from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.parameters import OUT, PKI, format_command, format_rebuild
 from imagegen.documents.output_names import CLIENT, SCRIPT, Software
 
@@ -90,7 +90,7 @@ def rotate_ca(
         )
         _print_step(plan, ssh)
         _print_next_steps(plan, spec, options, ssh)
-        print(DRY_RUN)
+        print_message(DRY_RUN)
         return
     if go_on and not yes and sys.stdin.isatty():
         _ask_whether_clients_are_ready(loaded, options)
@@ -151,7 +151,7 @@ def _print_step(plan: "RotationPlan", ssh: bool) -> None:
         return
     for step, description in STEPS.items():
         mark = "->" if step == plan.step else "  "
-        print(f"{mark} step {step} of 3: {description}")
+        print_message(f"{mark} step {step} of 3: {description}")
     if not ssh:
         _print_scripts(plan)
     sys.stdout.flush()
@@ -161,29 +161,31 @@ def _print_scripts(plan: "RotationPlan") -> None:
     restart = " Each script restarts etcd."
     if plan.step == 2:
         restart = " A script restarts etcd if the member's key is new." if plan.with_keys else ""
-    print(f"Run these scripts, each on its member and one at a time.{restart}")
+    print_message(f"Run these scripts, each on its member and one at a time.{restart}")
     for name in plan.order:
         remark = "  (leader: run it last)" if name == plan.leader else ""
-        print(f"  {plan.directory / name / SCRIPT}{remark}")
+        print_message(f"  {plan.directory / name / SCRIPT}{remark}")
     if plan.with_keys:
-        print("Copy the whole directory to the member: it also has private keys.")
+        print_message("Copy the whole directory to the member: it also has private keys.")
     if plan.leader is None and plan.step != 2:
-        print("The leader is unknown. Find it with `imagegen status`, and update it last.")
+        print_message("The leader is unknown. Find it with `imagegen status`, and update it last.")
 
 
 def _print_saved(plan: "RotationPlan", options: "Options") -> None:
     if plan.moved:
-        print(f"saved this step in {options.pki / plan.cluster.name}")
+        print_message(f"saved this step in {options.pki / plan.cluster.name}")
     if plan.step:
-        print(f"wrote {plan.directory}")
+        print_message(f"wrote {plan.directory}")
 
 
 def _print_next_steps(plan: "RotationPlan", spec: Path, options: "Options", ssh: bool) -> None:
     if plan.step is None:
         store = options.pki / plan.cluster.name
-        print(f"{plan.name}: replaced; older generations of {store} still contain the old CA")
+        print_message(
+            f"{plan.name}: replaced; older generations of {store} still contain the old CA"
+        )
         if ssh and not plan.concerns_clients:
-            print(f"Next: rebuild the seeds:\n  {format_rebuild(spec, options)}")
+            print_message(f"Next: rebuild the seeds:\n  {format_rebuild(spec, options)}")
         return
     flags = ("--next", "--ssh") if ssh else ("--next",)
     next_command = format_command("certs", "rotate-ca", spec, *flags, pki=options.pki)
@@ -192,9 +194,9 @@ def _print_next_steps(plan: "RotationPlan", spec: Path, options: "Options", ssh:
         steps.append(_describe_client_tasks(plan.step, options.output / plan.cluster.name / CLIENT))
     action = "End the rotation" if plan.step == 3 else f"Only then start step {plan.step + 1}"
     steps.append(f"{action}:\n       {next_command}")
-    print("\nNext:" if ssh else "\nNext, after the scripts:")
+    print_message("\nNext:" if ssh else "\nNext, after the scripts:")
     for number, step in enumerate(steps, 1):
-        print(f"  {number}. {step}")
+        print_message(f"  {number}. {step}")
 
 
 def _describe_client_tasks(step: int, folder: Path) -> str:

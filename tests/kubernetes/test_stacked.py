@@ -67,12 +67,20 @@ file.write_text(yaml.safe_dump(config_map))
     machine.type(f"EDITOR=edit-etcd {edit}")
 
 
+def list_managed_certificates(machine: ControlPlane) -> str:
+    """Return the certificates that kubeadm would renew with the configuration in the cluster."""
+    config = "kubectl -n kube-system get configmap kubeadm-config -o 'jsonpath={.data.*}'"
+    return machine.type(
+        f"{config} >/run/c.yaml; kubeadm certs check-expiration --config /run/c.yaml"
+    )
+
+
 def test_stacked_etcd_becomes_external(site):
     machine = site.machines["cp-1"]
     [adopt] = list_commands("From kubeadm")
     *additions, removal, _, _ = list_commands("To new addresses")
     archive, _ = real_archive(site.folder, ETCD)
-    assert "etcd-server" in machine.type("kubeadm certs check-expiration")
+    assert "etcd-server" in list_managed_certificates(machine)
     with site.losing_nothing(restarts=True):
         site.type(f"scp -r root@cp-1:/etc/kubernetes . && {adopt}")
         site.edit_spec(**yaml.safe_load(get_block("To new addresses", "yaml")))
@@ -86,5 +94,5 @@ def test_stacked_etcd_becomes_external(site):
         machine.type(f"mv {MANIFESTS}/etcd.yaml /etc/kubernetes/")
         eventually(lambda: not machine.run("pgrep", "etcd").stdout, "the old member has stopped")
     assert "cp-1" not in site.lab.etcdctl("member", "list")
-    assert "etcd-server" not in machine.type("kubeadm certs check-expiration")
+    assert "etcd-server" not in list_managed_certificates(machine)
     assert "certs rotate-ca" in site.type("imagegen status cluster.yaml --wait 5m")
