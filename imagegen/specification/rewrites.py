@@ -167,7 +167,7 @@ def _convert_etcd_option(root: yaml.Node, key: str, value: yaml.Node) -> str:
 
 
 def _list_versions(root: yaml.Node) -> Sequence[Version]:
-    """Return the version of etcd that the spec names, or all that the members may have."""
+    """Return the etcd version that the spec names, or every possible version."""
     text = _get_text(root, "etcd", "version") or _get_text(root, "install", "release", "version")
     if kinds.ETCD_VERSION.accepts(text):
         return [Version.parse(text)]
