@@ -128,7 +128,8 @@ def _build_schema(kind: SettingType[Any]) -> dict[str, Any]:
         case Boolean():
             schema["type"] = "boolean"
         case OneOf():
-            schema["enum"] = list(kind.words)
+            # The schema of earlier releases accepts these words, and it must not become stricter.
+            schema["enum"] = [*kind.words, *kind.unsupported]
         case ListOf():
             schema = {"type": "array", "items": _build_schema(kind.item)}
             if kind.at_least:

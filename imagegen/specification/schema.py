@@ -346,7 +346,7 @@ class OneOf(SettingType[str]):
     words: tuple[str, ...]
     #: Invalid words that users may write, and the valid word to suggest for each.
     aliases: Mapping[str, str] = field(default_factory=dict)
-    #: Words that are read but never offered, so that a check can explain why they do not work.
+    #: Words that are read, so that a check can explain why they do not work. Hints omit them.
     unsupported: tuple[str, ...] = ()
 
     def read(self, node: yaml.Node, *_context: object) -> str:

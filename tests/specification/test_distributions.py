@@ -8,7 +8,7 @@ import pytest
 
 from imagegen.specification.distributions import CLOUD_INIT, CODENAMES, DISTRIBUTIONS
 from imagegen.specification.read import parse_spec
-from imagegen.specification.reference import format_spec_reference, spec_schema
+from imagegen.specification.reference import format_spec_reference
 from tests.specification.specs import PLAIN, find_problems
 
 
@@ -30,7 +30,7 @@ def test_distribution_determines_the_etcd_version(distribution, version):
 @pytest.mark.parametrize("mistake", ["fedora", "bullseye", "focal", "debian-10", "ubuntu-20.10"])
 def test_only_distributions_that_work_are_offered(mistake):
     [problem] = find_problems(f"{PLAIN}distribution: {mistake}\n")
-    offers = f"{problem.partition('hint:')[2]} {format_spec_reference()} {spec_schema()}"
+    offers = f"{problem.partition('hint:')[2]} {format_spec_reference()}"
     offered = set(re.findall(r"(?:debian|ubuntu)-[\d.]*\d", offers))
     assert offered > set(DISTRIBUTIONS)
     for name in offered:
