@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import json
 import re
+from dataclasses import fields
 from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ import yaml
 from typer.testing import CliRunner
 
 from imagegen.cli.entry import app
+from imagegen.specification.model import Spec
 from tests.conftest import ROOT
 from tests.docs.cli_reference import find_commands
 from tests.docs.pages import (
@@ -136,3 +138,19 @@ def test_platforms_page_lists_every_target() -> None:
         )
         for target in targets
     }
+
+
+def test_the_tour_of_a_build_names_functions_that_exist() -> None:
+    rows = re.findall(r"\| `(\S+\.py)` \| `(\w+)` \|", read(Path("CONTRIBUTING.md")))
+    assert len(rows) > 10
+    assert [row for row in rows if f"def {row[1]}(" not in read(Path(row[0]))] == []
+
+
+def test_no_example_claims_every_option_unless_it_has_all_sections() -> None:
+    sections = {field.name for field in fields(Spec)}
+    rows = read(Path("examples/README.md")).splitlines()
+    for path in (ROOT / "examples").glob("*.yaml"):
+        text = path.read_text()
+        description = " ".join((text, *(row for row in rows if path.name in row)))
+        if re.search("every option|all options", description):
+            assert set(yaml.safe_load(text)) == sections, path.name

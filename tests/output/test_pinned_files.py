@@ -191,9 +191,7 @@ def test_the_pin_command(tmp_path):
 def build(folder: Path, install: str, *targets: str, **options: object) -> Path:
     """Build a spec in ``folder``, and return the cluster's directory."""
     (folder / "cluster.yaml").write_text(MEMBERS + install)
-    defaults = Options(
-        now=NOW, output=folder / "out", pki=folder / "pki", targets=targets or ("nocloud-iso",)
-    )
+    defaults = Options(now=NOW, output=folder / "out", pki=folder / "pki", targets=targets or None)
     return build_cluster(
         load_spec(folder / "cluster.yaml", now=NOW), replace(defaults, **options)
     ).directory
@@ -324,9 +322,10 @@ def test_targets_without_a_seed_get_a_bundle_iso(tmp_path):
     install = json.loads(read_member_files(output)[guest.CONFIG]["content"])["install"]
     assert install["discs"] == ["cidata", "CIDATA", iso.label]
     assert not check_path(output, now=NOW)
-    build(tmp_path, format_bundle(path), "nocloud-iso", members=("pinned-1",), force=True)
+    only_seeds = f"{format_bundle(path)}\ntargets: [nocloud-iso]\n"
+    build(tmp_path, only_seeds, members=("pinned-1",), force=True)
     assert (output / BUNDLE_DISC).exists(), "other members may need it"
-    build(tmp_path, format_bundle(path), "nocloud-iso", force=True)
+    build(tmp_path, only_seeds, force=True)
     assert not (output / BUNDLE_DISC).exists()
 
 

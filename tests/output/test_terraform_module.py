@@ -236,7 +236,9 @@ def test_machines_stay_after_a_restore_with_the_command_of_the_page(folder, terr
 
 
 def test_a_member_that_is_built_for_another_target_is_reported(folder):
-    err = build(folder, "--member", "demo-1", "--target", "nocloud-iso").err
+    with (folder / "cluster.yaml").open("a") as spec:
+        spec.write("targets: [nocloud-iso]\n")
+    err = build(folder, "--member", "demo-1").err
     assert not (folder / "out/demo/terraform/demo-1.tf.json").exists()
     assert "leaves the module without demo-1. " in err
 
