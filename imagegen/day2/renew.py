@@ -31,6 +31,7 @@ from imagegen.documents.contents import Sources
 from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import RENEW
 from imagegen.documents.templates import Templates
+from imagegen.output.artifacts import check_output_space
 from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
 from imagegen.pki.issue import create_token_key, issue_pki
@@ -124,6 +125,8 @@ def renew(
     """
     with _open_plan(loaded, options, request) as (plan, save):
         announce(plan)
+        if plan.members and not request.publish:
+            check_output_space(plan.directory, 0)
         save()
         cluster, pki = plan.cluster, plan.pki
         if request.publish:

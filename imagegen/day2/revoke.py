@@ -42,6 +42,7 @@ from imagegen.documents.templates import Templates
 from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
 from imagegen.live.handshake import fetch_all_certificates
 from imagegen.output.applied_settings import record_applied_settings
+from imagegen.output.artifacts import check_output_space
 from imagegen.output.changes import compare_settings, read_built_settings
 from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
@@ -97,6 +98,7 @@ def revoke(
     """
     with _open_plan(loaded, options, request, directory) as (plan, save):
         announce(plan)
+        check_output_space(plan.directory, 0)
         save()
         cluster = plan.cluster
         templates = Templates(options.templates)

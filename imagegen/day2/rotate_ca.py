@@ -23,9 +23,11 @@ from pathlib import Path
 
 from cryptography import x509
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.base.files import write_new_file
 from imagegen.base.problems import ImagegenError, Problem, ResultWithProblems, raise_errors
 from imagegen.base.values import frozen
+from imagegen.cluster.adopted import find_rotation_obstacles
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2 import scripts
 from imagegen.day2.certificates import find_certificate_faults
@@ -40,6 +42,7 @@ from imagegen.live.errors import UnreachableError
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import probe_members
 from imagegen.live.revocation_check import accepts_certificate
+from imagegen.output.artifacts import check_output_space
 from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
 from imagegen.pki import pem
@@ -103,7 +106,7 @@ def rotate_ca(
     go_on: bool = False,
     offline: bool = False,
     directory: Path | None = None,
-    announce: Callable[[RotationPlan], object] = id,
+    announce: Callable[[RotationPlan], object] = do_nothing,
     who: CallerFactory = create_caller,
 ) -> RotationPlan:
     """Start the rotation of a CA, show its current step, or advance it to the next step.
@@ -113,6 +116,7 @@ def rotate_ca(
     """
     with _open_plan(loaded, options, name, go_on, offline, directory, who) as (plan, save):
         announce(plan)
+        check_output_space(plan.directory, 0)
         save()
         if plan.step:
             scripts.write_scripts(_list_updates(plan, Templates(options.templates)), plan.directory)
@@ -149,6 +153,7 @@ def _open_plan(
     with store.open_locked() as stored:
         identity = determine_identity(loaded.spec, stored.record, now=options.now)
         cluster, pki = Cluster(spec=loaded.spec, identity=identity), stored.pki
+        raise_errors(find_rotation_obstacles(cluster))
         name = _choose_ca(pki, name, loaded, go_on=go_on)
         if go_on and not offline:
             raise_errors(_check_step(cluster, pki, options, store, who))
@@ -224,7 +229,9 @@ def _start_rotation(cluster: Cluster, pki: Pki, name: str, options: Options) -> 
         raise ImagegenError(message, where=name, hint=hint)
     # Read the key now, so that a missing key or wrong passphrase does not stop the rotation later.
     _ = Signer(old, options.passphrase).key
-    combined = replace(old, certificate_pem=_combine_certificates(old, new))
+    # The old file may have further CAs, which members have to trust until step 3.
+    earlier = pem.encode_certificates(pem.parse_certificates(old.certificate_pem))
+    combined = replace(old, certificate_pem=earlier + _get_signing_pem(new))
     return replace(pki.replace_authority(combined), rotation=Rotation(name=name, step=1, other=new))
 
 
@@ -237,7 +244,7 @@ def _advance_rotation(cluster: Cluster, pki: Pki, options: Options) -> Pki:
     signer = replace(signer, certificate_pem=_get_signing_pem(signer))  # without the other CA
     if rotation.step == 2:
         return replace(pki.replace_authority(signer), rotation=replace(rotation, step=3))
-    combined = _combine_certificates(rotation.other, signer)
+    combined = _get_signing_pem(rotation.other) + _list_earlier_cas(pki, rotation)
     new = replace(rotation.other, name=rotation.name, certificate_pem=combined)
     pki = replace(pki.replace_authority(new), rotation=replace(rotation, step=2, other=signer))
     now = options.now.replace(microsecond=0)
@@ -264,6 +271,13 @@ def _get_authority(pki: Pki, name: str) -> CertificateAuthority:
 
 def _get_signing_pem(authority: CertificateAuthority) -> str:
     return pem.encode_certificates(pem.parse_certificates(authority.certificate_pem)[:1])
+
+
+def _list_earlier_cas(pki: Pki, rotation: Rotation) -> str:
+    """Return the certificates that the members trust in step 1, except that of the new CA."""
+    new = pem.parse_certificates(rotation.other.certificate_pem)[0]
+    trusted = pem.parse_certificates(_get_authority(pki, rotation.name).certificate_pem)
+    return pem.encode_certificates(certificate for certificate in trusted if certificate != new)
 
 
 def _combine_certificates(signer: CertificateAuthority, other: CertificateAuthority) -> str:

@@ -56,6 +56,9 @@ def check_machine(config: dict[str, Any]) -> None:
     settings = Path(config["settings"])
     if not re.search(rf"^ETCD_NAME=[\"']?{member}[\"']?$", settings.read_text(), re.MULTILINE):
         raise FailedError(f"ETCD_NAME in {settings} is not {member}")
+    # In an adopted cluster, the machine of an old member can have the same names.
+    if config.get("token", "") not in settings.read_text():
+        raise FailedError(f"this is the machine of an old member: {settings} has another token")
 
 
 def stop(number: int, _: object) -> None:

@@ -130,6 +130,10 @@ def _build_variables(cluster: Cluster, software: Software) -> dict[str, Any]:
 
     kubeadm reads etcd's version over HTTP/1.1, and Patroni uses etcd's gateway over HTTP/1.1.
     """
+    if not cluster.members:
+        message = f"has only old members, so there are no endpoints to write for {software}"
+        hint = "Add a member first, or leave out --for. See `imagegen docs adopt`"
+        raise ImagegenError(message, where=cluster.name, hint=hint)
     urls = [url for member in cluster.members if (url := cluster.http_url(member))]
     if len(urls) < len(cluster.members):
         raise ImagegenError(
