@@ -214,15 +214,15 @@ class Cluster:
         """Return the member of the spec that will replace an adopted member."""
         return next((m for m in self.specified_members if self.find_predecessor(m) == old), None)
 
-    def _create_member(self, plan: MemberPlan) -> Member:
+    def _create_member(self, entry: MemberPlan) -> Member:
         etcd, identity = self.spec.etcd, self.identity
-        joined = identity.joined.get(plan.name)
+        joined = identity.joined.get(entry.name)
         replaced_count = joined.replaced_count if joined else 0
         member = Member(
-            plan=plan,
+            plan=entry,
             member_id=joined.member_id if joined else 0,
             instance_id=compute_instance_id(
-                identity.store_id, self.name, plan.name, plan.generation, replaced_count
+                identity.store_id, self.name, entry.name, entry.generation, replaced_count
             ),
             peer_port=etcd.peer_port,
             client_port=etcd.client_port,

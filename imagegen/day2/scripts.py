@@ -116,8 +116,8 @@ def _get_http_url(cluster: Cluster, member: Member | MemberAdopted) -> str:
 def _describe_file(update: MemberUpdate, item: RenderedFile) -> dict[str, Any]:
     """Return one of the member's files in the format that the script reads."""
     file = item.file
-    facts = ("path", "kind", "owner", "mode", "requires")
-    entry = {name: getattr(file, name) for name in facts}
+    names = ("path", "kind", "owner", "mode", "requires")
+    entry = {name: getattr(file, name) for name in names}
     optional = {
         "key": file.key,
         "ca": file.ca,

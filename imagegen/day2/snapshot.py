@@ -13,8 +13,8 @@ from imagegen.etcd.ids import format_id
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.cluster_state import ClusterState, describe_error
 from imagegen.live.errors import DeniedError
-from imagegen.live.evidence import Fact
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.facts import Fact
 from imagegen.live.findings.data import describe_data
 from imagegen.live.former_members import find_former_members
 from imagegen.live.hash_check import hash_members

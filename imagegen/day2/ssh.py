@@ -269,12 +269,15 @@ class SshHosts(dict[str, SshHost]):
 
     def __init__(self, cluster: Cluster, *, owner: str, interactive: bool) -> None:
         self._cluster, self._folder = cluster, TemporaryDirectory(prefix="imagegen-")
-        plan = cluster.spec.ssh
+        login = cluster.spec.ssh
         for number, member in enumerate(cluster.members):
-            settings = {"-l": plan.user, "-p": plan.port}
+            settings = {"-l": login.user, "-p": login.port}
             address = str(member.plan.address)
-            if plan.jump_host not in (address, f"{plan.user}@{address}"):  # ssh refuses such a loop
-                settings["-J"] = plan.jump_host
+            if login.jump_host not in (
+                address,
+                f"{login.user}@{address}",
+            ):  # ssh refuses such a loop
+                settings["-J"] = login.jump_host
             options = [
                 word for name, value in settings.items() if value for word in (name, str(value))
             ]

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
-from imagegen.base.problems import Severity
+from imagegen.base.problems import Problem, Severity
 from imagegen.day2.handover import Handover
 from imagegen.day2.old_cluster_check import check_not_running
 from imagegen.live.client import CallerFactory, create_caller
@@ -60,21 +60,32 @@ def check_status(
 
     The members' data is not hashed: see :func:`compare_data`.
     """
+    caller = who(expected.store_path)
+    report = _probe_cluster(expected, clock, who)
+    crl_problems = _check_crls(report)
+    view = check_links(report.view, expected, caller)
+    probed_urls = {probe.client_url for probe in view.probes}
+    former_probes = find_former_members(expected, caller, skipped=probed_urls)
+    return replace(report, view=view, lists=crl_problems, former_probes=former_probes)
+
+
+def _probe_cluster(
+    expected: ExpectedCluster, clock: Callable[[], datetime], who: CallerFactory
+) -> StatusReport:
+    """Probe the members; a second time if the first answers may be from an election."""
     report = create_report(expected, probe_members(expected, clock=clock, who=who), at=clock())
     view = report.view
     if view.may_be_transient or view.data.is_different or view.broken_links:
         who(expected.store_path).clock.sleep(LOOK_AGAIN)
-        report = create_report(expected, probe_members(expected, clock=clock, who=who), at=clock())
-    # If a member rejects imagegen's own certificate, its CRL cannot be tested.
-    # Adopted members do not get the CRL, which findings.adopted reports.
-    urls = {p.name: p.client_url for p in report.view.own_probes if p.name not in expected.adopted}
-    pki = expected.stored.pki
-    crl_checks = check_revocation_lists(expected.store_path, pki, urls, now=report.at)
-    caller = who(expected.store_path)
-    view = check_links(report.view, expected, caller)
-    probed_urls = {probe.client_url for probe in view.probes}
-    former_probes = find_former_members(expected, caller, skipped=probed_urls)
-    return replace(report, view=view, lists=tuple(crl_checks), former_probes=former_probes)
+        return create_report(expected, probe_members(expected, clock=clock, who=who), at=clock())
+    return report
+
+
+def _check_crls(report: StatusReport) -> tuple[Problem, ...]:
+    """Test the CRL of each member that accepts imagegen's certificate, unless it is adopted."""
+    known = report.known
+    urls = {p.name: p.client_url for p in report.view.own_probes if p.name not in known.adopted}
+    return tuple(check_revocation_lists(known.store_path, known.stored.pki, urls, now=report.at))
 
 
 def compare_data(

@@ -14,7 +14,7 @@ from enum import Enum, StrEnum
 
 
 class Evidence(StrEnum):
-    """Facts that can justify a destructive step, as a hint lists them."""
+    """Observations that can justify a destructive step, as a hint lists them."""
 
     DATA_WENT_BACK = "the cluster answered reads with older data than it had before"
     NEVER_RAN = "the store has no record of this cluster running"

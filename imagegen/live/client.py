@@ -85,8 +85,10 @@ class PasswordLogin:
 
     name: str
     password: bytes = field(repr=False)
-    #: The token: None before the first request, empty if etcd's authentication is disabled.
+    #: None until etcd has returned a token.
     token: str | None = field(default=None, repr=False)
+    #: False once etcd has answered that its authentication is disabled.
+    is_needed: bool = True
 
 
 @frozen
@@ -322,14 +324,14 @@ class MemberClient(AbstractContextManager["MemberClient"]):
             is_expired = re.search("invalid auth token|auth store is old", error.message)
             if has_responses or not login or not is_expired:
                 raise
-            login.token = None
+            login.token, login.is_needed = None, True
             yield from self._send(call, request)
 
     def _send(self, call: messages.Call[Response], request: object) -> Iterator[Response]:
         login = self._caller.login
         can_authenticate = self._can_authenticate and call is not messages.AUTHENTICATE
-        if login and login.token is None and can_authenticate:
-            login.token = self._fetch_token(login)
+        if login and login.is_needed and login.token is None and can_authenticate:
+            self._log_in(login)
         metadata = [("token", login.token)] if login and login.token else []
         with self._convert_errors(call.right):
             for data in self._connection.call(call.path, encode(request), metadata):
@@ -339,21 +341,22 @@ class MemberClient(AbstractContextManager["MemberClient"]):
                     raise ValueError("a response without a header")
                 yield response
 
-    def _fetch_token(self, login: PasswordLogin) -> str | None:
-        """Return a token for the password; None without quorum, and "" without authentication."""
+    def _log_in(self, login: PasswordLogin) -> None:
+        """Exchange the password for a token. Without a quorum, continue with the certificate."""
         request = messages.AuthenticateRequest(name=login.name, password=login.password)
         try:
-            return self.call(messages.AUTHENTICATE, request).token.decode("ascii")
+            login.token = self.call(messages.AUTHENTICATE, request).token.decode("ascii")
         except UnreachableError as error:
             if error.cause is not Cause.SILENT:
                 raise
+            self._can_authenticate = False
         except RefusedError as error:
             if "not enabled" in error.message:
-                return ""
-            if not error.is_temporary and "learner" not in error.message:
+                login.is_needed = False
+            elif error.is_temporary or "learner" in error.message:
+                self._can_authenticate = False
+            else:
                 raise
-        self._can_authenticate = False
-        return None
 
     @contextmanager
     def _convert_errors(self, right: str = "") -> Iterator[None]:

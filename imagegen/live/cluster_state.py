@@ -15,8 +15,8 @@ from imagegen.etcd.ids import format_id
 from imagegen.etcd.versions import Version
 from imagegen.live.data_comparison import DataComparison, KeyHash
 from imagegen.live.errors import Cause, DeniedError, RefusedError, get_cause
-from imagegen.live.evidence import Fact, Known, bad, good, unknown
 from imagegen.live.expected import select_counters
+from imagegen.live.facts import Fact, Known, bad, good, unknown
 from imagegen.live.messages import ListedMember, Status
 from imagegen.live.probe import MemberProbe
 
@@ -284,7 +284,7 @@ class ClusterState:
         if member is None:
             return frozenset()
         voters = {voter.member_id for voter in self.voters} - {member.member_id}
-        facts = {
+        holds = {
             Evidence.OTHERS_SERVE: len(self.serving & voters) > len(voters) // 2,
             Evidence.GONE: self.is_lost(member),
             Evidence.CORRUPT: "CORRUPT" in self.alarms.get(member.member_id, ()),
@@ -297,13 +297,13 @@ class ClusterState:
         }
         if probe := self.find_probe(member):
             is_connected = self.is_connected(member.member_id) is True
-            facts |= {
+            holds |= {
                 Evidence.EMPTY: bool(probe.peer.refusal_reason),
                 Evidence.OTHER_CLUSTER: self.is_foreign(probe),
                 Evidence.STUCK: is_connected and self.has_not_joined(probe),
                 Evidence.APART: self.is_split_off(probe),
             }
-        return frozenset(evidence for evidence, is_true in facts.items() if is_true)
+        return frozenset(evidence for evidence, is_true in holds.items() if is_true)
 
     def explain_unique_data(self, member: ListedMember) -> str:
         """Return why a member's disk may have writes that the others lack; "" if it cannot.

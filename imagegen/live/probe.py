@@ -29,8 +29,8 @@ from imagegen.live.errors import (
     UnreachableError,
     create_invalid_response_error,
 )
-from imagegen.live.evidence import Fact, bad, good, unknown
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.facts import Fact, bad, good, unknown
 from imagegen.live.handshake import Chain, decode_certificates, fetch_certificates
 from imagegen.live.messages import ListedMember, Status
 from imagegen.live.metrics import MemberMetrics, parse_metrics

@@ -69,9 +69,9 @@ class StatusReport(FindingContext):
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
         findings += [Finding.from_problem(item, kind="revocation-list") for item in self.lists]
         findings += [Finding.from_problem(item, kind="certificate-expiry") for item in self.clients]
-        if self.backups and (plan := self.known.cluster.spec.backup):
+        if self.backups and (backup := self.known.cluster.spec.backup):
             findings += find_backup_problems(
-                self.known.cluster.name, self.backups, plan.interval, self.at
+                self.known.cluster.name, self.backups, backup.interval, self.at
             )
         return tuple(dict.fromkeys(findings))
 

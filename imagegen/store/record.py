@@ -356,6 +356,16 @@ class ClusterRecord:
         """Return the snapshot from which the cluster was bootstrapped, if any."""
         return next((event for event in self.events if isinstance(event, SnapshotRestored)), None)
 
+    def find_successor(self, adopted_name: str) -> str | None:
+        """Return the name of the member that has replaced an adopted member, if one has."""
+        events = self.events
+        ids = {
+            e.member_id for e in events if isinstance(e, MemberAdopted) and e.name == adopted_name
+        }
+        return next(
+            (e.name for e in events if isinstance(e, MemberAdded) and e.replaces in ids), None
+        )
+
     def _apply_events(self) -> _Membership:
         membership = _Membership()
         for member in self.members:

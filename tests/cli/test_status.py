@@ -12,7 +12,7 @@ import typer
 from imagegen.base.package_files import load_schema
 from imagegen.cli.status import format_tables, print_report, status
 from imagegen.live.errors import Cause, classify_refusal
-from imagegen.live.evidence import bad
+from imagegen.live.facts import bad
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe, PeerProbe
 from imagegen.live.report import StatusReport

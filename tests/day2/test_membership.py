@@ -43,7 +43,7 @@ from imagegen.documents.templates import Templates
 from imagegen.etcd.destructive_advice import Evidence
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import Cause, UnreachableError
-from imagegen.live.evidence import good, unknown
+from imagegen.live.facts import good, unknown
 from imagegen.live.messages import Downgrade, Header, ListedMember, Status
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe

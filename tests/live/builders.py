@@ -10,8 +10,8 @@ from typing import Any
 
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import Cause, UnreachableError
-from imagegen.live.evidence import good
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.facts import good
 from imagegen.live.findings.context import Finding
 from imagegen.live.messages import Header, ListedMember, Status
 from imagegen.live.probe import MemberProbe, PeerProbe

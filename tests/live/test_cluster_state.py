@@ -9,7 +9,7 @@ import pytest
 from imagegen.base.problems import ImagegenError
 from imagegen.etcd.destructive_advice import Evidence
 from imagegen.live.errors import Cause, classify_refusal
-from imagegen.live.evidence import Known, bad, good, unknown
+from imagegen.live.facts import Known, bad, good, unknown
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe, PeerProbe
 from tests.live.builders import (

@@ -265,8 +265,10 @@ class Move(Site):
 
     def read_hint(self, kind: str = "old-members", login: str = "") -> str:
         """Wait until the cluster is healthy, and return the hint of a note; "" without one."""
-        output = self.run(f"imagegen status cluster.yaml --wait {PATIENCE}s --json {login} 2>&-")
-        notes = json.loads(output)["notes"]
+        options = (f"--wait={PATIENCE}s", "--json", *shlex.split(login))
+        done = self.lab.imagegen("status", "cluster.yaml", *options, cwd=self.folder)
+        assert done.returncode == 0, done.stdout + done.stderr
+        notes = json.loads(done.stdout)["notes"]
         return next((note["hint"] for note in notes if note["kind"] == kind), "")
 
     def follow_status(self, login: str = "") -> list[str]:

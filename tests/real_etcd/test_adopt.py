@@ -129,6 +129,18 @@ KUBESPRAY = {
 }
 
 
+def check_script_refuses_old_machine(move: Move) -> None:
+    """Run the script of the new etcd1 on a machine with the files of the old one."""
+    assert "etcd2, etcd3: skipped" in move.run("imagegen apply cluster.yaml")
+    new, old = move["etcd1"], move.old[0]
+    shell = f'hostname etcd1; mount --bind {old.folder}/etc /etc; sh "$0"'
+    script = str(move.folder / "out/prod/apply/etcd1/apply.sh")
+    done = new.run("unshare", "--uts", "--mount", "sh", "-ec", shell, script)
+    assert (done.returncode, "the machine of an old member" in done.stderr) == (1, True), (
+        done.stderr
+    )
+
+
 @daily_on_package
 def test_kubespray(move):
     [adopt] = list_commands("From kubespray")
@@ -145,7 +157,9 @@ def test_kubespray(move):
         replace = f"imagegen member replace cluster.yaml etcd1 --id {move.get_id('etcd1')}"
         assert "etcd.quota: 4GiB" in move.run(replace, status=1)
         move.edit_spec(etcd=etcd)
-        assert move.follow_status() == ["replace"] * 3
+        move.change(f"{replace} --wait 5m")
+        check_script_refuses_old_machine(move)
+        assert move.follow_status() == ["replace"] * 2
     assert move["etcd1"].settings["ETCD_ELECTION_TIMEOUT"] == "5000"
     assert move["etcd1"].settings["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
 
@@ -363,3 +377,16 @@ def test_refusals(move):
     (move.folder / "cluster.yaml").unlink()  # as after an interruption
     move.run(BY_HAND)
     assert move.spec == spec
+    check_no_login(move)
+
+
+def check_no_login(move: Move) -> None:
+    """Check that no command logs in to an old member, even if it is asked to."""
+    ssh = move.folder / "lab/bin/ssh"
+    ssh.write_text(f'#!/bin/sh\necho "$@" >>{move.folder}/logins\nexit 255\n')
+    ssh.chmod(0o755)
+    for command in ("apply", "upgrade", "reboot", "certs renew", "certs revoke --client client"):
+        assert "cp-1, cp-2: skipped" in move.run(f"imagegen {command} cluster.yaml --ssh --yes")
+    move.run("imagegen certs rotate-ca cluster.yaml --peer --ssh --yes", status=1)
+    move.run("imagegen snapshot rescue cluster.yaml data.db --from cp-1 --ssh", status=1)
+    assert not (move.folder / "logins").exists()

@@ -6,6 +6,7 @@ members. So every seed joins the running cluster, and none can bootstrap a secon
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 from datetime import datetime
 from pathlib import Path
@@ -27,7 +28,7 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import MemberAdopted
 from imagegen.day2.adopt import authorities, obstacles
 from imagegen.day2.adopt.authorities import CaFiles
-from imagegen.day2.adopt.new_spec import format_spec
+from imagegen.day2.adopt.new_spec import NewSpec
 from imagegen.day2.adopt.old_settings import read_old_settings, select_settings
 from imagegen.day2.adopt.survey import Survey, choose_client_url, survey_cluster
 from imagegen.etcd.quota import QUOTA, format_quota, read_quota
@@ -35,7 +36,6 @@ from imagegen.live.client import Caller
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.specification.model import Spec
-from imagegen.specification.read import parse_spec
 from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClusterRecord
 from imagegen.store.renamed import find_other_names
@@ -95,44 +95,30 @@ def plan_adoption(request: AdoptionRequest) -> Adoption:
     ca, peer_ca = _list_ca_files(request)
     old_settings = read_old_settings(request.config) if request.config else {}
     _check_credentials(request.caller)
+
     survey = survey_cluster(request.caller, request.endpoint)
     raise_errors(obstacles.find_obstacles(survey, _list_etcdctl_options(request)))
-    members = _list_members(survey, request.now)
-    settings, warnings = select_settings(old_settings, survey.version, request.config or Path())
-    quota, quota_warnings = _choose_quota(survey, settings)
-    settings.pop(QUOTA, None)
+    draft, warnings = _draft_spec(request, survey, old_settings)
 
-    def write_spec(admin: str = "") -> tuple[str, Spec]:
-        text = format_spec(
-            request.name,
-            members,
-            version=survey.version,
-            quota=quota,
-            settings=settings,
-            admin=admin,
-        )
-        return text, parse_spec(text, source="imagegen adopt")[0]
-
-    text, spec = write_spec()
     now, passphrase = request.now, request.passphrase
-    pki = authorities.read_authorities(spec, ca, peer_ca, now=now, passphrase=passphrase)
-    with authorities.open_test_callers(
-        request.caller, pki, now=now, passphrase=passphrase
-    ) as tests:
-        raise_errors(trust := authorities.check_trust(tests, members))
-        has_authentication = authorities.has_authentication(tests[Role.SERVER], request.endpoint)
-    if has_authentication and not request.caller.login and request.caller.user != DEFAULT_CLIENT:
-        text, spec = write_spec(admin=request.caller.user)
-    record = create_record(spec, survey.cluster_id, members, now)
+    cas = authorities.read_authorities(draft.parse(), ca, peer_ca, now=now, passphrase=passphrase)
+    with authorities.open_test_callers(request.caller, cas, now=now, passphrase=passphrase) as test:
+        raise_errors(untested := authorities.check_trust(test, draft.members))
+        has_authentication = authorities.has_authentication(test[Role.SERVER], request.endpoint)
+    if has_authentication:
+        draft = _add_admin(draft, request.caller)
+
+    spec = draft.parse()
+    record = create_record(spec, survey.cluster_id, draft.members, now)
     _check_store_is_new(spec, record, Store(request.pki, spec.cluster))
     cluster = Cluster(spec=spec, identity=determine_identity(spec, record, now=now))
     return Adoption(
         spec=spec,
-        spec_text=text,
+        spec_text=draft.format(),
         record=record,
-        pki=issue_pki(cluster, stored=pki, now=now, passphrase=passphrase).pki,
+        pki=issue_pki(cluster, stored=cas, now=now, passphrase=passphrase).pki,
         has_authentication=has_authentication,
-        problems=(*warnings, *quota_warnings, *trust),
+        problems=(*warnings, *untested),
     )
 
 
@@ -211,6 +197,29 @@ def _list_etcdctl_options(request: AdoptionRequest) -> list[str]:
     return [f"--endpoints={request.endpoint}", *files, *user]
 
 
+def _draft_spec(
+    request: AdoptionRequest, survey: Survey, old_settings: Mapping[str, str]
+) -> tuple[NewSpec, list[Problem]]:
+    """Return the spec for the running cluster, and warnings about settings that may differ."""
+    settings, warnings = select_settings(old_settings, survey.version, request.config or Path())
+    quota, quota_warnings = _choose_quota(survey, settings)
+    draft = NewSpec(
+        cluster=request.name,
+        members=_list_members(survey, request.now),
+        version=survey.version,
+        quota=quota,
+        settings={name: value for name, value in settings.items() if name != QUOTA},
+    )
+    return draft, [*warnings, *quota_warnings]
+
+
+def _add_admin(draft: NewSpec, caller: Caller) -> NewSpec:
+    """Give the store a certificate for the operator's etcd user, unless that has a password."""
+    if caller.login or caller.user == DEFAULT_CLIENT:
+        return draft
+    return replace(draft, admin=caller.user)
+
+
 def _list_members(survey: Survey, now: datetime) -> list[MemberAdopted]:
     return [
         MemberAdopted(
@@ -236,7 +245,7 @@ def _choose_quota(survey: Survey, settings: dict[str, str]) -> tuple[int, list[P
 
 
 def create_record(
-    spec: Spec, cluster_id: int, members: list[MemberAdopted], now: datetime
+    spec: Spec, cluster_id: int, members: Iterable[MemberAdopted], now: datetime
 ) -> ClusterRecord:
     """Return the record. Its token is new, because joining members do not need the real one."""
     identity = determine_identity(spec, None, now=now)

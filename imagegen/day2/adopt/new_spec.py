@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import field
 from statistics import mode
 from urllib.parse import urlsplit
 
+from imagegen.base.values import frozen
 from imagegen.base.yaml import format_yaml_word
 from imagegen.cluster.identity import MemberAdopted
 from imagegen.day2.adopt.obstacles import is_address
 from imagegen.etcd.quota import NO_QUOTA, QUOTA, format_quota
 from imagegen.etcd.versions import Version
-from imagegen.specification.model import EtcdPlan
+from imagegen.specification.model import EtcdPlan, Spec
+from imagegen.specification.read import parse_spec
 from imagegen.specification.setting_types import LABEL
 
 #: The name of the client that has the etcd user of the operator's certificate.
@@ -52,37 +55,55 @@ clients:
 """
 
 
-def format_spec(
-    cluster: str,
-    members: Sequence[MemberAdopted],
-    *,
-    version: Version,
-    quota: int,
-    settings: Mapping[str, str],
-    admin: str = "",
-) -> str:
-    """Return the spec's text. ``admin`` is an etcd user that gets a client certificate."""
-    peer_port = mode(urlsplit(member.peer_url).port for member in members)
-    client_port = mode(urlsplit(member.client_url).port for member in members)
-    # A spec has one peer port. It need not have the members with another one.
-    listed = [member for member in members if urlsplit(member.peer_url).port == peer_port]
-    etcd = [f'version: "{version}"']
-    if quota == NO_QUOTA:
-        settings = {**settings, QUOTA: str(NO_QUOTA)}
-    else:
-        etcd.append(f"quota: {format_quota(quota)}")
-    if (client_port, peer_port) != (EtcdPlan().client_port, EtcdPlan().peer_port):
-        etcd += [f"client_port: {client_port}", f"peer_port: {peer_port}"]
-    if settings:
-        etcd.append("settings:")
-        etcd += (f"  {name}: {format_yaml_word(settings[name])}" for name in sorted(settings))
-    return _TEXT.format(
-        cluster=format_yaml_word(cluster),
-        members=_indent(_format_members(listed, taken=[member.name for member in members])),
-        distribution="debian-12" if version.minor < 5 else "debian-13",
-        etcd=_indent(etcd),
-        clients=_CLIENTS.format(name=ADMIN_CLIENT, user=format_yaml_word(admin)) if admin else "",
-    )
+@frozen
+class NewSpec:
+    """The values of a running cluster that its spec gets."""
+
+    cluster: str
+    members: Sequence[MemberAdopted]
+    version: Version
+    quota: int
+    #: ETCD_ variables other than the quota.
+    settings: Mapping[str, str] = field(default_factory=dict)
+    #: An etcd user that gets a client certificate, if any.
+    admin: str = ""
+
+    def format(self) -> str:
+        """Return the text of the spec."""
+        # A spec has one peer port. It need not have the members with another one.
+        listed = [m for m in self.members if urlsplit(m.peer_url).port == self._peer_port]
+        clients = _CLIENTS.format(name=ADMIN_CLIENT, user=format_yaml_word(self.admin))
+        return _TEXT.format(
+            cluster=format_yaml_word(self.cluster),
+            members=_indent(_format_members(listed, taken=[m.name for m in self.members])),
+            distribution="debian-12" if self.version.minor < 5 else "debian-13",
+            etcd=_indent(self._format_etcd()),
+            clients=clients if self.admin else "",
+        )
+
+    def parse(self) -> Spec:
+        """Return the spec as other commands will read it."""
+        return parse_spec(self.format(), source="imagegen adopt")[0]
+
+    @property
+    def _peer_port(self) -> int | None:
+        return mode(urlsplit(member.peer_url).port for member in self.members)
+
+    def _format_etcd(self) -> Iterator[str]:
+        yield f'version: "{self.version}"'
+        settings = dict(self.settings)
+        if self.quota == NO_QUOTA:
+            settings[QUOTA] = str(NO_QUOTA)
+        else:
+            yield f"quota: {format_quota(self.quota)}"
+        client_port = mode(urlsplit(member.client_url).port for member in self.members)
+        if (client_port, self._peer_port) != (EtcdPlan().client_port, EtcdPlan().peer_port):
+            yield from (f"client_port: {client_port}", f"peer_port: {self._peer_port}")
+        if settings:
+            yield "settings:"
+            yield from (
+                f"  {name}: {format_yaml_word(settings[name])}" for name in sorted(settings)
+            )
 
 
 def _indent(lines: Iterable[str]) -> str:

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 from imagegen.base.problems import Problem
 from imagegen.day2.adopt.survey import Survey, choose_client_url
 from imagegen.etcd.ids import format_id
+from imagegen.etcd.variable_checks import is_loopback
 from imagegen.etcd.versions import Version, is_corrupting
 from imagegen.live.messages import ListedMember
 
@@ -48,6 +49,7 @@ def find_obstacles(survey: Survey, etcdctl: Sequence[str]) -> Iterator[Problem]:
             yield _explain_unfinished(member, etcdctl)
             continue
         yield from _check_urls(member, etcdctl)
+        yield from _check_client_url(member)
         # ETCD_INITIAL_CLUSTER of a new member lists the others as NAME=URL,NAME=URL.
         is_unfit = re.search("[,=]", member.name) or not member.name.isprintable()
         if is_unfit or not member.name or names.count(member.name) > 1:
@@ -104,6 +106,17 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
             hint="Overwrite its peer certificate with one that also has its IP address; etcd does "
             f'not need a restart. Then run `{update}`. See "Host names in peer URLs" in `imagegen '
             "docs adopt`",
+        )
+
+
+def _check_client_url(member: ListedMember) -> Iterator[Problem]:
+    url, peer_url = choose_client_url(member), member.peer_urls[0]
+    host, peer_host = urlsplit(url).hostname or "", urlsplit(peer_url).hostname or ""
+    if host in ("0.0.0.0", "::") or (is_loopback(host) and not is_loopback(peer_host)):  # noqa: S104  # compared, not bound
+        yield Problem(
+            where=member.name,
+            what=f"other machines cannot use its client URL {url}",
+            hint="Restart it with its own address in ETCD_ADVERTISE_CLIENT_URLS",
         )
 
 

@@ -73,7 +73,7 @@ def choose_client_url(member: ListedMember) -> str:
     """Return the best of a member's client URLs with TLS; an empty text if it has none."""
     urls = [url for url in member.client_urls if url.startswith("https://")]
     peer_hosts = {urlsplit(url).hostname for url in member.peer_urls}
-    local_hosts = {"localhost", "127.0.0.1", "::1"}
+    local_hosts = {"localhost", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104  # compared, not bound
 
     def rank(url: str) -> tuple[bool, bool]:
         host = urlsplit(url).hostname

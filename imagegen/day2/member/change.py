@@ -53,7 +53,7 @@ from imagegen.output.load import LoadedSpec
 from imagegen.output.manifest import read_manifest
 from imagegen.output.options import Options
 from imagegen.output.packaging import package_members
-from imagegen.output.prepare import prepare_with_store
+from imagegen.output.prepare import PreparedCluster, prepare_with_store
 from imagegen.output.previous_options import read_previous_member_options
 from imagegen.output.store_guard import check_store_matches
 from imagegen.store.record import ClusterRecord, Event, MemberAdded, MemberPromoted, MemberRemoved
@@ -210,29 +210,38 @@ def remove_member(
 
 def _join(request: MemberRequest, wait: float, wrote: Callable[[JoinResult], object]) -> JoinResult:
     """Take all remaining steps until the member is in the cluster and can vote."""
-    store = request.store
-    with store.open_locked() as stored:
+    with request.store.open_locked() as stored:
         plan = _change_members(request, stored)
-    name = plan.subject.name  # the request may name an adopted member instead of its successor
-    request = replace(request, name=name)
+    request = replace(request, name=plan.subject.name)  # it may have named an adopted member
+    if not plan.steps:
+        _record_promotion(request)
+        return JoinResult(plan=plan, promoted=True)
     if not wait:  # its seed would be the same, and the member cannot start from it a second time
         _check_learner_answers(plan)
-    result = JoinResult(plan=plan, promoted=not plan.steps)
-    if plan.steps:
-        # Build only this member, and overwrite its previous seed.
-        previous_options = read_previous_member_options(request.loaded.spec, request.options, name)
-        built = build_cluster(request.loaded, replace(previous_options, force=True))
-        folder = built.directory / get_member_folder(name)
-        result = replace(result, built=built, folder=folder)
-        wrote(result)
-        [member_id] = (m.member_id for m in built.cluster.members if m.name == name)
-        result = replace(result, promoted=_promote(request, member_id, folder, wait))
-    if result.promoted:
-        with store.open_locked() as stored:
-            joined_member = stored.record.joined_members.get(name)
-            if joined_member and not joined_member.promoted:
-                store.record_event(MemberPromoted(at=request.options.now, name=name))
-    return result
+    built = _write_seed(request)
+    result = JoinResult(plan=plan, built=built, folder=_get_folder(built, request.name))
+    wrote(result)
+    if not _promote(request, built, wait):
+        return result
+    _record_promotion(request)
+    return replace(result, promoted=True)
+
+
+def _write_seed(request: MemberRequest) -> BuiltCluster:
+    """Build only this member, and overwrite its previous seed."""
+    options = read_previous_member_options(request.loaded.spec, request.options, request.name)
+    return build_cluster(request.loaded, replace(options, force=True))
+
+
+def _get_folder(built: BuiltCluster, name: str) -> Path:
+    return built.directory / get_member_folder(name)
+
+
+def _record_promotion(request: MemberRequest) -> None:
+    with request.store.open_locked() as stored:
+        joined_member = stored.record.joined_members.get(request.name)
+        if joined_member and not joined_member.promoted:
+            request.store.record_event(MemberPromoted(at=request.options.now, name=request.name))
 
 
 def _check_learner_answers(plan: MembershipPlan) -> None:
@@ -286,29 +295,45 @@ def _list_join_events(
 
 
 def _make_plan(request: MemberRequest, stored: StoreContents) -> MembershipPlan:
-    """Return the remaining steps, based on the current state of the cluster.
-
-    If a member is to be added, check first that its seed can be built.
-    """
+    """Return the remaining steps, based on the current state of the cluster."""
     expected = ExpectedCluster.from_stored(request.loaded.spec, stored, request.store.path)
     if request.verb == "remove":
-        view = wait_for_agreement(expected, request.executor.caller)
-        subject = find_leaving_member(request.name, expected.cluster, stored.record, view)
-        plan = MembershipPlan(subject=subject, view=view, steps=plan_remove(view, subject))
-        return _compare_removed_data(plan, request)
+        plan = _plan_leaving(request, expected)
+    else:
+        plan = _plan_joining(request, expected)
+        _check_new_member(request, plan, expected)
+    return _compare_removed_data(plan, request)
+
+
+def _plan_leaving(request: MemberRequest, expected: ExpectedCluster) -> MembershipPlan:
+    view = wait_for_agreement(expected, request.executor.caller)
+    subject = find_leaving_member(request.name, expected.cluster, expected.record, view)
+    return MembershipPlan(subject=subject, view=view, steps=plan_remove(view, subject))
+
+
+def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> MembershipPlan:
     is_new = request.verb == "add"
-    subject = find_joining_member(request.name, expected.cluster, stored.record, is_new=is_new)
+    subject = find_joining_member(request.name, expected.cluster, expected.record, is_new=is_new)
     joining = subject.peer_url if is_new else ""
     view = wait_for_agreement(expected, request.executor.caller, joining)
     steps = plan_add(view, subject) if is_new else plan_replace(view, subject, request.lost)
-    plan = MembershipPlan(subject=subject, view=view, steps=steps)
-    if steps:
-        _check_output_locations(request, subject.name)
-        raise_errors(find_quota_problems(expected.cluster, subject.name, view))
-    if any(step.act is StepKind.ADD for step in steps):
+    return MembershipPlan(subject=subject, view=view, steps=steps)
+
+
+def _check_new_member(
+    request: MemberRequest, plan: MembershipPlan, expected: ExpectedCluster
+) -> None:
+    """Check that the new member will work, before the cluster is changed."""
+    spec, name, view = request.loaded.spec, plan.subject.name, plan.view
+    if plan.steps:
+        _check_output_locations(request, name)
+        raise_errors(find_quota_problems(expected.cluster, name, view))
+    if any(step.act is StepKind.ADD for step in plan.steps):
         raise_errors(find_unknown_cas(expected, view))
-        _check_seed(request, plan, stored)
-    return _compare_removed_data(plan, request)
+        raise_errors(find_version_problems(spec, view, request.store.path))
+        if expected.record.is_adopted:
+            raise_errors(find_wrong_package(spec))
+        _check_seed(request, plan, _predict_store(request, plan, expected.stored))
 
 
 def _compare_removed_data(plan: MembershipPlan, request: MemberRequest) -> MembershipPlan:
@@ -328,38 +353,47 @@ def _check_output_locations(request: MemberRequest, name: str) -> None:
         check_output_space(place, REQUIRED_SPACE)
 
 
-def _check_seed(request: MemberRequest, plan: MembershipPlan, stored: StoreContents) -> None:
-    """Build the seed in memory, so that an error appears before the cluster is changed."""
-    loaded, view, subject = request.loaded, plan.view, plan.subject
-    raise_errors(find_version_problems(loaded.spec, view, request.store.path))
-    if stored.record.is_adopted:
-        raise_errors(find_wrong_package(loaded.spec))
-    options = read_previous_member_options(loaded.spec, request.options, subject.name)
-    removed_ids = {step.member_id for step in plan.steps}
-    new_member = ListedMember(
-        member_id=1, name="", peer_urls=(subject.peer_url,), client_urls=(), is_learner=True
+def _predict_store(
+    request: MemberRequest, plan: MembershipPlan, stored: StoreContents
+) -> StoreContents:
+    """Return the store as it will be after the plan's steps, except for the new member's ID."""
+    removed_ids = {step.member_id for step in plan.steps if step.act is StepKind.REMOVE}
+    new = ListedMember(
+        member_id=1, name="", peer_urls=(plan.subject.peer_url,), client_urls=(), is_learner=True
     )
-    listed_members = (*(m for m in view.members if m.member_id not in removed_ids), new_member)
+    listed_members = (*(m for m in plan.view.members if m.member_id not in removed_ids), new)
     record = stored.record
-    for event in _list_join_events(request, plan, 1, listed_members, stored):
+    for event in _list_join_events(request, plan, new.member_id, listed_members, stored):
         record = record.add_event(event)
-    stored = replace(stored, record=record)
-    try:
-        prepared = prepare_with_store(loaded, options, stored)
-    except ImagegenError as error:
-        try:
-            prepare_with_store(loaded, replace(options, reissue=True), stored)
-        except ImagegenError:
-            raise error from None
-        # Only new certificates are missing.
-        command = f"imagegen member {request.verb} SPEC {subject.name} --reissue"
-        hint = f"Issue new certificates: {command}"
-        raise ProblemsError(replace(item, hint=hint) for item in error.problems) from None
-    if prepared.pki.members[subject.name] != stored.pki.members.get(subject.name):
+    return replace(stored, record=record)
+
+
+def _check_seed(request: MemberRequest, plan: MembershipPlan, stored: StoreContents) -> None:
+    """Build the seed in memory, from the store as it will be."""
+    loaded, name = request.loaded, plan.subject.name
+    options = read_previous_member_options(loaded.spec, request.options, name)
+    prepared = _prepare_member(replace(request, name=name), options, stored)
+    if prepared.pki.members[name] != stored.pki.members.get(name):
         expected = ExpectedCluster.from_stored(loaded.spec, stored, request.store.path)
-        others = {probe.name for probe in view.own_probes} - {subject.name}
+        others = {probe.name for probe in plan.view.own_probes} - {name}
         raise_errors(find_early_signing(expected, request.executor.caller, options.now, others))
     package_members(prepared, options, Templates(options.templates))
+
+
+def _prepare_member(
+    request: MemberRequest, options: Options, stored: StoreContents
+) -> PreparedCluster:
+    """Return the cluster with the member's keys. If --reissue would fix an error, suggest it."""
+    try:
+        return prepare_with_store(request.loaded, options, stored)
+    except ImagegenError as error:
+        try:
+            prepare_with_store(request.loaded, replace(options, reissue=True), stored)
+        except ImagegenError:
+            raise error from None
+        command = f"imagegen member {request.verb} SPEC {request.name} --reissue"
+        hint = f"Issue new certificates: {command}"
+        raise ProblemsError(replace(item, hint=hint) for item in error.problems) from None
 
 
 def list_initial_members(
@@ -380,11 +414,10 @@ def list_initial_members(
     return tuple(sorted(members, key=lambda member: member.name))
 
 
-def _promote(request: MemberRequest, member_id: int, folder: Path, wait: float) -> bool:
-    """Promote the member once it has started and caught up. Return False after ``wait`` seconds.
-
-    ``folder`` has the member's seed.
-    """
+def _promote(request: MemberRequest, built: BuiltCluster, wait: float) -> bool:
+    """Promote the member once it has started and caught up. Return False after ``wait`` seconds."""
+    [member_id] = (m.member_id for m in built.cluster.members if m.name == request.name)
+    folder = _get_folder(built, request.name)
     reasons = {
         _Promotion.NOT_STARTED: f"{request.name} has not started yet"
         + (f". Boot a new VM from {folder}/ now" if wait else ""),

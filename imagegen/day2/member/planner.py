@@ -49,7 +49,7 @@ class MembershipStep:
 
 @frozen
 class PlannedMember:
-    """The member to change, with its values from the spec and from the record."""
+    """The member that a plan changes, with its values from the spec and from the record."""
 
     name: str
     peer_url: str
@@ -60,8 +60,13 @@ class PlannedMember:
     recorded_ids: frozenset[int] = frozenset()
     #: The names of the spec's members by peer URL.
     names: Mapping[str, str] = field(default_factory=dict)
-    #: Whether ``known_id`` is that of an adopted member, whose machine imagegen has not built.
-    is_adopted: bool = False
+    #: The name of the member with ``known_id`` if it is adopted; its successor may have another.
+    adopted_name: str = ""
+
+    @property
+    def is_adopted(self) -> bool:
+        """Tell whether the change takes away a member whose machine imagegen has not built."""
+        return bool(self.adopted_name)
 
     def is_recorded(self, listed: ListedMember) -> bool:
         """Return whether the record says how the listed member joined the cluster."""
@@ -102,6 +107,8 @@ def find_joining_member(
     """Return the member to add or replace, with the peer URL from the spec."""
     if subject := _find_successor(name, cluster, record, is_new=is_new):
         return subject
+    if all(member.name != name for member in cluster.members):
+        name = record.find_successor(name) or name  # the second run of a replacement
     recorded = record.current_members.get(name)
     urls = {member.name: member.peer_url for member in cluster.members}
     if name not in urls:
@@ -153,7 +160,7 @@ def _find_successor(
             f"imagegen member replace SPEC {member.name} --id {format_id(old.member_id)}",
         )
     subject = _make_planned_member(member.name, member.peer_url, cluster, record)
-    return replace(subject, known_id=old.member_id, is_adopted=True)
+    return replace(subject, known_id=old.member_id, adopted_name=old.name)
 
 
 def find_leaving_member(
@@ -191,7 +198,7 @@ def _make_planned_member(
         joined=name in record.joined_members,
         recorded_ids=frozenset(member.member_id for member in record.current_members.values()),
         names={member.peer_url: member.name for member in cluster.specified_members},
-        is_adopted=name in cluster.identity.adopted,
+        adopted_name=name if name in cluster.identity.adopted else "",
     )
 
 
@@ -224,7 +231,7 @@ def plan_replace(
     url_owners = [m for m in view.members if m not in matching and subject.peer_url in m.peer_urls]
     problems = [
         *safety.find_other_changes(view, matching, subject.names),
-        *safety.find_foreign_member(view, subject.name),
+        *safety.find_foreign_member(view, subject.adopted_name or subject.name),
     ]
     problems += [safety.explain_conflict(subject.name, member) for member in url_owners]
     problems += [

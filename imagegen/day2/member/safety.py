@@ -31,8 +31,8 @@ def find_other_changes(
             state = "is a learner" if member.is_learner else "has never started"
             name = member.name or ", ".join(member.peer_urls)
             label = member.name or format_id(member.member_id)
-            planned = next((names[url] for url in member.peer_urls if url in names), "")
-            command = f"imagegen member add SPEC {planned}" if planned else "start its machine"
+            spec_name = next((names[url] for url in member.peer_urls if url in names), "")
+            command = f"imagegen member add SPEC {spec_name}" if spec_name else "start its machine"
             undo_command = give_advice(Advice.TAKE_BACK, view.collect_evidence(member), name=label)
             member_id = format_id(member.member_id)
             message = f"member {member_id} {state}, so another change is in progress"

@@ -113,9 +113,9 @@ class FindingContext:
     def advise(self, step: Advice, probe: MemberProbe, *evidence: Evidence) -> str:
         """Return a destructive hint for a member, or an empty text if evidence is missing."""
         member = self.view.find_listed_member(probe)
-        facts = {*self.view.collect_evidence(member), *evidence}
+        all_evidence = {*self.view.collect_evidence(member), *evidence}
         member_id = format_id(member.member_id) if member else "ID"
-        hint = give_advice(step, facts, name=probe.name, id=member_id)
+        hint = give_advice(step, all_evidence, name=probe.name, id=member_id)
         return hint and self._suggest_undoing_addition(member) + hint
 
     def _suggest_undoing_addition(self, replaced: ListedMember | None) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState
-from imagegen.live.evidence import Fact, bad, good, unknown
+from imagegen.live.facts import Fact, bad, good, unknown
 from imagegen.live.findings.context import Finding, FindingContext, error, note
 
 RETRY = "Run `imagegen status SPEC` again."

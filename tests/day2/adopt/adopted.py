@@ -10,7 +10,7 @@ import yaml
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import MemberAdopted
 from imagegen.day2.adopt.adoption import create_record
-from imagegen.day2.adopt.new_spec import format_spec
+from imagegen.day2.adopt.new_spec import NewSpec
 from imagegen.day2.member.change import JoinResult, add_member, replace_member
 from imagegen.day2.status import status
 from imagegen.etcd.quota import DEFAULT_QUOTA
@@ -59,11 +59,10 @@ class AdoptedCluster:
             )
             for server in self.cluster.servers
         ]
-        self.path.write_text(
-            format_spec(
-                "prod", members, version=Version(3, 5, 33), quota=DEFAULT_QUOTA, settings={}
-            )
+        new = NewSpec(
+            cluster="prod", members=members, version=Version(3, 5, 33), quota=DEFAULT_QUOTA
         )
+        self.path.write_text(new.format())
         spec = self.loaded.spec
         record = create_record(spec, self.cluster.cluster_id, members, NOW)
         cluster = Cluster(spec=spec, identity=determine_identity(spec, record, now=NOW))

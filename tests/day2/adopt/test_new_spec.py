@@ -5,11 +5,10 @@ from __future__ import annotations
 import pytest
 
 from imagegen.cluster.identity import MemberAdopted
-from imagegen.day2.adopt.new_spec import format_spec
+from imagegen.day2.adopt.new_spec import NewSpec
 from imagegen.etcd.quota import NO_QUOTA, read_quota
 from imagegen.etcd.versions import Version
 from imagegen.specification.model import Spec
-from imagegen.specification.read import parse_spec
 from imagegen.store.identity import create_unbuilt_cluster
 from tests.conftest import NOW
 
@@ -20,8 +19,7 @@ def make_member(name: str, peer: str, client: str) -> MemberAdopted:
 
 
 def read_back(*members: MemberAdopted, quota: int = 2**31) -> Spec:
-    text = format_spec("prod", members, version=Version(3, 6, 8), quota=quota, settings={})
-    return parse_spec(text, source="adopt")[0]
+    return NewSpec(cluster="prod", members=members, version=Version(3, 6, 8), quota=quota).parse()
 
 
 def test_names_become_valid_and_stay_distinct():

@@ -45,6 +45,8 @@ def test_a_host_name_for_clients_is_no_obstacle():
         ({"client_urls": ("http://10.0.0.1:2379",)}, "plain HTTP"),
         ({"peer_urls": ("https://a.test:2380",)}, "has a host name"),
         ({"peer_urls": ("https://10.0.0.1:2380", "https://10.1.0.1:2380")}, "several peer URLs"),
+        ({"client_urls": ("https://0.0.0.0:2379",)}, "cannot use its client URL"),
+        ({"client_urls": ("https://localhost:2379",)}, "cannot use its client URL"),
         ({"name": "b"}, "by its name"),
         ({"name": "a=b"}, "by its name"),
         ({"name": "a\x1b[2J"}, "by its name 'a\\x1b[2J'"),

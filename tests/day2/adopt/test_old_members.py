@@ -21,16 +21,20 @@ from imagegen.day2.member.change import (
     remove_member,
     replace_member,
 )
+from imagegen.day2.reclaim import reclaim_space
 from imagegen.day2.renew import RenewalRequest, renew
 from imagegen.day2.rescue import write_rescue_script
 from imagegen.day2.restore import prepare_restore
 from imagegen.day2.revoke import revoke
+from imagegen.day2.rotate_ca import rotate_ca
 from imagegen.day2.snapshot import choose_source
 from imagegen.day2.ssh import SshHosts
 from imagegen.day2.upgrade import upgrade
 from imagegen.etcd.ids import format_id
 from imagegen.live.report import save_observation
 from imagegen.output.build import build_cluster
+from imagegen.pki.pem import parse_certificates
+from imagegen.pki.sign import create_authority
 from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClusterRecord
 from tests.conftest import NOW
@@ -95,6 +99,7 @@ def test_an_old_member_is_replaced_by_either_name(site, name):
     assert site.replace(name, "cp-2.example.com").promoted
     assert set(site.record.current_members) == {"etcd1", "cp-2", "Node_3"}
     assert "cp-2" not in get_hint(site)
+    assert site.replace(name, "cp-2.example.com").built is None  # the same command again
 
 
 def test_the_successor_may_have_another_address(site):
@@ -208,6 +213,57 @@ def test_scripts_skip_old_members(site, has_new_member):
     ):
         assert list_folders(result.directory) == ["etcd1"] * has_new_member
         assert any("skipped" in p.what and "Node_3" in p.where for p in result.problems)
+
+
+def test_a_ca_is_not_rotated_while_old_members_remain(mixed):
+    result = mixed.run("certs rotate-ca SPEC --peer --offline")
+    assert (result.status, "would reject a new CA" in result.err) == (1, True), result.err
+    assert not mixed.store.load_existing().pki.rotation
+
+
+def test_a_rotation_keeps_a_lost_ca_until_its_last_step(site):
+    lost = create_authority("ca", cluster="old", algorithm="ecdsa-p256", days=90, now=NOW)
+    stored = site.store.load_existing()
+    ca = replace(
+        stored.pki.ca, certificate_pem=stored.pki.ca.certificate_pem + lost.certificate_pem
+    )
+    with site.store.lock():
+        site.store.save(stored.record, stored.pki.replace_authority(ca))
+    for name in OLD_NAMES:
+        site.replace(name, name)
+    steps = [
+        rotate_ca(site.loaded, site.options, "client-ca", go_on=go_on, offline=True).pki.ca
+        for go_on in (False, True, True)
+    ]
+    assert [len(parse_certificates(step.certificate_pem)) for step in steps] == [3, 3, 1]
+    assert [lost.certificate_pem in step.certificate_pem for step in steps] == [True, True, False]
+
+
+def test_settings_for_a_program_need_a_new_member(site):
+    result = site.run("build SPEC --for patroni")
+    assert (result.status, "has only old members" in result.err) == (1, True), result.err
+
+
+def test_space_is_reclaimed_on_old_members(site):
+    reclaim_space(site.loaded.spec, site.options.pki, who=site.who)
+    assert {name for name, _ in site.cluster.defragmented} == set(OLD_NAMES)
+
+
+def test_the_last_line_asks_for_the_new_machine(site, monkeypatch, capsys):
+    monkeypatch.setattr(member, "choose_caller", lambda *_: site.who)
+    member_id, options = format_id(site.cluster.server("etcd1").member_id), site.options
+    with pytest.raises(ImagegenError, match="could not be promoted"):
+        member.replace(
+            site.path,
+            "etcd1",
+            member_id,
+            "5s",
+            output=options.output,
+            pki=options.pki,
+            now=NOW.isoformat(),
+        )
+    folder = options.output / "prod/members/etcd1"
+    assert capsys.readouterr().out.endswith(f"Boot a new VM from {folder}/ now\n")
 
 
 def test_a_script_checks_the_old_members_and_its_machine(mixed):

@@ -10,7 +10,7 @@ import pytest
 from imagegen.etcd.destructive_advice import Evidence
 from imagegen.live.data_comparison import KeyHash
 from imagegen.live.errors import Cause, classify_refusal
-from imagegen.live.evidence import bad
+from imagegen.live.facts import bad
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe, PeerProbe
 from imagegen.live.report import StatusReport

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from imagegen.cluster.identity import RecordedMember
-from imagegen.live.evidence import unknown
+from imagegen.live.facts import unknown
 from imagegen.live.metrics import MemberMetrics
 from imagegen.store.record import MemberAdded
 from tests.conftest import NOW

@@ -21,7 +21,7 @@ class Known(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """A fact about a cluster or a member; ``why`` is the evidence or, if unknown, the reason."""
+    """A fact about a cluster or a member; ``why`` says how it is known, or why it is not."""
 
     known: Known
     why: str
@@ -46,7 +46,7 @@ class Fact:
         return {"known": str(self.known), "why": self.why}
 
 
-# Create a fact, with the evidence or, if it is unknown, the reason.
+# Create a fact, with its ``why``.
 good = partial(Fact, Known.GOOD)
 bad = partial(Fact, Known.BAD)
 unknown = partial(Fact, Known.UNKNOWN)
