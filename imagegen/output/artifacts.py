@@ -124,7 +124,10 @@ def _list_folder_modes(artifacts: Sequence[Artifact], directory: Path) -> dict[s
 
 
 def _has_other_mode(path: Path, mode: int) -> bool:
-    return path.exists() and path.stat().st_mode & 0o777 != mode
+    try:
+        return path.stat().st_mode & 0o777 != mode
+    except FileNotFoundError:
+        return False
 
 
 def check_changes(

@@ -242,7 +242,8 @@ def _copy_to_free_name(source: Path, target: Path) -> Path:
 def _explain_other_place(expected: Path, actual: Path) -> Problem:
     if os.path.lexists(expected):
         message = f"differs from the backup, so it was not changed; the backup's file is {actual}"
-        hint = f"Compare them: {shlex.join(['diff', str(expected), str(actual)])}"
+        paths = shlex.join(map(str, (actual, expected)))
+        hint = f"Compare them with `diff {paths}`. To use the backup's file, run `mv -i {paths}`"
     else:
         message = f"is not a path in the destination, so the file was restored as {actual}"
         mkdir = shlex.join(["mkdir", "-p", str(expected.parent)])
