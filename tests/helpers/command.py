@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import hashlib
 import os
 import pkgutil
@@ -61,6 +62,9 @@ def _prepare_forks() -> None:
     for module in pkgutil.walk_packages(imagegen.__path__, "imagegen."):
         if module.name not in _PROGRAMS:
             import_module(module.name)
+    # Python imports a codec at its first use, but another user may be unable to read root's Python.
+    for encoding in ("ascii", "utf-8-sig"):
+        codecs.lookup(encoding)
     now = datetime.now(UTC)
     with tempfile.TemporaryDirectory() as folder:
         spec = Path(folder, "c.yaml")

@@ -70,7 +70,7 @@ def test_a_run_with_sudo_keeps_the_owner(project):
 @needs_root
 @pytest.mark.parametrize(
     "path",
-    ["pki/c", "pki/c/generations/2", "pki/c/generations/1", "pki/c/current/cluster.json"],
+    ["pki", "pki/c", "pki/c/generations/2", "pki/c/generations/1", "pki/c/current/cluster.json"],
 )
 def test_files_of_root_are_named_with_the_remedy(path, project):
     """Earlier versions left them. A backup must not silently skip an older generation."""
@@ -83,13 +83,20 @@ def test_files_of_root_are_named_with_the_remedy(path, project):
 
 
 @needs_root
-@pytest.mark.parametrize("path", ["out/c", "out/c/members/c-1/seed.iso", "pki/c/.lock"])
+@pytest.mark.parametrize("path", ["out", "out/c", "out/c/members/c-1/seed.iso", "pki/c/.lock"])
 def test_other_files_of_root_are_named_with_the_remedy(path, project):
     run_shell(project, f"chown -R root {path}")
     error = project.refuse("build cluster.yaml --force --new-cluster --offline")
     assert "belongs to user root" in error
     project.follow_hint(error, "chown")
     project.succeed("build cluster.yaml --force --new-cluster --offline")
+
+
+@needs_root
+def test_scripts_of_root_stop_a_renewal_before_the_store_changes(project):
+    run_shell(project, "chown -R root out/c/renew")
+    project.follow_hint(project.refuse("certs renew cluster.yaml"), "chown")
+    project.succeed("certs renew cluster.yaml")
 
 
 @needs_root

@@ -151,6 +151,17 @@ def test_a_backup_without_specs_is_restored(old, new, file):
     assert tree(new.directory / "pki") == tree(old.directory / "pki")
 
 
+def test_a_new_spec_after_a_restore_does_not_lead_to_a_revocation(old, new, file):
+    """The spec lacks a client that is still in use."""
+    write_backup(old.directory / "pki", file)
+    new.succeed(f"store restore {file}")
+    (new.directory / "cluster.yaml").write_text(spec_of("c") + "pki: {layout: lab}\n")
+    for _ in range(2):
+        notes = new.succeed("build cluster.yaml --verbose").err
+        assert "client kube-apiserver: is in the store" in notes
+        assert "certs revoke" not in notes
+
+
 def test_every_setting_that_names_a_file_is_listed():
     """A new setting of this kind has to be added to list_local_files."""
     sections = {
