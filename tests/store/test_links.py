@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from imagegen.base.problems import ImagegenError
+from imagegen.live.client import create_caller
 from imagegen.store import links
 from imagegen.store.record import ObservedStatus
 from tests.conftest import NOW, require_program
@@ -66,6 +67,7 @@ def test_a_copy_works_as_the_original(how, original, tmp_path):
     assert copy.store.list_issued_certificates()
     ca = links.locate_files(copy.store.path) / "client-ca.pem"
     assert ca.read_text() == expected.pki.ca.certificate_pem
+    assert create_caller(copy.store.path).create_tls_context()
     assert "(in use)" in copy.succeed("store history cluster.yaml").out.splitlines()[2]
     copy.succeed("certs renew cluster.yaml --dry-run")
     copy.succeed("store backup b.tgz")
