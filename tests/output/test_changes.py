@@ -238,6 +238,7 @@ def diff_files(built: Path) -> dict[str, list[str]]:
     run = Run("diff", SPEC, "--json", cwd=built)
     assert run.status == 0, run.err
     files: dict[str, list[str]] = json.loads(run.out)["files"]
+    assert not files.pop("modes", None)
     return files
 
 
