@@ -95,6 +95,8 @@ certs renew embed.yaml --new-keys --dry-run
 apply embed.yaml --directory settings
 targets
 targets --json
+docs store
+adopt other --endpoint https://127.0.0.9:2379 --ca pki/embed/client-ca-key.pem --dry-run
 schema
 status embed.yaml
 status embed.yaml --json

@@ -77,8 +77,8 @@ def _print_file(path: str, content: bytes, as_json: bool) -> None:
     digest = hashlib.sha256(content).hexdigest()
     if as_json:
         text = content.decode(errors="replace")
-        facts = {"path": path, "size": len(content), "sha256": digest, "content": text}
-        print(json.dumps(facts, indent=2))
+        details = {"path": path, "size": len(content), "sha256": digest, "content": text}
+        print(json.dumps(details, indent=2))
     else:
         sys.stdout.buffer.write(content)
         sys.stdout.flush()

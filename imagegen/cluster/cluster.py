@@ -19,7 +19,7 @@ from imagegen.cluster.identity import (
     compute_instance_id,
 )
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id
-from imagegen.specification.model import MemberPlan, MetricsPlan, Spec
+from imagegen.specification.model import MemberSpec, MetricsSpec, Spec
 from imagegen.specification.setting_types import Address
 
 LOOPBACK: tuple[Address, ...] = (IPv4Address("127.0.0.1"), IPv6Address("::1"))
@@ -66,7 +66,8 @@ class CredentialPaths:
 class Member:
     """An etcd server in the cluster, and the machine it runs on."""
 
-    plan: MemberPlan
+    #: The member's entry in the spec. Users' templates read it under this name.
+    plan: MemberSpec
     member_id: int
     instance_id: str
     peer_port: int
@@ -126,7 +127,7 @@ class Member:
         urls = (self.client_url, f"https://{format_url_host(loopback)}:{self.client_port}")
         return tuple(dict.fromkeys(urls))  # both URLs can have the loopback address
 
-    def metrics_url(self, plan: MetricsPlan) -> str:
+    def metrics_url(self, plan: MetricsSpec) -> str:
         """Return the URL of a separate port for metrics."""
         is_remote = plan.at == "member"
         scheme = "https" if (is_remote if plan.tls is None else plan.tls) else "http"
@@ -214,7 +215,7 @@ class Cluster:
         """Return the member of the spec that will replace an adopted member."""
         return next((m for m in self.specified_members if self.find_predecessor(m) == old), None)
 
-    def _create_member(self, entry: MemberPlan) -> Member:
+    def _create_member(self, entry: MemberSpec) -> Member:
         etcd, identity = self.spec.etcd, self.identity
         joined = identity.joined.get(entry.name)
         replaced_count = joined.replaced_count if joined else 0

@@ -156,22 +156,22 @@ def _run_restic(
     timeout: float | None = None,
 ) -> Iterator[IO[bytes]]:
     """Run restic with the spec's repository, and yield its output."""
-    plan = loaded.spec.backup
-    if plan is None:
+    section = loaded.spec.backup
+    if section is None:
         raise ImagegenError("the spec has no section `backup`", where=str(loaded.path))
     program = shutil.which("restic", path=environment.get("PATH"))
     if program is None:
         raise ImagegenError("restic is not installed", hint="install the package restic")
     command = [program, "--no-lock", *arguments]
-    if plan.ssh_key_file:
-        sftp = compose_sftp_command(plan, str(loaded.path.parent / plan.ssh_key_file))
+    if section.ssh_key_file:
+        sftp = compose_sftp_command(section, str(loaded.path.parent / section.ssh_key_file))
         command += ["-o", f"sftp.command={sftp}"]
-    if plan.ca_file:
-        command += ["--cacert", str(loaded.path.parent / plan.ca_file)]
+    if section.ca_file:
+        command += ["--cacert", str(loaded.path.parent / section.ca_file)]
     # The password is not on the command line, which other users can see.
     settings = {
         **environment,
-        "RESTIC_REPOSITORY": plan.repository,
+        "RESTIC_REPOSITORY": section.repository,
         "RESTIC_PASSWORD": loaded.backup_secrets["password_file"].strip(),
         **dict.fromkeys(_OTHER_SETTINGS, ""),
         **parse_env(loaded.backup_secrets.get("environment_file", "")),
@@ -199,10 +199,10 @@ def _run_restic(
         if lines and lines[-1].startswith("{"):  # restic 0.18 prints errors as JSON
             message = "\n".join((*lines[:-1], json.loads(lines[-1])["message"]))
         if process.wait() > 0:
-            raise ImagegenError(f"restic failed: {message}", where=plan.repository) from None
+            raise ImagegenError(f"restic failed: {message}", where=section.repository) from None
         if timeout and process.returncode == -signal.SIGKILL:
             message = f"restic has not answered within {timeout:.0f} s"
-            raise ImagegenError(message, where=plan.repository) from None
+            raise ImagegenError(message, where=section.repository) from None
         if failure:
             raise failure
 

@@ -14,7 +14,7 @@ from imagegen.documents import guest
 from imagegen.documents.contents import Sources
 from imagegen.documents.readback import parse_unit
 from imagegen.etcd.ids import format_id
-from imagegen.specification.model import BackupPlan
+from imagegen.specification.model import BackupSpec
 
 #: The path of each secret file on the members, by its setting.
 SECRETS: Mapping[str, str] = {
@@ -28,22 +28,22 @@ SECRET_PATHS = (*SECRETS.values(), guest.BACKUP_KEY)
 SECRET_NAMES = frozenset(PurePosixPath(path).name for path in SECRET_PATHS)
 
 
-def compose_sftp_command(plan: BackupPlan, key: str) -> str:
+def compose_sftp_command(backup: BackupSpec, key: str) -> str:
     """Return the command with which restic connects to an SFTP server; empty for others.
 
     restic itself cannot pass a key to ssh. Its two forms of an address are
     ``sftp:USER@HOST:PATH`` and ``sftp://USER@HOST:PORT/PATH``.
     """
-    if not plan.repository.startswith("sftp:"):
+    if not backup.repository.startswith("sftp:"):
         return ""
-    url = urlsplit(plan.repository)
+    url = urlsplit(backup.repository)
     login = url.path.partition(":")[0]
     if url.hostname:
         login = f"{url.username}@{url.hostname}" if url.username else url.hostname
     options = {
         "BatchMode": "yes",
         "HostKeyAlias": "backup",
-        "KnownHostsCommand": f"/bin/echo backup {plan.ssh_host_key}",
+        "KnownHostsCommand": f"/bin/echo backup {backup.ssh_host_key}",
         "Port": url.port,
     }
     words = [f"-o {quote(f'{name}={value}')}" for name, value in options.items() if value]
@@ -67,21 +67,21 @@ def render_certificate(sources: Sources) -> str | None:
 
 def render_config(sources: Sources) -> str:
     """Return the configuration of the backup program."""
-    cluster, member, plan = sources.cluster, sources.member, _get_plan(sources)
-    keep = {setting.name: getattr(plan.keep, setting.name) for setting in fields(plan.keep)}
-    is_local, is_first = bool(_get_directory(plan)), member.name == cluster.members[0].name
+    cluster, member, backup = sources.cluster, sources.member, _get_plan(sources)
+    keep = {setting.name: getattr(backup.keep, setting.name) for setting in fields(backup.keep)}
+    is_local, is_first = bool(_get_directory(backup)), member.name == cluster.members[0].name
     config = {
         "cluster": cluster.name,
         "cluster_id": format_id(cluster.cluster_id),
         "member": member.name,
-        "every": plan.interval,
+        "every": backup.interval,
         "keep": [f"--keep-{name}={count}" for name, count in keep.items() if count],
         # Members do not create a repository in a local directory: its share may not be mounted.
         "is_local": is_local,
         # Two members would create two keys. A replacement does not know whether there was one.
         "creates_repository": not is_local and is_first and not cluster.joined(member),
-        "ca_file": "$CREDENTIALS_DIRECTORY/repository-ca" if plan.ca_file else "",
-        "sftp_command": compose_sftp_command(plan, "$CREDENTIALS_DIRECTORY/ssh-key"),
+        "ca_file": "$CREDENTIALS_DIRECTORY/repository-ca" if backup.ca_file else "",
+        "sftp_command": compose_sftp_command(backup, "$CREDENTIALS_DIRECTORY/ssh-key"),
         "metrics": guest.METRICS,
     }
     return json.dumps(config, indent=1) + "\n"
@@ -99,37 +99,37 @@ def render_timer(sources: Sources) -> str:
 
 
 def _render_unit(sources: Sources, template: str, required: Mapping[str, str]) -> str:
-    cluster, member, plan = sources.cluster, sources.member, _get_plan(sources)
+    cluster, member, backup = sources.cluster, sources.member, _get_plan(sources)
     paths = cluster.credential_paths
     credentials = {
         "password": guest.BACKUP_PASSWORD,
         "ca": paths.ca,
-        "certificate": guest.BACKUP_CERTIFICATE if plan.client else paths.server,
-        "key": guest.BACKUP_KEY if plan.client else paths.server_key,
-        **({"ssh-key": guest.BACKUP_SSH_KEY} if plan.ssh_key_file else {}),
-        **({"repository-ca": guest.BACKUP_CA} if plan.ca_file else {}),
+        "certificate": guest.BACKUP_CERTIFICATE if backup.client else paths.server,
+        "key": guest.BACKUP_KEY if backup.client else paths.server_key,
+        **({"ssh-key": guest.BACKUP_SSH_KEY} if backup.ssh_key_file else {}),
+        **({"repository-ca": guest.BACKUP_CA} if backup.ca_file else {}),
     }
     return sources.templates.render_checked(
         template,
         parse_unit,
         required,
-        plan=plan,
+        plan=backup,
         guest=guest,
         endpoint=f"https://{format_url_host(member.own_addresses[-1])}:{member.client_port}",
         credentials=credentials,
-        directory=_get_directory(plan),
+        directory=_get_directory(backup),
         hidden=[cluster.data_directory, cluster.spec.etcd.wal_directory],
-        minutes=max(1, min(30, plan.interval // 120)),
+        minutes=max(1, min(30, backup.interval // 120)),
     )
 
 
-def _get_plan(sources: Sources) -> BackupPlan:
-    plan = sources.cluster.spec.backup
-    assert plan  # tells mypy that these files are rendered only if the spec has backups
-    return plan
+def _get_plan(sources: Sources) -> BackupSpec:
+    backup = sources.cluster.spec.backup
+    assert backup  # tells mypy that these files are rendered only if the spec has backups
+    return backup
 
 
-def _get_directory(plan: BackupPlan) -> str:
+def _get_directory(backup: BackupSpec) -> str:
     """Return the path of a repository in a local directory; empty for other repositories."""
-    directory = plan.repository.removeprefix("local:")
+    directory = backup.repository.removeprefix("local:")
     return directory if directory.startswith("/") else ""

@@ -161,7 +161,7 @@ def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
     )
 
 
-def _describe_credential(cluster: Cluster, part: str, **facts: Any) -> MemberFile:
+def _describe_credential(cluster: Cluster, part: str, **details: Any) -> MemberFile:
     """Return a file in `pki.directory`, by its name in `Cluster.credential_paths`."""
     has_setting = getattr(cluster.spec.pki.files, part, None)
     return MemberFile(
@@ -169,7 +169,7 @@ def _describe_credential(cluster: Cluster, part: str, **facts: Any) -> MemberFil
         render=partial(contents.render_credential, part),
         setting=f"pki.files.{part}" if has_setting else "pki.directory",
         folder_setting="pki.directory",
-        **facts,
+        **details,
     )
 
 

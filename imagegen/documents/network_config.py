@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from imagegen.specification.model import MemberPlan, Nic, Route, Spec
+from imagegen.specification.model import MemberSpec, Nic, Route, Spec
 from imagegen.specification.nics import (
     accepts_ra,
     choose_config_version,
@@ -23,22 +23,22 @@ from imagegen.specification.nics import (
 from imagegen.specification.setting_types import Address
 
 
-def compose_network_config(spec: Spec, member: MemberPlan) -> dict[str, Any] | None:
+def compose_network_config(spec: Spec, member: MemberSpec) -> dict[str, Any] | None:
     """Return a member's network-config, or None if cloud-init should use DHCP."""
     if member.network_config:
         return dict(member.network_config)
-    plan = spec.network
-    if plan is None and not member.nics:
+    network = spec.network
+    if network is None and not member.nics:
         return None
-    nics = list_nics(plan, member)
+    nics = list_nics(network, member)
     dhcp = "dhcp6" if member.address.version == 6 else "dhcp4"
-    dns = ([str(a) for a in plan.dns], list(plan.search)) if plan else ([], [])
-    if matches_any_nic(plan, member):
+    dns = ([str(a) for a in network.dns], list(network.search)) if network else ([], [])
+    if matches_any_nic(network, member):
         config = _compose_version_2(nics, dhcp, *dns)
         [device] = config["ethernets"].values()
         device["match"] = {"name": "e*"}
         return {"version": 2, **config}
-    if choose_config_version(spec.distribution, plan, list_needs(plan, nics)) == 1:
+    if choose_config_version(spec.distribution, network, list_needs(network, nics)) == 1:
         return {"version": 1, "config": list(_compose_version_1(nics, dhcp, *dns))}
     return {"version": 2, **_compose_version_2(nics, dhcp, *dns)}
 

@@ -62,10 +62,10 @@ class GuestPath:
         return f"{self.description} ({self.setting})" if self.setting else self.description
 
 
-def _describe_paths(descriptions: Mapping[str, str], **facts: Any) -> tuple[GuestPath, ...]:
+def _describe_paths(descriptions: Mapping[str, str], **details: Any) -> tuple[GuestPath, ...]:
     """Return an entry for each path, from its description and the shared attributes."""
     return tuple(
-        GuestPath(path=path, description=text, **facts) for path, text in descriptions.items()
+        GuestPath(path=path, description=text, **details) for path, text in descriptions.items()
     )
 
 

@@ -69,5 +69,5 @@ def _render_unit(sources: Sources, template: str, required: Mapping[str, str]) -
 
 
 def _get_url(sources: Sources) -> str | None:
-    plan = sources.cluster.spec.renewal
-    return plan.url if plan else None
+    renewal = sources.cluster.spec.renewal
+    return renewal.url if renewal else None

@@ -215,12 +215,14 @@ def _check_seed(
 def _check_entry(
     entry: Mapping[str, Any], manifest: Mapping[str, Any], member: MemberDocuments, base: Path
 ) -> Iterator[Problem]:
-    facts = {key: entry.get(key) for key in ("member_id", "instance_id", "client_url", "peer_url")}
-    facts |= {"member": entry["name"]}
-    facts |= {key: manifest[key] for key in ("cluster", "cluster_id")}
-    # Without the first-boot program, user-data has only some of these facts.
-    known = facts if member.config and not member.is_plain else member.config
-    values = [(key, member.config.get(key), facts[key]) for key in facts if key in known]
+    details = {
+        key: entry.get(key) for key in ("member_id", "instance_id", "client_url", "peer_url")
+    }
+    details |= {"member": entry["name"]}
+    details |= {key: manifest[key] for key in ("cluster", "cluster_id")}
+    # Without the first-boot program, user-data has only some of these details.
+    known = details if member.config and not member.is_plain else member.config
+    values = [(key, member.config.get(key), details[key]) for key in details if key in known]
     if member.settings:
         token = member.settings.get("ETCD_INITIAL_CLUSTER_TOKEN")
         values.append(("the token", token, manifest["token"]))

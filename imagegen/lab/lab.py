@@ -56,7 +56,7 @@ from imagegen.output.build import BuiltCluster, build_cluster
 from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
 from imagegen.specification.distributions import get_cloud_init_version
-from imagegen.specification.model import MemberPlan, Spec
+from imagegen.specification.model import MemberSpec, Spec
 from imagegen.specification.nics import find_addresses, list_nics
 from imagegen.specification.setting_types import Address
 from imagegen.targets.nocloud import NOCLOUD_TAKES_URL
@@ -299,7 +299,7 @@ def _list_http_options(built: BuiltCluster, member: Member) -> Iterator[str]:
     yield from (legacy if is_legacy else current).split()
 
 
-def _uses_dhcp(spec: Spec, member: MemberPlan) -> bool:
+def _uses_dhcp(spec: Spec, member: MemberSpec) -> bool:
     if member.network_config:
         uses_dhcp = find_addresses(member.network_config) is None
     else:

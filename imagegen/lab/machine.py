@@ -143,8 +143,8 @@ def create_disk(path: Path, image: Path | str | None = None) -> None:
     """Create a disk that is based on an image, or a blank disk."""
     create = ("qemu-img", "create", "-q", "-f", "qcow2")
     if image:
-        facts = json.loads(run_program(("qemu-img", "info", "--output=json", str(image))))
-        run_program((*create, "-F", facts["format"], "-b", str(image), str(path)))
+        details = json.loads(run_program(("qemu-img", "info", "--output=json", str(image))))
+        run_program((*create, "-F", details["format"], "-b", str(image), str(path)))
     else:
         run_program((*create, str(path), "8G"))  # the file is sparse
 

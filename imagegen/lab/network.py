@@ -187,8 +187,8 @@ def _list_routers(nic: Nic) -> Iterator[Interface]:
 
 def choose_lab_address(spec: Spec) -> Interface:
     """Return a free address in the members' network, for this machine's end of the LAN."""
-    first, plan = spec.members[0].address, spec.network
-    length = (plan and plan.prefix) or (DHCP_PREFIX if first.version == 4 else 64)
+    first, section = spec.members[0].address, spec.network
+    length = (section and section.prefix) or (DHCP_PREFIX if first.version == 4 else 64)
     used: set[Address] = {member.address for member in spec.members}
     network = ip_network(f"{first}/{length}", strict=False)
     free = next(address for address in network.hosts() if address not in used)

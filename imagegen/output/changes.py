@@ -270,11 +270,11 @@ def _describe_certificates(text: str) -> str:
     descriptions = []
     for block in re.findall("-----BEGIN CERT.*?-----END CERTIFICATE-----", text, re.DOTALL):
         try:
-            facts = describe_certificate(block)
+            details = describe_certificate(block)
         except ValueError:
             return "not a certificate"
-        names = f", for {', '.join(facts.sans)}" if facts.sans else ""
-        descriptions.append(f"serial {facts.serial:x}, until {facts.not_after:%Y-%m-%d}{names}")
+        names = f", for {', '.join(details.sans)}" if details.sans else ""
+        descriptions.append(f"serial {details.serial:x}, until {details.not_after:%Y-%m-%d}{names}")
     return "; ".join(descriptions) or ("not a certificate" if text else "")
 
 

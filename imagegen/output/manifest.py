@@ -69,12 +69,12 @@ def list_client_files(manifest: Mapping[str, Any]) -> set[str]:
 
 def summarize_certificate(role: str, credential: Credential) -> dict[str, Any]:
     """Return the role, serial number, expiry date and names of a certificate."""
-    facts = describe_certificate(credential.certificate_pem)
+    details = describe_certificate(credential.certificate_pem)
     return {
         "role": role,
-        "serial": f"{facts.serial:x}",
-        "not_after": format_timestamp(facts.not_after),
-        "sans": list(facts.sans),
+        "serial": f"{details.serial:x}",
+        "not_after": format_timestamp(details.not_after),
+        "sans": list(details.sans),
     }
 
 
@@ -137,9 +137,9 @@ def _is_manifest(document: Any) -> bool:
             document.keys() >= {"cluster", "cluster_id", "token"}
             and all(isinstance(member["name"], str) and "member_id" in member for member in members)
             and all(
-                facts["sha256"] and not name.startswith("/") and ".." not in Path(name).parts
+                details["sha256"] and not name.startswith("/") and ".." not in Path(name).parts
                 for entries in files
-                for name, facts in entries.items()
+                for name, details in entries.items()
             )
         )
     except (AttributeError, KeyError, TypeError):

@@ -168,8 +168,8 @@ def assemble_output(
         image = build_image(contents, when=cluster.identity.created, label=label)
         isos.append(create_artifact(SNAPSHOT_DISC, image))
     files = {
-        name: facts
-        for name, facts in previous_manifest.get("files", {}).items()
+        name: details
+        for name, details in previous_manifest.get("files", {}).items()
         if name in retained
     }
     files |= describe_files({str(iso.path): iso.data for iso in isos})

@@ -35,7 +35,7 @@ from imagegen.pki.model import (
 )
 from imagegen.pki.pem import PrivateKey
 from imagegen.pki.sign import Signer, create_authority
-from imagegen.specification.model import PkiPlan
+from imagegen.specification.model import PkiSpec
 
 
 @frozen
@@ -99,7 +99,7 @@ class _Issuer:
     notes: list[str] = field(default_factory=list)
 
     @property
-    def plan(self) -> PkiPlan:
+    def plan(self) -> PkiSpec:
         return self.cluster.spec.pki
 
     @cached_property

@@ -210,7 +210,7 @@ def encode_private_key(key: PrivateKey, passphrase: bytes | None = None) -> str:
 
 
 @frozen
-class CertificateFacts:
+class CertificateSummary:
     """The main fields of a certificate, for tables and manifests."""
 
     serial: int
@@ -226,7 +226,7 @@ def extract_certificates(text: str) -> str:
 
 
 @lru_cache(maxsize=64)
-def describe_certificate(certificate_pem: str) -> CertificateFacts:
+def describe_certificate(certificate_pem: str) -> CertificateSummary:
     """Return the main fields of the first certificate in a PEM text.
 
     Raises:
@@ -235,7 +235,7 @@ def describe_certificate(certificate_pem: str) -> CertificateFacts:
     try:
         # Most of these certificates were just signed, so decode only the fields that are needed.
         certificate = x509.load_pem_x509_certificate(certificate_pem.encode())
-        return CertificateFacts(
+        return CertificateSummary(
             serial=certificate.serial_number,
             common_name=get_common_name(certificate),
             not_before=certificate.not_valid_before_utc,

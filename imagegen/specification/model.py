@@ -114,7 +114,7 @@ class Nic:
 
 
 @frozen
-class MemberPlan:
+class MemberSpec:
     """A member of the etcd cluster, and the machine that it runs on."""
 
     name: str = declare_required(
@@ -157,7 +157,7 @@ class MemberPlan:
 
 
 @frozen
-class NetworkPlan:
+class NetworkSpec:
     """The network of the members' first NIC. Without this section, cloud-init uses DHCP."""
 
     dhcp: bool = declare_setting(
@@ -209,7 +209,7 @@ VARIABLE_BY_SETTING: Mapping[str, str] = {
 
 
 @frozen
-class MetricsPlan:
+class MetricsSpec:
     """A separate endpoint for Prometheus and health checks."""
 
     port: int = declare_setting(Integer(1, 65535), "Port of the endpoint.", default=2381)
@@ -228,7 +228,7 @@ class MetricsPlan:
 
 @renamed(said="explicit_settings", variables="explicit_variables")
 @frozen
-class EtcdPlan:
+class EtcdSpec:
     """Settings of etcd. They are the same on all members."""
 
     version: Version | None = declare_setting(
@@ -265,8 +265,8 @@ class EtcdPlan:
         "History to keep when etcd compacts its database: a duration such as `8h`, or a number "
         "such as `1000 revisions`.",
     )
-    metrics: MetricsPlan | None = declare_setting(
-        Section(MetricsPlan), "A separate port for /metrics and /health."
+    metrics: MetricsSpec | None = declare_setting(
+        Section(MetricsSpec), "A separate port for /metrics and /health."
     )
     metrics_url: str | None = declare_setting(
         kinds.URL, "Metrics endpoint as a URL valid on all members; `metrics` is simpler."
@@ -591,7 +591,7 @@ class User:
 
 
 @frozen
-class SshPlan:
+class SshSpec:
     """How commands with `--ssh` log in to the members. ssh's configuration sets the rest."""
 
     user: str | None = declare_setting(
@@ -708,7 +708,7 @@ class FileNames:
 
 
 @frozen
-class PkiPlan:
+class PkiSpec:
     """Certificates: their CAs, keys, lifetimes and location."""
 
     layout: str = declare_setting(
@@ -846,7 +846,7 @@ class Retention:
 
 
 @frozen
-class BackupPlan:
+class BackupSpec:
     """Backups that the members make with restic."""
 
     repository: str = declare_required(
@@ -933,9 +933,9 @@ class Spec:
         "Initial cluster token. It must be unique for each cluster. Default: a random token, "
         "created at the first build.",
     )
-    members: tuple[MemberPlan, ...] = declare_required(
+    members: tuple[MemberSpec, ...] = declare_required(
         ListOf(
-            Section(MemberPlan),
+            Section(MemberSpec),
             at_least=1,
             at_most=MOST_MEMBERS,
             hint="etcd recommends at most 7 members; write a spec for each cluster",
@@ -948,10 +948,10 @@ class Spec:
         "Distribution of the members. It determines which etcd settings are available. Default: "
         "unknown; imagegen assumes the oldest supported one.",
     )
-    network: NetworkPlan | None = declare_setting(
-        Section(NetworkPlan), "Network of the members' first NIC."
+    network: NetworkSpec | None = declare_setting(
+        Section(NetworkSpec), "Network of the members' first NIC."
     )
-    etcd: EtcdPlan = declare_setting(Section(EtcdPlan), "Settings of etcd.", default=EtcdPlan())
+    etcd: EtcdSpec = declare_setting(Section(EtcdSpec), "Settings of etcd.", default=EtcdSpec())
     bootstrap_until: datetime | None = declare_setting(
         kinds.INSTANT,
         "Bootstrap deadline. After it, a member with an empty data directory can only join a "
@@ -1000,14 +1000,14 @@ class Spec:
         ListOf(kinds.SSH_PUBLIC_KEY), "SSH public keys for the image's default user."
     )
     users: tuple[User, ...] = declare_setting(ListOf(Section(User)), "More users.")
-    ssh: SshPlan = declare_setting(
-        Section(SshPlan), "How commands with `--ssh` log in to the members.", default=SshPlan()
+    ssh: SshSpec = declare_setting(
+        Section(SshSpec), "How commands with `--ssh` log in to the members.", default=SshSpec()
     )
     ntp: Ntp | None = declare_setting(Section(Ntp), "Time servers.")
     hosts: tuple[HostsEntry, ...] = declare_setting(
         ListOf(Section(HostsEntry)), "Additional lines for /etc/hosts."
     )
-    pki: PkiPlan = declare_setting(Section(PkiPlan), "Certificates.", default=PkiPlan())
+    pki: PkiSpec = declare_setting(Section(PkiSpec), "Certificates.", default=PkiSpec())
     clients: tuple[Client, ...] = declare_setting(
         ListOf(Section(Client)), "Client certificates, such as one for kube-apiserver."
     )
@@ -1017,8 +1017,8 @@ class Spec:
         "`imagegen auth apply` enables it on the running cluster.",
         default=False,
     )
-    backup: BackupPlan | None = declare_setting(
-        Section(BackupPlan), "Backups by the members, with restic."
+    backup: BackupSpec | None = declare_setting(
+        Section(BackupSpec), "Backups by the members, with restic."
     )
     renewal: Renewal | None = declare_setting(
         Section(Renewal),

@@ -9,7 +9,7 @@ from ipaddress import ip_interface, ip_network
 from typing import Any, NamedTuple
 
 from imagegen.specification.distributions import get_cloud_init_version
-from imagegen.specification.model import MemberPlan, NetworkPlan, Nic, Spec
+from imagegen.specification.model import MemberSpec, NetworkSpec, Nic, Spec
 from imagegen.specification.network_renderers import (
     LONGEST_NAME,
     NetworkFeature,
@@ -22,30 +22,37 @@ from imagegen.specification.setting_types import ALL_ADDRESSES, Address, Interfa
 SEVERAL_NETWORKS_HINT = "to use several networks on one NIC, write the member's `network_config`"
 
 
-def list_nics(plan: NetworkPlan | None, member: MemberPlan) -> list[Nic]:
+def list_nics(network: NetworkSpec | None, member: MemberSpec) -> list[Nic]:
     """Return the member's NICs. The first one has the settings of the network plan."""
     addresses: tuple[Interface, ...] = ()
     # A longer prefix is either reported as an error, or unused because the member has a
     # network_config.
-    if plan and plan.prefix and not plan.dhcp and plan.prefix <= member.address.max_prefixlen:
-        addresses = (ip_interface(f"{member.address}/{plan.prefix}"),)
+    if (
+        network
+        and network.prefix
+        and not network.dhcp
+        and network.prefix <= member.address.max_prefixlen
+    ):
+        addresses = (ip_interface(f"{member.address}/{network.prefix}"),)
     keys = ("gateway", "routes", "mtu", "vlan", "accept_ra")
     first = Nic(
         mac=member.mac,
         interface=member.interface,
         addresses=addresses,
         dhcp=not addresses,
-        **{key: getattr(plan, key) for key in keys if plan},
+        **{key: getattr(network, key) for key in keys if network},
     )
     return [first, *member.nics]
 
 
-def matches_any_nic(plan: NetworkPlan | None, member: MemberPlan) -> bool:
+def matches_any_nic(network: NetworkSpec | None, member: MemberSpec) -> bool:
     """Return whether the settings are for the machine's only NIC, whatever its name is.
 
     Only netplan supports this, in version 2 of network-config.
     """
-    is_netplan = not plan or (plan.renderer in (None, Renderer.NETPLAN) and plan.version != 1)
+    is_netplan = not network or (
+        network.renderer in (None, Renderer.NETPLAN) and network.version != 1
+    )
     return is_netplan and not (member.mac or member.interface or member.nics)
 
 
@@ -88,7 +95,7 @@ def accepts_ra(nic: Nic) -> bool | None:
     return bool(nic.accept_ra)
 
 
-def list_addresses_by_nic(member: MemberPlan) -> list[list[Address]]:
+def list_addresses_by_nic(member: MemberSpec) -> list[list[Address]]:
     """Return the addresses that a platform must assign to each of the member's NICs, in order.
 
     A NIC that uses DHCP has an empty list.
@@ -184,7 +191,7 @@ def iterate_values(value: Any, key: str = "") -> Iterator[tuple[str, Any]]:
         yield key, value
 
 
-def list_needs(plan: NetworkPlan | None, nics: Sequence[Nic]) -> frozenset[NetworkFeature]:
+def list_needs(network: NetworkSpec | None, nics: Sequence[Nic]) -> frozenset[NetworkFeature]:
     """Return the features that a member's NICs need (see :func:`list_nics`)."""
     needs = {need for nic in nics for need in _find_needs_of_nic(nic)}
     needs |= {
@@ -192,9 +199,9 @@ def list_needs(plan: NetworkPlan | None, nics: Sequence[Nic]) -> frozenset[Netwo
         for name in name_vlans(nics)
         if name
     }
-    if plan and nics[0].dhcp and plan.dns:
+    if network and nics[0].dhcp and network.dns:
         needs.add(NetworkFeature.DNS_WITH_DHCP)
-    elif plan and nics[0].dhcp and plan.search:
+    elif network and nics[0].dhcp and network.search:
         needs.add(NetworkFeature.SEARCH_WITH_DHCP)
     return frozenset(needs)
 
@@ -234,25 +241,25 @@ def _find_needs_of_nic(nic: Nic) -> Iterator[NetworkFeature]:
         yield NetworkFeature.ACCEPT_RA
 
 
-def list_renderers(distribution: str | None, plan: NetworkPlan | None) -> tuple[Renderer, ...]:
+def list_renderers(distribution: str | None, network: NetworkSpec | None) -> tuple[Renderer, ...]:
     """Return the renderers that the members' image may have, the most likely one first."""
-    if plan and plan.renderer:
-        return (Renderer(plan.renderer),)
-    if (plan and plan.version == 2) or (distribution or "").startswith("ubuntu"):
+    if network and network.renderer:
+        return (Renderer(network.renderer),)
+    if (network and network.version == 2) or (distribution or "").startswith("ubuntu"):
         return (Renderer.NETPLAN,)
     return (Renderer.NETPLAN, Renderer.NETWORKD, Renderer.IFUPDOWN)
 
 
 def choose_config_version(
-    distribution: str | None, plan: NetworkPlan | None, needs: frozenset[NetworkFeature]
+    distribution: str | None, network: NetworkSpec | None, needs: frozenset[NetworkFeature]
 ) -> int:
     """Return the version of network-config that loses the fewest features.
 
     The most likely image counts first.
     """
-    if plan and plan.version:
-        return plan.version
-    renderers = list_renderers(distribution, plan)
+    if network and network.version:
+        return network.version
+    renderers = list_renderers(distribution, network)
     # cloud-init 24.2 to 25.x reports version 1 as invalid if it sets accept-ra on a VLAN. Only
     # netplan supports this setting in version 2.
     may_reject = distribution is None or (24, 2) <= get_cloud_init_version(distribution) < (26, 1)

@@ -20,7 +20,7 @@ from imagegen.specification.checks import (
 )
 from imagegen.specification.document_reader import compose_yaml
 from imagegen.specification.draft import Draft, SettingProblem
-from imagegen.specification.model import FORMAT, MemberPlan, Spec
+from imagegen.specification.model import FORMAT, MemberSpec, Spec
 from imagegen.specification.schema import Section, SpecReader, convert_lines
 from imagegen.specification.yaml_nodes import Path
 
@@ -102,7 +102,7 @@ def read_spec(text: str, *, source: str) -> tuple[Spec, SpecReader]:
     root = compose_yaml(text, source)
     reader = SpecReader(source, text, partial(_suggest_rewrite, root))
     if isinstance(root, yaml.ScalarNode):
-        members = "\n  - ".join(("", *convert_lines(Section(MemberPlan), text)))
+        members = "\n  - ".join(("", *convert_lines(Section(MemberSpec), text)))
         if members:
             hint = (
                 f"write it like this, with your cluster's name:\ncluster: name\nmembers:{members}"

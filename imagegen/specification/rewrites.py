@@ -21,7 +21,7 @@ from imagegen.etcd.versions import Version
 from imagegen.specification import setting_types as kinds
 from imagegen.specification.checks.user_data import NOT_EXTRA
 from imagegen.specification.distributions import MAY_BE, get_shipped_etcd
-from imagegen.specification.model import VARIABLE_BY_SETTING, EtcdPlan
+from imagegen.specification.model import VARIABLE_BY_SETTING, EtcdSpec
 from imagegen.specification.schema import Section
 from imagegen.specification.yaml_nodes import NULL, Path, find_node
 
@@ -116,7 +116,7 @@ def _split_port(key: str, text: str) -> str:
     match = re.fullmatch(r"(?:https?://)?(?:\[(.+)\]|([0-9.]+)):([1-9][0-9]{0,4})/?", text)
     if not match or not kinds.MEMBER_ADDRESS.accepts(address := match[1] or match[2]):
         return ""
-    usual, port = EtcdPlan(), int(match[3])
+    usual, port = EtcdSpec(), int(match[3])
     if port in (usual.client_port, usual.peer_port) or port > 65535:
         return ""
     setting = "peer_port" if key == "peer_address" else "client_port"
@@ -133,7 +133,7 @@ def _move_variable(root: yaml.Node, path: Path, node: yaml.Node) -> str:
     key = str(path[-1])
     name, value = next(_read_entry(key, node, ""), ("", ""))
     # Words such as name, proxy and metrics also have a meaning in the spec.
-    is_ambiguous = len(path) == 1 or key in Section(EtcdPlan).settings
+    is_ambiguous = len(path) == 1 or key in Section(EtcdSpec).settings
     is_invalid = all(check_setting(name, value, version) for version in MAY_BE)
     if not value or (is_ambiguous and is_invalid):
         return ""

@@ -28,7 +28,7 @@ from typing import Any
 from imagegen.base.problems import ImagegenError
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.iso_writer import build_image
-from imagegen.specification.model import MemberPlan, NetworkPlan, Nic
+from imagegen.specification.model import MemberSpec, NetworkSpec, Nic
 from imagegen.specification.nics import list_nics, name_nics, name_vlans
 from imagegen.targets.target import Payload, PayloadOptions, Target
 
@@ -58,21 +58,21 @@ def _format_json(value: object) -> bytes:
     return json.dumps(value, indent=1).encode() + b"\n"
 
 
-def compose_network_data(plan: NetworkPlan | None, member: MemberPlan) -> dict[str, Any] | None:
+def compose_network_data(section: NetworkSpec | None, member: MemberSpec) -> dict[str, Any] | None:
     """Return a member's network_data.json, or None if cloud-init should use DHCP."""
-    if plan is None and not member.nics:
+    if section is None and not member.nics:
         return None
     links: list[dict[str, Any]] = []
     networks: list[dict[str, Any]] = []
-    nics = list_nics(plan, member)
+    nics = list_nics(section, member)
     if nics[0].addresses and not (member.mac or member.interface):
         message = "target config-drive requires `mac` or `interface` for a static address"
         raise ImagegenError(message, where=member.name, hint="set `mac` for each member")
     for nic, name, vlan in zip(nics, name_nics(nics), name_vlans(nics), strict=True):
         links += _build_links(nic, name, vlan)
         networks += _build_networks(nic, links[-1]["id"], member.address.version)
-        if plan and nic is nics[0] and networks:
-            networks[0] |= _format_dns(plan)
+        if section and nic is nics[0] and networks:
+            networks[0] |= _format_dns(section)
     for index, network in enumerate(networks):
         network["id"] = f"network{index}"
     # List name servers here as well, because networkd ignores those of a network with DHCP.
@@ -80,12 +80,12 @@ def compose_network_data(plan: NetworkPlan | None, member: MemberPlan) -> dict[s
     return {"links": links, "networks": networks, "services": services}
 
 
-def _format_dns(plan: NetworkPlan) -> dict[str, Any]:
-    servers = [str(server) for server in plan.dns]
+def _format_dns(network: NetworkSpec) -> dict[str, Any]:
+    servers = [str(server) for server in network.dns]
     names = {
         "services": [{"type": "dns", "address": server} for server in servers],
         "dns_nameservers": servers,
-        "dns_search": list(plan.search),
+        "dns_search": list(network.search),
     }
     return {key: value for key, value in names.items() if value}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import shutil
 import subprocess
@@ -88,9 +89,12 @@ class ControlPlane(Machine):
 
     @property
     def log(self) -> str:
-        """Return the end of the API server's log."""
-        path = self.folder / "var/log/kube-apiserver.log"
-        return path.read_text()[-3000:] if path.exists() else ""
+        """Return the kubelet's log, and the API server's log before its last start or its end."""
+        paths = (self.folder / f"var/log/{name}.log" for name in ("kubelet", "kube-apiserver"))
+        kubelet, server = (path.read_text() if path.exists() else "" for path in paths)
+        earlier, _, last = server.rpartition(f"Version: {VERSION}")
+        fatal = re.findall(r"(?m)^(?:F\d{4}|panic|fatal).*(?:\n.*){0,20}", server)
+        return "\n".join((kubelet[-1000:], *fatal, earlier[-2000:], "...", last[-2000:]))
 
     @property
     def api_server(self) -> str:

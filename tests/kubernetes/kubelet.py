@@ -44,7 +44,7 @@ class Pod:
             self.process.wait(GRACE)
         except subprocess.TimeoutExpired:
             self.process.kill()
-            self.process.wait()
+        print(self.process.args[0], "has ended with status", self.process.wait(), flush=True)
 
 
 def read_manifests() -> set[str]:

@@ -147,7 +147,7 @@ class Site:
             yield
             self.wait_for_writes(load)
             self.check_writes(load, set(load.acknowledged))
-        assert restarts or self.machines["cp-1"].api_server == process
+        assert restarts or self.machines["cp-1"].api_server == process, self.machines["cp-1"].log
 
     def wait_for_writes(self, load: Load, number: int = 10) -> None:
         """Wait until this many more writes are acknowledged."""

@@ -16,7 +16,7 @@ import yaml
 
 from imagegen.specification.document_reader import compose_yaml
 from imagegen.specification.draft import Draft
-from imagegen.specification.model import EtcdPlan, MemberPlan, Spec
+from imagegen.specification.model import EtcdSpec, MemberSpec, Spec
 from imagegen.specification.schema import Section, SpecReader
 from tests.conftest import EXAMPLES
 from tests.specification.specs import PLAIN
@@ -83,13 +83,13 @@ def test_draft_does_not_contain_invalid_values_or_their_sections():
     draft = read_draft(
         PLAIN.replace("name: b", "name: B") + "etcd: {client_port: x, peer_port: 7}\n"
     )
-    assert [path for path, _ in draft.iterate(MemberPlan, "members", int)] == [
+    assert [path for path, _ in draft.iterate(MemberSpec, "members", int)] == [
         ("members", 0),
         ("members", 2),
     ]
     assert [name for _, name in draft.iterate(str, "members", int, "name")] == ["a", "d"]
     assert draft.count("members", int) == 3
-    assert draft.get(EtcdPlan, "etcd") is None
+    assert draft.get(EtcdSpec, "etcd") is None
     assert draft.get(int, "etcd", "peer_port") == 7
     assert not draft.has_value("etcd", "client_port")
     assert draft.get(Spec) is None
@@ -97,7 +97,7 @@ def test_draft_does_not_contain_invalid_values_or_their_sections():
 
 def test_settings_that_were_left_out_have_their_default():
     draft = read_draft(PLAIN)
-    assert draft.get(EtcdPlan, "etcd") == EtcdPlan()
+    assert draft.get(EtcdSpec, "etcd") == EtcdSpec()
     assert draft.has_value("distribution")
     assert draft.get(str, "distribution") is None
     assert draft.get(Spec) is not None

@@ -170,7 +170,7 @@ def test_every_setting_that_names_a_file_is_listed():
         if is_dataclass(section)
         and any(setting.metadata.get("kind") is LOCAL_FILE for setting in fields(section))
     }
-    assert sections == {"ImportedCa", "ImportedCredential", "Import", "BackupPlan"}
+    assert sections == {"ImportedCa", "ImportedCredential", "Import", "BackupSpec"}
     package = "etcd-server_3.5.16-4_amd64.deb"
     text = f"""{SPEC}
 backup:

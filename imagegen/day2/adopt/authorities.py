@@ -29,7 +29,7 @@ from imagegen.pki import pem
 from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import CLIENT_CA, PEER_CA, CertificateAuthority, Leaf, Pki, Role
 from imagegen.pki.sign import PROBE, Signer
-from imagegen.specification.model import Import, ImportedCa, PkiPlan, Spec
+from imagegen.specification.model import Import, ImportedCa, PkiSpec, Spec
 
 #: What to do if a port rejects a certificate that the store's CA has signed.
 _REJECTED_HINTS = {
@@ -62,7 +62,7 @@ def read_authorities(
     """Return a PKI with only these CAs and their keys. They get the checks of `pki.imports`."""
     imports = Import(ca=_as_import(ca), peer_ca=_as_import(peer_ca) if peer_ca else None)
     imported, problems = read_imports(
-        replace(spec, pki=PkiPlan(imports=imports)), Path(), now=now, passphrase=passphrase
+        replace(spec, pki=PkiSpec(imports=imports)), Path(), now=now, passphrase=passphrase
     )
     raise_errors(
         replace(problem, where=_name_option(problem.where))

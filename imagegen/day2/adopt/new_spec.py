@@ -14,7 +14,7 @@ from imagegen.cluster.identity import MemberAdopted
 from imagegen.day2.adopt.obstacles import is_address
 from imagegen.etcd.quota import NO_QUOTA, QUOTA, format_quota
 from imagegen.etcd.versions import Version
-from imagegen.specification.model import EtcdPlan, Spec
+from imagegen.specification.model import EtcdSpec, Spec
 from imagegen.specification.read import parse_spec
 from imagegen.specification.setting_types import LABEL
 
@@ -97,7 +97,7 @@ class NewSpec:
         else:
             yield f"quota: {format_quota(self.quota)}"
         client_port = mode(urlsplit(member.client_url).port for member in self.members)
-        if (client_port, self._peer_port) != (EtcdPlan().client_port, EtcdPlan().peer_port):
+        if (client_port, self._peer_port) != (EtcdSpec().client_port, EtcdSpec().peer_port):
             yield from (f"client_port: {client_port}", f"peer_port: {self._peer_port}")
         if settings:
             yield "settings:"

@@ -31,7 +31,7 @@ from imagegen.etcd.variables import (
     list_named_files,
 )
 from imagegen.etcd.versions import Version
-from imagegen.specification.model import PkiPlan
+from imagegen.specification.model import PkiSpec
 
 #: Bytes; a hundred times the size of kubeadm's manifest.
 MAX_SIZE = 256 * 1024
@@ -148,6 +148,6 @@ def _explain_unfit(name: str, value: str, version: Version) -> str:
         hosts = {host for _, host, _ in split_urls(value)}
         if not all(is_loopback(host) or host in ("0.0.0.0", "::") for host in hosts):  # noqa: S104  # compared, not bound
             return "it has an address of the old member"
-    if problem := check_cipher_suites({name: value}, PkiPlan().algorithm):
+    if problem := check_cipher_suites({name: value}, PkiSpec().algorithm):
         return problem[0]
     return ""

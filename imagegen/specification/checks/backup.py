@@ -6,12 +6,12 @@ import re
 from collections.abc import Iterator
 
 from imagegen.specification.draft import Draft, SettingProblem, create_warning
-from imagegen.specification.model import BackupPlan, Install
+from imagegen.specification.model import BackupSpec, Install
 
 
 def check_backup(draft: Draft) -> Iterator[SettingProblem]:
     """Check that the members can connect to etcd and to the repository, and get restic."""
-    plan, install = draft.get(BackupPlan, "backup"), draft.get(Install, "install")
+    plan, install = draft.get(BackupSpec, "backup"), draft.get(Install, "install")
     if plan is None:
         return
     if draft.get(str, "distribution") == "ubuntu-22.04":

@@ -18,12 +18,12 @@ from imagegen.etcd.versions import Version, is_corrupting
 from imagegen.specification.distributions import DISTRIBUTIONS, MAY_BE, TOO_OLD, TOO_OLD_FOR_ANY
 from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.model import (
-    BackupPlan,
+    BackupSpec,
     Client,
     DataDisk,
-    EtcdPlan,
+    EtcdSpec,
     Install,
-    PkiPlan,
+    PkiSpec,
     SettingSource,
 )
 from imagegen.specification.yaml_nodes import format_path
@@ -76,7 +76,7 @@ def check_each_setting(draft: Draft) -> Iterator[SettingProblem]:
     version = _get_etcd_version(draft)
     # If the version is unknown, report only settings that are wrong in every possible version.
     versions = [version] if version else MAY_BE
-    plan = draft.get(EtcdPlan, "etcd") or EtcdPlan()
+    section = draft.get(EtcdSpec, "etcd") or EtcdSpec()
     settings = [
         (path, str(path[-1]), value)
         for path, value in draft.iterate(str, "etcd", "settings", str)
@@ -84,7 +84,7 @@ def check_each_setting(draft: Draft) -> Iterator[SettingProblem]:
     ]
     settings += [
         (source.path, name, source.value)
-        for name, source in plan.explicit_settings()
+        for name, source in section.explicit_settings()
         if source.path[1] != "settings"
     ]
     for path, name, value in settings:
@@ -108,10 +108,10 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
             f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older ones: install a release, as "
             "`imagegen docs etcd-versions use-a-release` describes",
         )
-    plan = draft.get(BackupPlan, "backup")
+    section = draft.get(BackupSpec, "backup")
     clients = [client for _, client in draft.iterate(Client, "clients", int)]
-    if plan and not any(client.name == plan.client and client.is_root for client in clients):
-        name = plan.client or "backup"
+    if section and not any(client.name == section.client and client.is_root for client in clients):
+        name = section.client or "backup"
         message = "with `authentication`, backups need a client with the role root"
         hint = f"set `client: {name}`, and add `{{name: {name}, access: root}}` to `clients`"
         yield SettingProblem(("backup", "client"), message, hint)
@@ -149,13 +149,13 @@ def check_privileged_ports(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_listen_urls(draft: Draft) -> Iterator[SettingProblem]:
     """Check that every member can listen on the given URLs, and that metrics are not exposed."""
-    plan = draft.get(EtcdPlan, "etcd") or EtcdPlan()
+    section = draft.get(EtcdSpec, "etcd") or EtcdSpec()
     several = draft.count("members", int) > 1
-    for name, source in plan.explicit_settings():
+    for name, source in section.explicit_settings():
         metrics = name == "ETCD_LISTEN_METRICS_URLS"
         if name not in SETTINGS or SETTINGS[name].kind not in LISTENING:
             continue
-        if metrics and plan.metrics:
+        if metrics and section.metrics:
             message = "etcd.metrics already defines this endpoint"
             yield SettingProblem(source.path, message, "remove one of them")
             continue
@@ -175,10 +175,10 @@ def check_listen_urls(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_client_certificates(draft: Draft) -> Iterator[SettingProblem]:
     """Check that etcd would accept the client certificates."""
-    plan, pki = draft.get(EtcdPlan, "etcd"), draft.get(PkiPlan, "pki")
-    if plan is None or pki is None:
+    section, pki = draft.get(EtcdSpec, "etcd"), draft.get(PkiSpec, "pki")
+    if section is None or pki is None:
         return
-    sources, imports = dict(plan.explicit_settings()), pki.imports
+    sources, imports = dict(section.explicit_settings()), pki.imports
     allowed_hostname = sources.get("ETCD_CLIENT_CERT_ALLOWED_HOSTNAME")
     if allowed_hostname and not (imports and imports.client):
         yield SettingProblem(
@@ -211,9 +211,9 @@ def _get_etcd_version(draft: Draft) -> Version | None:
 
 def check_conflicting_settings(draft: Draft) -> Iterator[SettingProblem]:
     """Warn about etcd variables that are set to two different values. The last one is used."""
-    plan = draft.get(EtcdPlan, "etcd") or EtcdPlan()
+    section = draft.get(EtcdSpec, "etcd") or EtcdSpec()
     values: dict[str, SettingSource] = {}
-    for name, source in plan.explicit_settings():
+    for name, source in section.explicit_settings():
         first = values.setdefault(name, source)
         if first.value != source.value:
             yield create_warning(
@@ -226,12 +226,12 @@ def check_conflicting_settings(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_settings_together(draft: Draft) -> Iterator[SettingProblem]:
     """Check that etcd's settings do not conflict with each other."""
-    plan = draft.get(EtcdPlan, "etcd") or EtcdPlan()
-    if plan.client_port == plan.peer_port:
+    section = draft.get(EtcdSpec, "etcd") or EtcdSpec()
+    if section.client_port == section.peer_port:
         message = "is the same as etcd.client_port"
         yield SettingProblem(("etcd", "peer_port"), message, "use two different ports")
-    version, sources = _get_etcd_version(draft), dict(plan.explicit_settings())
-    for names, problem in check_combination(plan.explicit_variables, version) if version else ():
+    version, sources = _get_etcd_version(draft), dict(section.explicit_settings())
+    for names, problem in check_combination(section.explicit_variables, version) if version else ():
         path = next((sources[name].path for name in names if name in sources), ("etcd",))
         yield SettingProblem(path, problem.what, problem.hint, problem.severity)
 
@@ -292,10 +292,10 @@ def check_wal_directory(draft: Draft) -> Iterator[SettingProblem]:
     etcd creates it under a temporary name and then renames it, so it also needs write permission
     in the parent directory.
     """
-    plan, disk = draft.get(EtcdPlan, "etcd") or EtcdPlan(), draft.get(DataDisk, "data_disk")
-    if plan.wal_directory is None or not draft.has_value("data_disk"):
+    section, disk = draft.get(EtcdSpec, "etcd") or EtcdSpec(), draft.get(DataDisk, "data_disk")
+    if section.wal_directory is None or not draft.has_value("data_disk"):
         return
-    wal, data = PurePosixPath(plan.wal_directory), plan.get_data_directory(disk)
+    wal, data = PurePosixPath(section.wal_directory), section.get_data_directory(disk)
     path, hint = ("etcd", "wal_directory"), f"use {data}/wal"
     member = PurePosixPath(data, "member")
     # First boot gives these directories to user etcd. Any directories between them belong to root.
@@ -319,11 +319,11 @@ def check_wal_directory(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_log_outputs(draft: Draft) -> Iterator[SettingProblem]:
     """Check that etcd can create its log files."""
-    plan, disk = draft.get(EtcdPlan, "etcd") or EtcdPlan(), draft.get(DataDisk, "data_disk")
-    outputs = dict(plan.explicit_settings()).get("ETCD_LOG_OUTPUTS")
+    section, disk = draft.get(EtcdSpec, "etcd") or EtcdSpec(), draft.get(DataDisk, "data_disk")
+    outputs = dict(section.explicit_settings()).get("ETCD_LOG_OUTPUTS")
     if outputs is None or not draft.has_value("data_disk"):
         return
-    data = plan.get_data_directory(disk)
+    data = section.get_data_directory(disk)
     for output in outputs.value.split(","):
         if output.startswith("/") and not output.startswith((f"{data}/", "/dev/")):
             yield create_warning(

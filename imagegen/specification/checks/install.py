@@ -17,8 +17,8 @@ from imagegen.specification.model import (
     AptSource,
     BundledFile,
     Install,
-    MemberPlan,
-    NetworkPlan,
+    MemberSpec,
+    NetworkSpec,
     Ntp,
     Release,
 )
@@ -246,7 +246,7 @@ def _check_arm_support(
 
 def check_name_servers(draft: Draft) -> Iterator[SettingProblem]:
     """Check that members have a DNS server if first boot must resolve a name to install etcd."""
-    plan, install = draft.get(NetworkPlan, "network"), draft.get(Install, "install")
+    plan, install = draft.get(NetworkSpec, "network"), draft.get(Install, "install")
     # An operator who configures apt or the resolver may not need a DNS server.
     extra = draft.get(object, "extra_user_data")
     if not install or draft.has_value("extra_user_data", "apt") or "resolv" in str(extra):
@@ -257,7 +257,7 @@ def check_name_servers(draft: Draft) -> Iterator[SettingProblem]:
     host = _find_host_to_resolve(install, local_names)
     if not host:
         return
-    for path, member in draft.iterate(MemberPlan, "members", int):
+    for path, member in draft.iterate(MemberSpec, "members", int):
         if member.network_config:
             path, setting = (*path, "network_config"), "`nameservers` in it"
             has_dns = may_have_name_servers(member.network_config)

@@ -9,7 +9,7 @@ from typing import Any
 
 from imagegen.base.problems import Severity
 from imagegen.specification.draft import Draft, SettingProblem, create_warning
-from imagegen.specification.model import MemberPlan, Nic
+from imagegen.specification.model import MemberSpec, Nic
 from imagegen.specification.nics import (
     SEVERAL_NETWORKS_HINT,
     find_mac_addresses,
@@ -129,10 +129,10 @@ def check_dns_names(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_address_families(draft: Draft) -> Iterator[SettingProblem]:
     """Check that certificates have an address for each IP version that members connect with."""
-    plans = list(draft.iterate(MemberPlan, "members", int))
-    versions = {(plan.peer_address or plan.address).version for _, plan in plans}
-    for path, plan in plans:
-        addresses = (plan.peer_address, plan.address, *plan.extra_addresses)
+    members = list(draft.iterate(MemberSpec, "members", int))
+    versions = {(member.peer_address or member.address).version for _, member in members}
+    for path, member in members:
+        addresses = (member.peer_address, member.address, *member.extra_addresses)
         for version in sorted(versions - {address.version for address in addresses if address}):
             yield create_warning(
                 path,

@@ -8,7 +8,7 @@ from ipaddress import ip_network
 from imagegen.base.problems import Severity
 from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
-from imagegen.specification.model import MemberPlan, NetworkPlan, Nic, Route
+from imagegen.specification.model import MemberSpec, NetworkSpec, Nic, Route
 from imagegen.specification.network_renderers import (
     LEAST_IPV6_MTU,
     NetworkFeature,
@@ -101,11 +101,11 @@ def check_routes(draft: Draft) -> Iterator[SettingProblem]:
             )
 
 
-def _iterate_nics(draft: Draft) -> Iterator[tuple[Path, MemberPlan, Path, Nic]]:
+def _iterate_nics(draft: Draft) -> Iterator[tuple[Path, MemberSpec, Path, Nic]]:
     """Yield each member with each of its NICs. Skip members with a network_config."""
-    plan = draft.get(NetworkPlan, "network")
-    for path, member in draft.iterate(MemberPlan, "members", int):
-        for index, nic in enumerate(() if member.network_config else list_nics(plan, member)):
+    network = draft.get(NetworkSpec, "network")
+    for path, member in draft.iterate(MemberSpec, "members", int):
+        for index, nic in enumerate(() if member.network_config else list_nics(network, member)):
             yield path, member, (*path, "nics", index - 1) if index else ("network",), nic
 
 
@@ -133,12 +133,12 @@ def check_interface_names(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_vlan_names(draft: Draft) -> Iterator[SettingProblem]:
     """Warn about VLANs defined only by a name such as ens3.20, which only ifupdown supports."""
-    plan = draft.get(NetworkPlan, "network")
-    if plan and plan.renderer == Renderer.IFUPDOWN:
+    network = draft.get(NetworkSpec, "network")
+    if network and network.renderer == Renderer.IFUPDOWN:
         return
     for path, member, nic_path, nic in _iterate_nics(draft):
         parent, _, tag = (nic.interface or "").rpartition(".")
-        if nic.mac or not parent or not tag.isdecimal() or not (plan or member.nics):
+        if nic.mac or not parent or not tag.isdecimal() or not (network or member.nics):
             continue
         is_first = nic_path == ("network",)
         yield create_warning(
@@ -175,31 +175,31 @@ def check_duplicate_routes(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_members_network(draft: Draft) -> Iterator[SettingProblem]:
     """Check that the members' network is static or uses DHCP, and that its addresses are valid."""
-    plan = draft.get(NetworkPlan, "network")
-    if plan is None:
+    network = draft.get(NetworkSpec, "network")
+    if network is None:
         return
-    if plan.dhcp:
+    if network.dhcp:
         for key in ("prefix", "gateway"):
-            if getattr(plan, key) is not None:
+            if getattr(network, key) is not None:
                 message = "cannot be combined with `dhcp`"
                 yield SettingProblem(("network", key), message, "remove one of them")
-    elif plan.prefix is None:
+    elif network.prefix is None:
         hint = "write `prefix: 24` for static addresses, or `dhcp: true`"
         yield SettingProblem(("network",), "requires `prefix` or `dhcp`", hint)
     else:
-        yield from _check_static(draft, plan, plan.prefix)
+        yield from _check_static(draft, network, network.prefix)
 
 
-def _check_static(draft: Draft, plan: NetworkPlan, prefix: int) -> Iterator[SettingProblem]:
+def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[SettingProblem]:
     members = []
-    for path, member in draft.iterate(MemberPlan, "members", int):
-        if member.address == plan.gateway:
+    for path, member in draft.iterate(MemberSpec, "members", int):
+        if member.address == network.gateway:
             message = f"{member.address} is already the address of the gateway"
             yield SettingProblem((*path, "address"), message, "give the member its own address")
         if member.network_config:
             continue  # the member's network_config may use another network
         members.append((path, member))
-        if not (member.mac or member.interface or matches_any_nic(plan, member)):
+        if not (member.mac or member.interface or matches_any_nic(network, member)):
             yield SettingProblem(
                 path,
                 "requires `mac` or `interface`. Only a single NIC that netplan configures does not",
@@ -222,23 +222,23 @@ def _check_static(draft: Draft, plan: NetworkPlan, prefix: int) -> Iterator[Sett
             message = f"{member.address} is outside the network {lan}"
             hint = "check network.prefix, network.gateway and the address"
             yield SettingProblem((*path, "address"), message, hint)
-    if is_alone and plan.gateway is None:
+    if is_alone and network.gateway is None:
         message = f"with prefix {prefix}, members can reach each other only through a gateway"
         yield SettingProblem(("network",), message, "set network.gateway, or check network.prefix")
-    if first != plan.gateway:  # reported above
-        yield from _check_routers(("network",), list_nics(plan, members[0][1])[0])
+    if first != network.gateway:  # reported above
+        yield from _check_routers(("network",), list_nics(network, members[0][1])[0])
 
 
 def check_listening_addresses(draft: Draft) -> Iterator[SettingProblem]:
     """Check that the addresses on which a member listens are assigned to its NICs."""
     if draft.get(str, "etcd", "listen") == "any":
         return
-    for path, member in draft.iterate(MemberPlan, "members", int):
+    for path, member in draft.iterate(MemberSpec, "members", int):
         if member.network_config:
             addresses = find_addresses(member.network_config)
             severity = Severity.WARNING  # something else may assign the address, such as a VPN
         else:
-            nics = list_nics(draft.get(NetworkPlan, "network"), member)
+            nics = list_nics(draft.get(NetworkSpec, "network"), member)
             static = frozenset(interface.ip for nic in nics for interface in nic.addresses)
             addresses = None if any(nic.dhcp for nic in nics) else static
             severity = Severity.ERROR
@@ -266,28 +266,28 @@ def _check_host(path: Path, address: Address, lan: Network) -> Iterator[SettingP
 
 def check_renderer_losses(draft: Draft) -> Iterator[SettingProblem]:
     """Warn about network settings that cloud-init would drop in the members' image."""
-    plan, distribution = draft.get(NetworkPlan, "network"), draft.get(str, "distribution")
+    network, distribution = draft.get(NetworkSpec, "network"), draft.get(str, "distribution")
     if any((*check_nics(draft), *check_members_network(draft))) or not draft.has_value("network"):
         return
     # Cloud images have netplan. Assume another program only if the spec names it.
-    renderer = Renderer((plan and plan.renderer) or Renderer.NETPLAN)
+    renderer = Renderer((network and network.renderer) or Renderer.NETPLAN)
     remedy = "use an image with netplan, and remove `network.renderer`"
     if renderer is Renderer.NETPLAN:
         remedy = "use version 2 of network-config"
     cloud_init = ".".join(map(str, get_cloud_init_version(distribution)))
     hint = f"cloud-init {cloud_init} silently drops this setting; {remedy}"
-    for path, member in draft.iterate(MemberPlan, "members", int):
+    for path, member in draft.iterate(MemberSpec, "members", int):
         if member.network_config:
             setting_path: Path = (*path, "network_config")
             requested = find_needs(member.network_config)
             is_version2 = ("version", 2) in iterate_values(member.network_config)
         else:
             setting_path = ("network",)
-            requested = needs = list_needs(plan, list_nics(plan, member))
-            if all(nic is None or nic.accept_ra is None for nic in (plan, *member.nics)):
+            requested = needs = list_needs(network, list_nics(network, member))
+            if all(nic is None or nic.accept_ra is None for nic in (network, *member.nics)):
                 requested -= {NetworkFeature.ACCEPT_RA}  # the operator did not ask for it
-            version = choose_config_version(distribution, plan, needs)
-            is_version2 = version == 2 or matches_any_nic(plan, member)
+            version = choose_config_version(distribution, network, needs)
+            is_version2 = version == 2 or matches_any_nic(network, member)
         config_version = 2 if is_version2 else 1
         if lost := find_losses(renderer, distribution, config_version, requested):
             features = " and ".join(sorted(lost))
@@ -295,7 +295,7 @@ def check_renderer_losses(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(setting_path, message, hint)
 
 
-def _find_faults(draft: Draft, member: MemberPlan) -> Iterator[SettingProblem]:
+def _find_faults(draft: Draft, member: MemberSpec) -> Iterator[SettingProblem]:
     """Yield the reasons why cloud-init or netplan would reject a member's network_config."""
     # Imported only if needed, because the import is slow and few specs have a network_config.
     from imagegen.specification.network_config.validate import (
@@ -305,7 +305,7 @@ def _find_faults(draft: Draft, member: MemberPlan) -> Iterator[SettingProblem]:
     )
 
     if describes_network(member.network_config):
-        images = list_renderers(draft.get(str, "distribution"), draft.get(NetworkPlan, "network"))
+        images = list_renderers(draft.get(str, "distribution"), draft.get(NetworkSpec, "network"))
         for fault, severity in rate_faults(find_faults(member.network_config), images):
             if fault.breaks_device:
                 severity = Severity.ERROR
@@ -317,7 +317,7 @@ def _find_faults(draft: Draft, member: MemberPlan) -> Iterator[SettingProblem]:
 
 def check_network_config(draft: Draft) -> Iterator[SettingProblem]:
     """Check that a network_config is valid and assigns the member's addresses."""
-    for path, member in draft.iterate(MemberPlan, "members", int):
+    for path, member in draft.iterate(MemberSpec, "members", int):
         if not member.network_config:
             continue
         faults = list(_find_faults(draft, member))

@@ -8,42 +8,42 @@ from imagegen.base.problems import Severity
 from imagegen.base.timestamps import SOON
 from imagegen.base.wording import format_count
 from imagegen.specification.draft import Draft, SettingProblem, create_warning
-from imagegen.specification.model import Import, PkiPlan, Renewal
+from imagegen.specification.model import Import, PkiSpec, Renewal
 
 IMPORTS = ("pki", "imports")
 
 
 def check_layout(draft: Draft) -> Iterator[SettingProblem]:
     """Check that layout shared is accepted explicitly, and has a certificate to share."""
-    plan = draft.get(PkiPlan, "pki") or PkiPlan()
-    if plan.layout != "shared":
-        if plan.allow_shared_key:
-            message = f"has no effect when pki.layout is {plan.layout}"
+    pki = draft.get(PkiSpec, "pki") or PkiSpec()
+    if pki.layout != "shared":
+        if pki.allow_shared_key:
+            message = f"has no effect when pki.layout is {pki.layout}"
             hint = "remove it, or use layout shared"
             yield SettingProblem(("pki", "allow_shared_key"), message, hint)
         return
     hint, severity = "use layout lab or separate", Severity.WARNING
-    if not plan.allow_shared_key:
+    if not pki.allow_shared_key:
         hint += ", or accept the risk with `allow_shared_key: true`"
         severity = Severity.ERROR
     message = "all members share one key pair: stealing it from one member compromises all of them"
     yield SettingProblem(("pki", "layout"), message, hint, severity)
-    if not (plan.imports and plan.imports.shared):
+    if not (pki.imports and pki.imports.shared):
         hint = "set imports.shared.certificate, imports.shared.key and imports.ca_certificate"
         yield SettingProblem(("pki",), "layout shared requires an existing certificate", hint)
 
 
 def check_lifetimes(draft: Draft) -> Iterator[SettingProblem]:
     """Check that certificates do not outlast their CA, and leave time to renew them by hand."""
-    plan = draft.get(PkiPlan, "pki") or PkiPlan()
-    if plan.leaf_days > plan.ca_days:
-        message = f"certificates expire with their CA, after {format_count(plan.ca_days, 'day')}"
+    pki = draft.get(PkiSpec, "pki") or PkiSpec()
+    if pki.leaf_days > pki.ca_days:
+        message = f"certificates expire with their CA, after {format_count(pki.ca_days, 'day')}"
         yield create_warning(("pki", "leaf_days"), message, "raise ca_days")
     renewal = draft.get(Renewal, "renewal")
-    if plan.leaf_days < SOON.days and not (renewal and renewal.url):
+    if pki.leaf_days < SOON.days and not (renewal and renewal.url):
         yield create_warning(
             ("pki", "leaf_days"),
-            f"certificates expire after {format_count(plan.leaf_days, 'day')} and are not "
+            f"certificates expire after {format_count(pki.leaf_days, 'day')} and are not "
             "renewed automatically",
             f"use {SOON.days} or more, or schedule `imagegen certs renew`",
         )
@@ -51,25 +51,25 @@ def check_lifetimes(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_imports(draft: Draft) -> Iterator[SettingProblem]:
     """Check the certificates and CAs that the operator supplies."""
-    plan = draft.get(PkiPlan, "pki") or PkiPlan()
-    imports = plan.imports or Import()
-    yield from _check_imported_cas(plan, imports)
-    yield from _check_imported_members(draft, plan, imports)
-    if imports.shared and plan.layout != "shared":
-        message = f"has no effect when pki.layout is {plan.layout}"
+    pki = draft.get(PkiSpec, "pki") or PkiSpec()
+    imports = pki.imports or Import()
+    yield from _check_imported_cas(pki, imports)
+    yield from _check_imported_members(draft, pki, imports)
+    if imports.shared and pki.layout != "shared":
+        message = f"has no effect when pki.layout is {pki.layout}"
         hint = "use layout shared, or list a certificate for each member"
         yield SettingProblem((*IMPORTS, "shared"), message, hint)
 
 
-def _check_imported_cas(plan: PkiPlan, imports: Import) -> Iterator[SettingProblem]:
+def _check_imported_cas(pki: PkiSpec, imports: Import) -> Iterator[SettingProblem]:
     """Check that each CA of existing certificates is set, and only once."""
     has_certificates = bool(imports.members) or imports.shared is not None
     for ca in ("ca", "peer_ca"):
         certificate = f"{ca}_certificate"
         is_set = [key for key in (ca, certificate) if getattr(imports, key)]
-        if ca == "peer_ca" and plan.layout != "separate":
+        if ca == "peer_ca" and pki.layout != "separate":
             if is_set:
-                message = f"layout {plan.layout} has only one CA"
+                message = f"layout {pki.layout} has only one CA"
                 yield SettingProblem((*IMPORTS, is_set[0]), message, "remove it")
         elif has_certificates and not is_set:
             hint = "add it: existing certificates are checked against their CA"
@@ -80,7 +80,7 @@ def _check_imported_cas(plan: PkiPlan, imports: Import) -> Iterator[SettingProbl
 
 
 def _check_imported_members(
-    draft: Draft, plan: PkiPlan, imports: Import
+    draft: Draft, pki: PkiSpec, imports: Import
 ) -> Iterator[SettingProblem]:
     """Check that existing certificates match the layout and the list of members."""
     names = {name for _, name in draft.iterate(str, "members", int, "name")}
@@ -94,6 +94,6 @@ def _check_imported_members(
             message = "is not a member of this cluster"
             hint = f"use the name of a member: {', '.join(sorted(names))}"
             yield SettingProblem((*IMPORTS, "members", name), message, hint)
-        if member.peer is None and plan.layout == "separate":
+        if member.peer is None and pki.layout == "separate":
             hint = "add it, or use layout lab, which has only one certificate for each member"
             yield SettingProblem((*IMPORTS, "members", name), "peer is missing", hint)

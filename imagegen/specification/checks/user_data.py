@@ -18,7 +18,7 @@ from imagegen.specification.distributions import (
 )
 from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.first_boot import FirstBoot
-from imagegen.specification.model import APPENDED, Apt, DataDisk, EtcdPlan, Ntp, User
+from imagegen.specification.model import APPENDED, Apt, DataDisk, EtcdSpec, Ntp, User
 from imagegen.specification.yaml_nodes import Path, format_path
 
 #: Keys of cloud-config that only imagegen may set, with a hint.
@@ -121,12 +121,12 @@ def check_shell_syntax(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_formatted_disks(draft: Draft) -> Iterator[SettingProblem]:
     """Check that cloud-init does not format etcd's disk a second time."""
-    extra, plan = draft.get(dict, "extra_user_data") or {}, draft.get(EtcdPlan, "etcd")
+    extra, etcd = draft.get(dict, "extra_user_data") or {}, draft.get(EtcdSpec, "etcd")
     if extra.keys() & {"fs_setup", "disk_setup"}:
         from imagegen.specification.cloud_config.disks import check_erased_disks
 
-        plan, disk = plan or EtcdPlan(), draft.get(DataDisk, "data_disk")
-        directories = list(filter(None, (plan.get_data_directory(disk), plan.wal_directory)))
+        etcd, disk = etcd or EtcdSpec(), draft.get(DataDisk, "data_disk")
+        directories = list(filter(None, (etcd.get_data_directory(disk), etcd.wal_directory)))
         yield from check_erased_disks(extra, disk, directories)
 
 
