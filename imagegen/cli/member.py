@@ -146,7 +146,7 @@ def add(
 
 
 def _check_exposed_keys(loaded: "LoadedSpec", options: "Options") -> None:
-    """Check a new target or delivery of keys: the first build had consent only for its own."""
+    """Check that a new target or key delivery does not expose keys without consent."""
     from imagegen.output.load import check_exposed_keys
 
     if options.targets or options.secrets:

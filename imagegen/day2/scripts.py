@@ -134,8 +134,8 @@ def _describe_file(update: MemberUpdate, item: RenderedFile) -> dict[str, Any]:
 def find_members_with_older_keys(store: Store, pki: Pki) -> tuple[str, ...]:
     """Return members that may still use an older private key than ``pki`` contains.
 
-    The store cannot tell whether a script was run, so it compares with all keys that it has kept.
-    A script does not change a key that is already in place.
+    The store cannot tell whether a script was run, so every earlier key in the store counts. The
+    script skips a key that is already installed.
     """
     return tuple(
         name

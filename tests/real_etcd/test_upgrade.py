@@ -460,8 +460,8 @@ def test_downgrade(releases, tmp_path):
         with cluster.lab.written_to():
             for etcd in ("3.6", "3.5.35"):
                 errors = cluster.refuse_plan(etcd)
-                for command in re.findall(r"etcdctl (downgrade \w+ [\d.]+)", errors):
-                    run = partial(cluster.lab.try_etcdctl, *command.split())
+                for command in re.findall(r"`(etcdctl downgrade \w+ [\d.]+ .*?)`", errors):
+                    run = partial(cluster.lab.shell, f"cd ../../..; {command}")
                     # etcd needs some seconds to finish the previous downgrade.
                     eventually(lambda run=run: run().returncode == 0, command)
                 assert "downgrade to etcd" in cluster.lab.imagegen("status", "cluster.yaml").stdout

@@ -296,8 +296,8 @@ def _decide_removal(
 def _find_prerequisite(view: ClusterState, removed: Sequence[ListedMember]) -> str:
     """Return what must be done before etcd accepts a new member; an empty text if nothing.
 
-    Members that are down can still be removed first. That is safe, and if two are down, neither
-    can be replaced while both are listed.
+    Members that are down can still be removed first, which is safe. If two are down, one must be
+    removed before either can be replaced.
     """
     remaining_view = view
     for member in removed:
