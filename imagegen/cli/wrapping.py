@@ -13,7 +13,7 @@ _PROGRAMS = (
     "kubectl|mkdir|mv|openssl|pip|restic|rm|scp|sh|ssh|ssh-add|ssh-keygen|sudo|systemctl|tar|virsh"
 )
 #: A word for a shell, or a text in backticks. An apostrophe does not begin a quotation.
-_WORD = r"(?:`[^`]*`|(?<!\w)'[^']*'|\S)++"
+_WORD = r"(?:`[^`]*`|(?<!\w)'[^']*'|\S)+"
 #: The next word, unless the last one has ended a clause or this one begins a remark.
 _ARGUMENT = rf"(?<![,;:])(?<![^ .]\.) (?!\(){_WORD}"
 _IMAGEGEN = rf"imagegen (?:{'|'.join(COMMANDS)})(?= )"

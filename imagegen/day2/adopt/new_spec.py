@@ -83,7 +83,7 @@ class NewSpec:
 
     def parse(self) -> Spec:
         """Return the spec as other commands will read it."""
-        return parse_spec(self.format(), source="imagegen adopt")[0]
+        return parse_spec(self.format(), source="the new spec")[0]
 
     @property
     def _peer_port(self) -> int | None:
