@@ -61,7 +61,7 @@ def prepare_restore(loaded: LoadedSpec, options: Options, start: Start) -> Resto
     # The scripts change only the data, so the spec has to describe the present machines.
     if record.adopted_members:
         raise ImagegenError(
-            "imagegen does not change old members, so it cannot restore a snapshot on them",
+            "imagegen does not change old members, so it cannot put a snapshot onto them",
             where=", ".join(record.adopted_members),
             hint='Restore it on new machines: see "Restore a snapshot" in `imagegen docs recovery`',
         )

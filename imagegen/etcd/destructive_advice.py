@@ -42,6 +42,8 @@ class Evidence(StrEnum):
     GOOD_PAIR = "the store has a valid certificate and key for this member"
     IN_PLACE = "the other members are connected to it, or it has a certificate from this store"
     NOTHING_NEWER = "the other members have all data of this member"
+    ADOPTED = "this is an old member of an adopted cluster"
+    SUCCEEDED = "a new member has joined in its place"
     ANSWERS = "this member can send a snapshot of its data"
 
 
@@ -174,6 +176,11 @@ class Advice(Enum):
         {_E.OTHERS_SERVE, _E.UNRECORDED},
         {_E.GONE, _E.NEVER_STARTED},
     )
+    #: The steps of an adopted cluster's move. imagegen does not touch an old member's disk.
+    REMOVE_OLD = ("imagegen member remove SPEC {name}", {_E.ADOPTED, _E.SUCCEEDED})
+    REPLACE_OLD = ("imagegen member replace SPEC {name} --id {id} --wait 15m", {_E.ADOPTED})
+    FORGET_DEPARTED = ("imagegen member remove SPEC {name}", {_E.ADOPTED, _E.UNLISTED})
+    REPLACE_DEPARTED = ("imagegen member replace SPEC {name}", {_E.ADOPTED, _E.UNLISTED})
     #: Replaces the installed certificate. If another CA signed that one, clients may lose access.
     PLACE = (
         "if this certificate comes from etcd and not from a proxy, overwrite it on the member with "

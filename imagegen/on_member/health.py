@@ -66,4 +66,6 @@ def get_alarm(connection: HTTPConnection, config: dict[str, Any]) -> str:
     if status == 200:
         return ""
     get(connection, "/health?exclude=NOSPACE&exclude=CORRUPT")
-    return "".join(re.findall("NOSPACE|CORRUPT", health.decode())) or "NOSPACE or CORRUPT"
+    # etcd 3.4 gives no reason. Another reason than an alarm, such as a time-out, has passed by now.
+    alarms = "".join(re.findall("NOSPACE|CORRUPT", health.decode()))
+    return alarms if re.search(rb'reason":"\w', health) else alarms or "NOSPACE or CORRUPT"

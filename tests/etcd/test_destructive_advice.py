@@ -40,6 +40,10 @@ ENOUGH: dict[Advice, list[set[Evidence]]] = {
         {E.OTHERS_SERVE, E.UNRECORDED, E.GONE},
         {E.OTHERS_SERVE, E.UNRECORDED, E.NEVER_STARTED},
     ],
+    Advice.REMOVE_OLD: [{E.ADOPTED, E.SUCCEEDED}],
+    Advice.REPLACE_OLD: [{E.ADOPTED}],
+    Advice.FORGET_DEPARTED: [{E.ADOPTED, E.UNLISTED}],
+    Advice.REPLACE_DEPARTED: [{E.ADOPTED, E.UNLISTED}],
     Advice.PLACE: [{E.SAME_CA, E.GOOD_PAIR, E.IN_PLACE}],
     Advice.BRING: [{E.SAME_CA, E.GOOD_PAIR}],
     Advice.RENEW: [{E.SAME_CA}],
@@ -72,13 +76,18 @@ def test_hints_need_evidence(advice: Advice) -> None:
             assert is_given is any(enough <= known for enough in ENOUGH[advice])
 
 
-#: Steps that discard a disk without data of its own, or one whose member is healthy.
+#: Steps that discard a disk without data of its own or one whose member is healthy, or that leave
+#: the disk as it is.
 NOTHING_TO_SAVE = {
     Advice.NEW_CLUSTER,
     Advice.REPLACE_LEARNER,
     Advice.TAKE_BACK,
     Advice.MOVE,
     Advice.REMOVE_STRANGER,
+    Advice.REMOVE_OLD,
+    Advice.REPLACE_OLD,
+    Advice.FORGET_DEPARTED,
+    Advice.REPLACE_DEPARTED,
 }
 
 

@@ -275,7 +275,8 @@ class Move(Site):
         """Run the last command of each hint until no old member is left. Return their verbs."""
         verbs = []
         while hint := self.read_hint(login=login):
-            command = hint[hint.rindex("imagegen member") :].replace("SPEC", "cluster.yaml")
+            command, _, _evidence = hint[hint.rindex("imagegen member") :].partition(" (")
+            command = command.replace("SPEC", "cluster.yaml")
             self.change(f"{command} {login}")
             verbs.append(command.split()[2])
         return verbs

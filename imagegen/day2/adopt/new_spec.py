@@ -25,8 +25,8 @@ _TEXT = """\
 # An etcd cluster that `imagegen adopt` has taken over. Next steps: `imagegen docs adopt`.
 cluster: {cluster}
 
-# `imagegen member replace` gives one of these members a new machine at the same address. To move
-# to other addresses, list the new machines instead: the store remembers the old members.
+# Keep these members for new machines at the same addresses. To move to other
+# addresses, list the new machines instead: the store remembers the old members.
 members:
 {members}
 

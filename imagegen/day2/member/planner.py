@@ -16,7 +16,7 @@ from imagegen.base.problems import ImagegenError, Problem, raise_errors
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.member import safety
-from imagegen.etcd.destructive_advice import Evidence, suggest_move
+from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, suggest_move
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.messages import ListedMember
@@ -153,11 +153,12 @@ def _find_successor(
             "For a machine with another address, see `imagegen docs adopt`",
         )
     if is_new:
+        words = {"name": member.name, "id": format_id(old.member_id)}
         raise ImagegenError(
             f"has the name or the address of the old member {old.name}, at {old.peer_url}",
             where=name,
             hint="Give the new member a name and an address of its own. Or replace the old one: "
-            f"imagegen member replace SPEC {member.name} --id {format_id(old.member_id)}",
+            + give_advice(Advice.REPLACE_OLD, {Evidence.ADOPTED}, **words),
         )
     subject = _make_planned_member(member.name, member.peer_url, cluster, record)
     return replace(subject, known_id=old.member_id, adopted_name=old.name)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from shlex import quote
 
 from imagegen.cluster.identity import MemberAdopted
+from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import describe_error
 from imagegen.live.errors import Cause, get_cause
@@ -49,9 +50,12 @@ def has_left(context: FindingContext, name: str) -> bool:
 
 
 def _report_departure(context: FindingContext, old: MemberAdopted) -> Finding:
-    hint = f"Record its removal: imagegen member remove SPEC {quote(old.name)}"
+    evidence = {Evidence.ADOPTED, Evidence.UNLISTED}
     if successor := context.known.cluster.find_successor(old):
-        hint = f"Replace it: imagegen member replace SPEC {successor.name}"
+        hint = f"Replace it: {give_advice(Advice.REPLACE_DEPARTED, evidence, name=successor.name)}"
+    else:
+        removal = give_advice(Advice.FORGET_DEPARTED, evidence, name=quote(old.name))
+        hint = f"Record its removal: {removal}"
     return warning("old-members", old.name, "is no longer in the cluster", hint)
 
 
@@ -93,18 +97,16 @@ def _suggest_next_step(context: FindingContext, remaining: list[MemberAdopted]) 
     if len(view.voters) > adopted_count:
         # Keep the members that the spec replaces at their addresses, and the leader.
         old = min(remaining, key=lambda old: (old in successors, old.member_id == view.leader))
-        return (
-            f"A new member has joined. Give all clients the new endpoints, then remove an old "
-            f"member: imagegen member remove SPEC {quote(old.name)}"
-        )
+        evidence = {Evidence.ADOPTED, Evidence.SUCCEEDED}
+        removal = give_advice(Advice.REMOVE_OLD, evidence, name=quote(old.name))
+        return f"Give all clients the new endpoints, then remove an old member: {removal}"
     add = "list it in the spec under a new name, and run `imagegen member add SPEC NAME`"
     if not successors or len(view.voters) == 1:
         return f"To move to a new machine, {add}. See `imagegen docs adopt`."
     old = min(successors, key=lambda old: old.member_id == view.leader)
-    return (
-        f"For a new machine at another address, {add}. For one at the same address: imagegen "
-        f"member replace SPEC {successors[old].name} --id {format_id(old.member_id)} --wait 15m"
-    )
+    words = {"name": successors[old].name, "id": format_id(old.member_id)}
+    replacement = give_advice(Advice.REPLACE_OLD, {Evidence.ADOPTED}, **words)
+    return f"For a new machine at another address, {add}. At the same address: {replacement}"
 
 
 def _check_shared_ca(context: FindingContext) -> Iterator[Finding]:

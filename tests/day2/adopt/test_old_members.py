@@ -88,7 +88,7 @@ def test_a_member_leaves_only_after_another_has_joined(site):
     assert "member add SPEC new" in get_hint(site)
     assert "remove" not in get_hint(site)
     site.add("new")
-    name = get_hint(site).rpartition("member remove SPEC ")[2]
+    name = get_hint(site).rpartition("member remove SPEC ")[2].partition(" (")[0]
     remove_member(site.loaded, site.options, name, who=site.who)
     assert len(site.record.adopted_members) == 2
     assert "remove" not in get_hint(site)
