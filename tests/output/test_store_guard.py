@@ -103,7 +103,7 @@ def test_a_store_is_made_by_a_build_of_the_whole_cluster(folder):
     assert "--pki" in stderr
     run = Run(*BUILD, cwd=folder)
     assert run.status == 0
-    assert run.err.startswith("note: pki/small: ")
+    assert run.err.startswith("note: created pki/small, ")
     again = Run(*BUILD, "--member", "small-1", "--existing-store", cwd=folder)
     assert again.status == 0
     assert "note: pki/small: " not in again.err

@@ -236,8 +236,7 @@ def test_machines_stay_after_a_restore_with_the_command_of_the_page(folder, terr
 
 
 def test_a_member_that_is_built_for_another_target_is_reported(folder):
-    with (folder / "cluster.yaml").open("a") as spec:
-        spec.write("targets: [nocloud-iso]\n")
+    edit(folder / "cluster.yaml", "targets: [terraform]", "targets: [nocloud-iso]")
     err = build(folder, "--member", "demo-1").err
     assert not (folder / "out/demo/terraform/demo-1.tf.json").exists()
     assert "leaves the module without demo-1. " in err
