@@ -372,7 +372,8 @@ class Simulated:
         return len(stable)
 
     def add(self, server: Server, peer_urls: tuple[str, ...]) -> ListedMember:
-        required = count_voters_needed_to_add(Version.parse(server.version), len(self.state.voters))
+        version = Version.parse(server.version or self.version)
+        required = count_voters_needed_to_add(version, len(self.state.voters))
         if self.strict and self.count_stable_voters(server) < required:
             raise _RefusalError(UNAVAILABLE, "etcdserver: unhealthy cluster")
         # etcd checks the rest only after adding an entry to the log.

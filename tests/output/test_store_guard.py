@@ -106,7 +106,7 @@ def test_a_store_is_made_by_a_build_of_the_whole_cluster(folder):
     assert run.err.startswith("note: created pki/small, ")
     again = Run(*BUILD, "--member", "small-1", "--existing-store", cwd=folder)
     assert again.status == 0
-    assert "note: pki/small: " not in again.err
+    assert "created pki/small" not in again.err
 
 
 def test_commands_that_only_read_create_no_store(folder):
