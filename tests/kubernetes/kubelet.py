@@ -1,4 +1,4 @@
-"""Stand in for the kubelet: run kubeadm's static pods as processes, and register the node.
+"""Replace the kubelet: run kubeadm's static pods as processes, and register the node.
 
 A pod starts again when it ends or when its manifest changes. Its log is /var/log/NAME.log.
 """

@@ -361,7 +361,7 @@ class Lab:
 
         The bridges are on the operator's machine, which is connected to all networks.
         """
-        for card, address in enumerate(addresses):
+        for nic, address in enumerate(addresses):
             length = PREFIX_LENGTHS[ip_address(address).version]
             network = ip_network(f"{address}/{length}", strict=False)
             if network not in self._bridges:
@@ -371,16 +371,16 @@ class Lab:
                     f"address add {network[1]}/{length} dev {bridge} nodad",
                     f"link set {bridge} up",
                 )
-            port = f"port{label}-{card}"
+            port = f"port{label}-{nic}"
             self.operator.ip(
-                f"link add name {port} type veth peer name eth{card} netns {machine.pid}",
+                f"link add name {port} type veth peer name eth{nic} netns {machine.pid}",
                 f"link set {port} master {self._bridges[network]} up",
             )
             # Without duplicate address detection (nodad), because etcd cannot bind to a tentative
             # address.
             machine.ip(
-                f"address add {address}/{length} dev eth{card} nodad",
-                f"link set eth{card} up",
+                f"address add {address}/{length} dev eth{nic} nodad",
+                f"link set eth{nic} up",
             )
 
     @property
