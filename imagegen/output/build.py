@@ -27,12 +27,15 @@ from imagegen.output.artifacts import (
 from imagegen.output.client_files import check_served_software
 from imagegen.output.load import LoadedSpec, check_exposed_keys, collect_notes
 from imagegen.output.manifest import read_manifest
-from imagegen.output.new_store import report_new_store
 from imagegen.output.options import Options
 from imagegen.output.packaging import assemble_output, package_members
 from imagegen.output.prepare import PreparedCluster, prepare_with_store
 from imagegen.output.previous_options import add_previous_targets
-from imagegen.output.store_guard import check_store_matches, check_store_may_be_created
+from imagegen.output.store_guard import (
+    check_store_matches,
+    check_store_may_be_created,
+    report_new_store,
+)
 from imagegen.store.identity import build_record
 from imagegen.store.member_programs import check_member_programs
 from imagegen.store.record import ClusterRecord

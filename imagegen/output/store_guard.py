@@ -6,13 +6,17 @@ stops if its store does not match the existing output. It creates a store only i
 whole cluster and nothing was built before.
 
 The evidence is each member's instance-id, which is derived from the store ID. The manifest also
-records that ID (except in 0.1.0), to help users find the store.
+records that ID (except in 0.1.0), to help users find the store. Weaker signs of another store
+only cause a warning, because only the user can tell whether this is the first build.
 """
 
 from __future__ import annotations
 
+import os
 import re
-from collections.abc import Mapping
+import shutil
+import subprocess
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
@@ -21,11 +25,12 @@ from shlex import quote
 from typing import Any
 
 from imagegen.base.ownership import explain_access_errors
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, Problem, create_note, create_warning
 from imagegen.cluster.identity import is_instance_id_of
 from imagegen.documents.output_names import CLIENT, MANIFEST, MEMBERS
 from imagegen.output.load import LoadedSpec
 from imagegen.output.options import Options
+from imagegen.store.generation import RECORD
 from imagegen.store.record import ClusterRecord
 from imagegen.store.renamed import check_not_renamed
 from imagegen.store.store import Store
@@ -34,6 +39,13 @@ from imagegen.store.store import Store
 FIND_STORE_HINT = (
     "pass the directory that contains its store: --pki DIR, or restore a backup: imagegen store "
     "restore FILE. For a different cluster with the same name, choose another --output"
+)
+
+#: The comment in a spec that `imagegen adopt` has written.
+_ADOPTED = re.compile(rb"^#.*\bimagegen adopt\b", re.MULTILINE)
+_FIND_STORE = (
+    "stop and use its store: pass --pki DIR, or remove the new store and run "
+    "`imagegen store restore FILE`"
 )
 
 
@@ -114,3 +126,46 @@ def _read_instance_ids(manifest: Mapping[str, Any] | None, directory: Path) -> d
         if match := re.search(r"^instance-id: *[\"']?([^\"'\s]+)", text, re.MULTILINE):
             instance_ids[path.parent.name] = match[1]
     return instance_ids
+
+
+def report_new_store(loaded: LoadedSpec, store: Store, options: Options) -> list[Problem]:
+    """Return a note or a warning if the build will create the store. Call this before it does."""
+    if not store.is_empty:
+        return []
+    verb = "would create" if options.dry_run else "created"
+    sign = None if options.new_cluster else next(_find_earlier_builds(loaded, options), None)
+    if sign:
+        message = f"{verb} a new store, but {sign}"
+        hint = (
+            f"If {store.cluster} is running, it will reject the new seeds and certificates. In "
+            f"that case, {_FIND_STORE}"
+        )
+        return [create_warning(str(store.path), message, hint)]
+    message = f"{verb} {store.path}, which holds this cluster's keys"
+    hint = "to make a missing store an error, as in CI, pass --existing-store"
+    return [create_note("", message, hint, summary=message)]
+
+
+def _find_earlier_builds(loaded: LoadedSpec, options: Options) -> Iterator[str]:
+    """Yield signs that the cluster was built or adopted before, the strongest first."""
+    spec, cluster = loaded.path, loaded.spec.cluster
+    with suppress(OSError):  # a file or directory that cannot be read is not a sign
+        if spec.is_file() and _ADOPTED.search(spec.read_bytes()):
+            yield f"`imagegen adopt` wrote {spec} for a running cluster"
+        for directory in dict.fromkeys((spec.parent, options.pki.parent, options.output.parent)):
+            for record in directory.glob(f"*/{cluster}/{RECORD}"):
+                yield f"{record.parent} is also a store of {cluster}"
+            for manifest in directory.glob(f"*/{cluster}/{MANIFEST}"):
+                yield f"{manifest.parent} has the output of an earlier build"
+        is_beside_store = os.path.realpath(spec.parent) == os.path.realpath(options.pki.parent)
+        if is_beside_store and _is_in_git(spec):
+            yield f"{spec} is committed in git, and may have been built in another checkout"
+
+
+def _is_in_git(spec: Path) -> bool:
+    """Tell whether the current commit of a git work tree contains the spec."""
+    git = shutil.which("git")
+    if not git or not any((folder / ".git").exists() for folder in spec.absolute().parents):
+        return False
+    command = (git, "cat-file", "-e", f"HEAD:./{spec.name}")
+    return not subprocess.run(command, cwd=spec.parent, capture_output=True, check=False).returncode  # noqa: S603

@@ -15,8 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.cli.terminal import colour_text
-from imagegen.cli.wrapping import wrap_text
+from imagegen.cli.terminal import colour_text, wrap_text
 from tests.helpers.command import Run, spec_of
 
 IMAGEGEN = ("-m", "imagegen")

@@ -24,9 +24,8 @@ from imagegen.inspection.seed.limited_yaml import (
     get_items,
     parse_untrusted_yaml,
 )
-from imagegen.inspection.seed.merging import MERGE_KEYS, merge_config_parts
+from imagegen.inspection.seed.merging import MERGE_KEYS, find_replaced_keys, merge_config_parts
 from imagegen.inspection.seed.mime_parts import UserDataPart, detect_content_type, split_parts
-from imagegen.inspection.seed.replaced_keys import find_replaced_keys
 from imagegen.inspection.seed.report import UserDataSummary, WrittenFile
 from imagegen.inspection.seed.write_files import PRIVATE_KEY, inspect_write_files
 from imagegen.media.encodings import DECODED_LIMIT, GZIP
