@@ -10,9 +10,9 @@ import typer
 from imagegen.base.problems import create_warning
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
-from imagegen.cli.inputs import parse_now, read_passphrase, read_password
+from imagegen.cli.inputs import PKI, parse_now, read_passphrase, read_password
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
-from imagegen.cli.parameters import PKI, format_command
+from imagegen.cli.parameters import format_command
 
 if TYPE_CHECKING:
     from imagegen.day2.adopt.adoption import Adoption, AdoptionRequest

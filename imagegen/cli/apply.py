@@ -5,9 +5,9 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
-from imagegen.cli.inputs import check_ssh_options, load_spec_and_options
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.parameters import OUT, PKI, format_rebuild
+from imagegen.cli.parameters import format_rebuild
 from imagegen.documents.output_names import SCRIPT
 
 

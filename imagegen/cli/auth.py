@@ -7,9 +7,9 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
-from imagegen.cli.inputs import choose_caller, load_spec_and_options
+from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
-from imagegen.cli.parameters import OUT, PKI, format_command
+from imagegen.cli.parameters import format_command
 
 if TYPE_CHECKING:
     from imagegen.day2.authentication import AccessPlan

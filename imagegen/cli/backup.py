@@ -9,9 +9,9 @@ import typer
 
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
-from imagegen.cli.inputs import load_spec_and_options
+from imagegen.cli.inputs import PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_table
-from imagegen.cli.parameters import PKI, format_command
+from imagegen.cli.parameters import format_command
 from imagegen.documents.guest import BACKUP_PROGRAM
 
 COLUMNS = ("ID", "CREATED (UTC)", "CLUSTER ID", "MEMBER", "REVISION", "SIZE", "RESTORED AS A TEST")

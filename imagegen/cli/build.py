@@ -17,9 +17,8 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem, create_warning, raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.build_report import print_build_report, select_content_changes
-from imagegen.cli.inputs import parse_now, read_passphrase
+from imagegen.cli.inputs import OUT, PKI, parse_now, read_passphrase
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.parameters import OUT, PKI
 from imagegen.cli.progress import show_progress
 from imagegen.documents.output_names import Software
 from imagegen.media.encodings import Encoding

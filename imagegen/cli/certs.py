@@ -11,9 +11,9 @@ import typer
 
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.cli import parameters
-from imagegen.cli.inputs import check_ssh_options, load_spec_and_options, parse_now
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options, parse_now
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
-from imagegen.cli.parameters import OUT, PKI, format_command, format_rebuild
+from imagegen.cli.parameters import format_command, format_rebuild
 from imagegen.documents.output_names import CLIENT, RENEW, SCRIPT
 
 if TYPE_CHECKING:

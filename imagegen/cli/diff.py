@@ -10,9 +10,8 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.build_report import format_changed_files
-from imagegen.cli.inputs import load_spec_and_options
+from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
-from imagegen.cli.parameters import OUT, PKI
 from imagegen.documents.output_names import MANIFEST
 
 if TYPE_CHECKING:
@@ -43,14 +42,9 @@ def diff(
     from imagegen.output.comparison import compare_cluster
 
     loaded, options = load_spec_and_options(
-        spec,
-        now,
-        ca_passphrase_file,
-        pki=pki,
-        output=output,
-        templates=templates,
-        for_running_cluster=True,
+        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates
     )
+    options = replace(options, for_running_cluster=True)
     if output.name == loaded.spec.cluster and (output / MANIFEST).exists():
         output = output.parent
         options = replace(options, output=output)

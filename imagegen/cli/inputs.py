@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import typer
 
@@ -20,7 +20,11 @@ if TYPE_CHECKING:
     from imagegen.output.load import LoadedSpec
     from imagegen.output.options import Options
     from imagegen.specification.model import Spec
+    from imagegen.specification.secrets import Secrets
 
+#: The defaults of --pki and --output.
+PKI = Path("pki")
+OUT = Path("out")
 #: The default lifetime of a CA.
 CA_LIFETIME = timedelta(days=3650)
 
@@ -48,9 +52,20 @@ def parse_now(text: str | None) -> datetime:
 
 
 def load_spec_and_options(
-    spec: Path, now: str | None, ca_passphrase_file: Path | None = None, **settings: Any
+    spec: Path,
+    now: str | None,
+    ca_passphrase_file: Path | None = None,
+    *,
+    output: Path = OUT,
+    pki: Path = PKI,
+    templates: Path | None = None,
+    members: tuple[str, ...] = (),
+    targets: tuple[str, ...] | None = None,
+    secrets: "Secrets | None" = None,
+    reissue: bool = False,
+    dry_run: bool = False,
 ) -> "tuple[LoadedSpec, Options]":
-    """Read a spec, and return it with the options of this run; ``settings`` are more options.
+    """Read a spec, and return it with the options of this run.
 
     Warnings that are errors for new seeds are printed here, because not every command prints the
     warnings about its spec.
@@ -58,8 +73,18 @@ def load_spec_and_options(
     from imagegen.output.load import load_specs
     from imagegen.output.options import Options
 
-    passphrase = read_passphrase(ca_passphrase_file)
-    options = Options(now=parse_now(now), passphrase=passphrase, **settings)
+    options = Options(
+        passphrase=read_passphrase(ca_passphrase_file),
+        now=parse_now(now),
+        output=output,
+        pki=pki,
+        templates=templates,
+        members=members,
+        targets=targets,
+        secrets=secrets,
+        reissue=reissue,
+        dry_run=dry_run,
+    )
     [loaded] = load_specs([spec], options)
     _warn_of_seed_errors(loaded.problems)
     unprinted = tuple(problem for problem in loaded.problems if not problem.blocks_seeds)

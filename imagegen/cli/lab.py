@@ -19,9 +19,8 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
-from imagegen.cli.inputs import load_spec_and_options, parse_duration
+from imagegen.cli.inputs import PKI, load_spec_and_options, parse_duration
 from imagegen.cli.output import print_message
-from imagegen.cli.parameters import PKI
 from imagegen.cli.progress import show_steps, show_waiting
 
 if TYPE_CHECKING:

@@ -10,9 +10,8 @@ import typer
 
 from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.cli import parameters
-from imagegen.cli.inputs import choose_caller, load_spec_and_options, parse_duration
+from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, parse_duration
 from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_problems
-from imagegen.cli.parameters import OUT, PKI
 
 if TYPE_CHECKING:
     from imagegen.day2.member.change import JoinResult

@@ -11,7 +11,8 @@ from pathlib import Path, PurePosixPath
 from shlex import quote
 
 from imagegen.cli.build_report import select_content_changes
-from imagegen.cli.parameters import OUT, format_command
+from imagegen.cli.inputs import OUT
+from imagegen.cli.parameters import format_command
 from imagegen.documents import guest
 from imagegen.documents.output_names import (
     BUNDLE_DISC,

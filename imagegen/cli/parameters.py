@@ -14,15 +14,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from imagegen.base.problems import ImagegenError
-from imagegen.cli.inputs import read_spec
+from imagegen.cli.inputs import OUT, PKI, read_spec
 from imagegen.specification.secrets import Secrets
 
 if TYPE_CHECKING:
     from imagegen.output.options import Options
     from imagegen.specification import model
-
-PKI = Path("pki")
-OUT = Path("out")
 
 
 def format_command(*words: object, pki: Path = PKI) -> str:

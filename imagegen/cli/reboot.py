@@ -8,9 +8,8 @@ import typer
 
 from imagegen.base.problems import raise_errors
 from imagegen.cli import parameters
-from imagegen.cli.inputs import check_ssh_options, choose_caller, load_spec_and_options
+from imagegen.cli.inputs import PKI, check_ssh_options, choose_caller, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.parameters import PKI
 
 
 def reboot(

@@ -6,8 +6,7 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
-from imagegen.cli.inputs import choose_caller, read_spec
-from imagegen.cli.parameters import PKI
+from imagegen.cli.inputs import PKI, choose_caller, read_spec
 
 
 def reclaim(

@@ -8,9 +8,8 @@ import typer
 
 from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.cli import parameters
-from imagegen.cli.inputs import load_spec_and_options
+from imagegen.cli.inputs import PKI, load_spec_and_options
 from imagegen.cli.output import print_notes, print_problems
-from imagegen.cli.parameters import PKI
 from imagegen.media.encodings import Encoding, encode_document
 
 #: Matches a private key, even if the whole text is on one line.

@@ -10,9 +10,9 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
-from imagegen.cli.inputs import check_ssh_options, load_spec_and_options
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.parameters import OUT, PKI, format_command, format_rebuild
+from imagegen.cli.parameters import format_command, format_rebuild
 from imagegen.documents.output_names import CLIENT, SCRIPT, Software
 
 if TYPE_CHECKING:

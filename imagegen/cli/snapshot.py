@@ -11,9 +11,8 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
-from imagegen.cli.inputs import choose_caller, load_spec_and_options, read_spec
+from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, read_spec
 from imagegen.cli.output import print_message
-from imagegen.cli.parameters import OUT, PKI
 
 SnapshotFile = Annotated[Path, typer.Argument(metavar="FILE", help="File to write.")]
 

@@ -11,9 +11,9 @@ import typer
 from imagegen.base.problems import ImagegenError
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
-from imagegen.cli.inputs import load_spec_and_options
+from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.parameters import OUT, PKI, format_command
+from imagegen.cli.parameters import format_command
 from imagegen.documents.output_names import SCRIPT
 
 if TYPE_CHECKING:

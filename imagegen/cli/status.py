@@ -16,9 +16,8 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
-from imagegen.cli.inputs import choose_caller, parse_duration, read_spec
+from imagegen.cli.inputs import OUT, PKI, choose_caller, parse_duration, read_spec
 from imagegen.cli.output import format_table, print_message, print_problems
-from imagegen.cli.parameters import OUT, PKI
 from imagegen.cli.progress import show_waiting
 
 if TYPE_CHECKING:

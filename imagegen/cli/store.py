@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from imagegen.cli import parameters
-from imagegen.cli.inputs import parse_now, read_passphrase, read_spec
+from imagegen.cli.inputs import PKI, parse_now, read_passphrase, read_spec
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
-from imagegen.cli.parameters import PKI, format_command
+from imagegen.cli.parameters import format_command
 
 if TYPE_CHECKING:
     from imagegen.store.history import Generation
