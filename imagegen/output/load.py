@@ -34,10 +34,8 @@ from imagegen.documents.path_conflicts import (
 from imagegen.etcd.advisories import check_release
 from imagegen.etcd.variable_combinations import check_settings
 from imagegen.media.encodings import get_file_text
-from imagegen.output.backup_secrets import read_backup_secrets
 from imagegen.output.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.pinned_files import check_bundle
-from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import ImportedPki
 from imagegen.specification.first_boot import GUARDED_HINT, PLAIN_LIMITS
 from imagegen.specification.model import Spec
@@ -146,8 +144,8 @@ def load_spec(
     ``data`` is as for :func:`read_spec_text`.
     """
     spec, reader = read_spec(read_spec_text(path, data), source=str(path))
-    imported, problems = read_imports(spec, path.parent, now=now, passphrase=passphrase)
-    backup_secrets, backup_problems = read_backup_secrets(spec, path.parent)
+    imported, problems = _read_imports(spec, path.parent, now, passphrase)
+    backup_secrets, backup_problems = _read_backup_secrets(spec, path.parent)
     # These checks do not depend on the cluster's identity, so they use a placeholder.
     identity = Identity(store_id="", token=spec.token or "token", created=datetime.min)
     cluster = Cluster(spec=spec, identity=identity)
@@ -171,6 +169,24 @@ def load_spec(
         problems=tuple(reader.problems),
         seed_errors=judge_for_seeds(problem for problem in reader.problems if problem.blocks_seeds),
     )
+
+
+def _read_imports(
+    spec: Spec, folder: Path, now: datetime, passphrase: bytes | None
+) -> tuple[ImportedPki | None, Sequence[Problem]]:
+    if spec.pki.imports is None:
+        return None, ()
+    from imagegen.pki.imported_certificates import read_imports
+
+    return read_imports(spec, folder, now=now, passphrase=passphrase)
+
+
+def _read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], Sequence[Problem]]:
+    if spec.backup is None:
+        return {}, ()
+    from imagegen.output.backup_secrets import read_backup_secrets
+
+    return read_backup_secrets(spec, folder)
 
 
 def _check_targets(spec: Spec) -> Iterator[Problem]:

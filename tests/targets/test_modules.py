@@ -1,4 +1,4 @@
-"""The table of modules is complete, and a build imports only the target that it uses."""
+"""The table of modules is complete, and a build imports only what it uses."""
 
 import pkgutil
 import subprocess
@@ -19,12 +19,17 @@ def test_the_table_has_every_target():
     assert defined == {name: set(listed) for name, listed in MODULES.items()}
 
 
-def test_a_build_imports_only_its_target(tmp_path):
+def test_a_build_imports_only_its_target_and_features(tmp_path):
     script = (
         "import atexit, sys; from imagegen.cli.entry import main; "
         "atexit.register(lambda: print(*sys.modules)); main()"
     )
     command = (sys.executable, "-c", script, "build", EXAMPLES / "smallest.yaml")
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
-    imported = {word for word in done.stdout.split() if word.startswith("imagegen.targets.")}
-    assert imported == {"imagegen.targets.target", "imagegen.targets.nocloud"}
+    imported = {word.removeprefix("imagegen.") for word in done.stdout.split()}
+    assert {name for name in imported if name.startswith("targets.")} == {
+        "targets.target",
+        "targets.nocloud",
+    }
+    features = {"pki.imported_certificates", "output.backup_secrets", "output.terraform_module"}
+    assert not imported & {*features, "day2", "inspection", "lab", "live"}
