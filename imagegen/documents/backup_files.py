@@ -53,7 +53,7 @@ def compose_sftp_command(backup: BackupSpec, key: str) -> str:
 def render_secret(path: str, sources: Sources) -> str | None:
     """Return a secret file for backups, if the spec has it."""
     if path == guest.BACKUP_KEY:
-        client = _get_plan(sources).client
+        client = _get_backup(sources).client
         return sources.pki.client_credentials[client].key_pem if client else None
     secrets = sources.cluster.backup_secrets
     return {SECRETS[setting]: text for setting, text in secrets.items()}.get(path)
@@ -61,13 +61,13 @@ def render_secret(path: str, sources: Sources) -> str | None:
 
 def render_certificate(sources: Sources) -> str | None:
     """Return the certificate of the client that makes backups, if the spec names one."""
-    client = _get_plan(sources).client
+    client = _get_backup(sources).client
     return sources.pki.client_credentials[client].certificate_pem if client else None
 
 
 def render_config(sources: Sources) -> str:
     """Return the configuration of the backup program."""
-    cluster, member, backup = sources.cluster, sources.member, _get_plan(sources)
+    cluster, member, backup = sources.cluster, sources.member, _get_backup(sources)
     keep = {setting.name: getattr(backup.keep, setting.name) for setting in fields(backup.keep)}
     is_local, is_first = bool(_get_directory(backup)), member.name == cluster.members[0].name
     config = {
@@ -99,7 +99,7 @@ def render_timer(sources: Sources) -> str:
 
 
 def _render_unit(sources: Sources, template: str, required: Mapping[str, str]) -> str:
-    cluster, member, backup = sources.cluster, sources.member, _get_plan(sources)
+    cluster, member, backup = sources.cluster, sources.member, _get_backup(sources)
     paths = cluster.credential_paths
     credentials = {
         "password": guest.BACKUP_PASSWORD,
@@ -123,7 +123,7 @@ def _render_unit(sources: Sources, template: str, required: Mapping[str, str]) -
     )
 
 
-def _get_plan(sources: Sources) -> BackupSpec:
+def _get_backup(sources: Sources) -> BackupSpec:
     backup = sources.cluster.spec.backup
     assert backup  # tells mypy that these files are rendered only if the spec has backups
     return backup

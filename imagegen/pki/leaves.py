@@ -10,13 +10,15 @@ from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
 
 def plan_member_leaves(cluster: Cluster, member: Member) -> tuple[Leaf, ...]:
     """Return a member's server leaf and peer leaf, or one leaf for both roles."""
-    plan = member.plan
-    explicit = {*plan.dns_names, *plan.extra_addresses}
+    entry = member.plan
+    explicit = {*entry.dns_names, *entry.extra_addresses}
     server_sans = (*member.server_names, *member.server_addresses)
     peer_sans = (*member.peer_names, *member.peer_addresses)
     server_required = frozenset({member.client_address, *explicit})
     # etcd compares a peer's certificate with the address that the peer connects from.
-    peer_required = frozenset({member.peer_address, *member.own_addresses, plan.address, *explicit})
+    peer_required = frozenset(
+        {member.peer_address, *member.own_addresses, entry.address, *explicit}
+    )
     leaf = partial(Leaf, owner=member.name, days=cluster.spec.pki.leaf_days)
     if cluster.one_credential:
         # Members share a common name that no client has. If there is only one CA, only this name

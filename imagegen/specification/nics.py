@@ -23,7 +23,7 @@ SEVERAL_NETWORKS_HINT = "to use several networks on one NIC, write the member's 
 
 
 def list_nics(network: NetworkSpec | None, member: MemberSpec) -> list[Nic]:
-    """Return the member's NICs. The first one has the settings of the network plan."""
+    """Return the member's NICs. The first one has the settings of the section `network`."""
     addresses: tuple[Interface, ...] = ()
     # A longer prefix is either reported as an error, or unused because the member has a
     # network_config.

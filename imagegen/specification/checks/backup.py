@@ -11,23 +11,23 @@ from imagegen.specification.model import BackupSpec, Install
 
 def check_backup(draft: Draft) -> Iterator[SettingProblem]:
     """Check that the members can connect to etcd and to the repository, and get restic."""
-    plan, install = draft.get(BackupSpec, "backup"), draft.get(Install, "install")
-    if plan is None:
+    backup, install = draft.get(BackupSpec, "backup"), draft.get(Install, "install")
+    if backup is None:
         return
     if draft.get(str, "distribution") == "ubuntu-22.04":
-        message = "needs Python 3.11 on the members, and ubuntu-22.04 has 3.10"
+        message = "needs restic 0.14 or newer on the members, and ubuntu-22.04 has an older one"
         yield SettingProblem(("backup",), message, "use ubuntu-24.04 or newer")
-    if re.search(r"://[^/@]*:[^/@]*@", plan.repository):
+    if re.search(r"://[^/@]*:[^/@]*@", backup.repository):
         # This password would be in user-data even if `secrets` is split or external.
         hint = "remove it here, and set RESTIC_REPOSITORY with the password in `environment_file`"
         yield SettingProblem(("backup", "repository"), "contains a password", hint)
     clients = [name for _, name in draft.iterate(str, "clients", int, "name")]
-    if plan.client and plan.client not in clients:
-        hint = f"add it: `clients: [{{name: {plan.client}}}]`"
-        yield SettingProblem(("backup", "client"), f"{plan.client} is not in `clients`", hint)
+    if backup.client and backup.client not in clients:
+        hint = f"add it: `clients: [{{name: {backup.client}}}]`"
+        yield SettingProblem(("backup", "client"), f"{backup.client} is not in `clients`", hint)
     for key in ("ssh_key_file", "ssh_host_key"):
-        if plan.repository.startswith("sftp:") != bool(getattr(plan, key)):
-            message = "is required for" if not getattr(plan, key) else "has no effect without"
+        if backup.repository.startswith("sftp:") != bool(getattr(backup, key)):
+            message = "is required for" if not getattr(backup, key) else "has no effect without"
             yield SettingProblem(("backup",), f"{key} {message} an SFTP repository")
     files = [file.name for file in install.bundled_files] if install else []
     if files and not any(name.startswith("restic_") for name in files):

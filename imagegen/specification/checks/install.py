@@ -54,17 +54,17 @@ def check_install_mode(draft: Draft) -> Iterator[SettingProblem]:
             is_mode = name in ("release", "bundle")
             remedy = f"write `mode: {name}`, or remove this setting" if is_mode else hint
             yield SettingProblem(("install", name), f"has no effect in mode {mode}", remedy)
-    plan = draft.get(Install, "install")
-    if plan is None:
+    install = draft.get(Install, "install")
+    if install is None:
         return
-    if plan.mode in ("release", "bundle") and not getattr(plan, plan.mode):
+    if install.mode in ("release", "bundle") and not getattr(install, install.mode):
         yield SettingProblem(
             ("install",),
-            f"mode {plan.mode} requires `{plan.mode}`",
+            f"mode {install.mode} requires `{install.mode}`",
             "download an archive or packages, check that they are genuine, run "
             "`imagegen pin FILE...`, and add the lines that it prints",
         )
-    yield from _check_bundle(plan.bundled_files)
+    yield from _check_bundle(install.bundled_files)
 
 
 def check_plain_settings(draft: Draft) -> Iterator[SettingProblem]:
@@ -84,12 +84,13 @@ def check_versions_agree(draft: Draft) -> Iterator[SettingProblem]:
 
     If only the distribution determines it, they are warnings: the image may contain another etcd.
     """
-    plan, distribution = draft.get(Install, "install"), draft.get(str, "distribution") or ""
-    if plan is None:
+    install, distribution = draft.get(Install, "install"), draft.get(str, "distribution") or ""
+    if install is None:
         return
-    is_shipped = plan.mode == "package" and not (plan.apt and (plan.apt.mirror or plan.apt.sources))
+    has_own_sources = install.apt and (install.apt.mirror or install.apt.sources)
+    is_shipped = install.mode == "package" and not has_own_sources
     shipped = DISTRIBUTIONS.get(distribution, "") if is_shipped else ""
-    pinned = plan.release_version or plan.pinned_etcd_version
+    pinned = install.release_version or install.pinned_etcd_version
     try:
         available = Version.parse(pinned or shipped)
     except ValueError:
@@ -111,23 +112,23 @@ def check_versions_agree(draft: Draft) -> Iterator[SettingProblem]:
     is_same = version in (available, available._replace(patch=0))
     if version and not is_same and (pinned or version.branch != available.branch):
         yield SettingProblem(("etcd", "version"), f"{source}, not {version}", hint, severity)
-    if plan.minimum_version and available < plan.minimum_version:
+    if install.minimum_version and available < install.minimum_version:
         message = f"{source}; first boot would stop"
         yield SettingProblem(("install", "minimum_version"), message, hint, severity)
 
 
 def check_package_names(draft: Draft) -> Iterator[SettingProblem]:
     """Check that etcd is among the packages. Distributions have renamed the package etcd."""
-    plan = draft.get(Install, "install")
-    if plan is None:
+    install = draft.get(Install, "install")
+    if install is None:
         return
-    names = {package.partition("=")[0] for package in plan.apt_packages}
-    if plan.mode == "package" and names == {"etcd-client"}:
+    names = {package.partition("=")[0] for package in install.apt_packages}
+    if install.mode == "package" and names == {"etcd-client"}:
         message = "etcd-client does not contain the etcd server"
         yield create_warning(("install", "packages"), message, "add etcd-server")
     if draft.has_value("extra_user_data", "apt"):
         return
-    if plan.apt and (plan.apt.mirror or plan.apt.sources):
+    if install.apt and (install.apt.mirror or install.apt.sources):
         return  # the mirror or source may have the package
     for path, package in draft.iterate(str, "install", str, int):
         if package.partition("=")[0] == "etcd":
@@ -246,7 +247,7 @@ def _check_arm_support(
 
 def check_name_servers(draft: Draft) -> Iterator[SettingProblem]:
     """Check that members have a DNS server if first boot must resolve a name to install etcd."""
-    plan, install = draft.get(NetworkSpec, "network"), draft.get(Install, "install")
+    network, install = draft.get(NetworkSpec, "network"), draft.get(Install, "install")
     # An operator who configures apt or the resolver may not need a DNS server.
     extra = draft.get(object, "extra_user_data")
     if not install or draft.has_value("extra_user_data", "apt") or "resolv" in str(extra):
@@ -263,8 +264,8 @@ def check_name_servers(draft: Draft) -> Iterator[SettingProblem]:
             has_dns = may_have_name_servers(member.network_config)
         else:
             path, setting = ("network",), "`network.dns`"
-            nics = list_nics(plan, member)
-            has_dns = bool(plan and plan.dns) or any(nic.dhcp or nic.accept_ra for nic in nics)
+            is_automatic = any(nic.dhcp or nic.accept_ra for nic in list_nics(network, member))
+            has_dns = bool(network and network.dns) or is_automatic
         if not has_dns:
             yield create_warning(
                 path,
