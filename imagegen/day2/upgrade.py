@@ -145,33 +145,12 @@ def plan_upgrade(
         raise_errors(report.findings)
     # With packages, each member installs the newest version of its distribution.
     target = spec.etcd_release or max(running.values())
-    problems = list(list_errors(report))
-    downgrade = report.view.downgrade_target
-    if downgrade and target.minor > downgrade.minor:
-        problems.append(
-            Problem(
-                where=f"etcd {target}",
-                what=f"the cluster is being downgraded to {downgrade.branch}",
-                hint=f"Set the spec to a {downgrade.branch} release. To stop the downgrade "
-                f"instead, run `{report.format_etcdctl('downgrade cancel')}`",
-            )
-        )
+    problems = (*list_errors(report), *_check_downgrade(target, report))
     caller = who(expected.store_path)
-    deadline = caller.clock.now() + AGREEMENT_TIMEOUT
-    oldest = min(running.values())
-    # The members must agree on a minor before they can run the next one.
-    needed_minor = min(oldest.minor, target.minor - 1)
-    while True:
+    if problems:
         version = _fetch_version(expected.cluster, caller, running)
-        if problems or version.minor >= needed_minor:
-            break
-        if caller.clock.now() > deadline:
-            raise ImagegenError(
-                f"the cluster's version is still {version.branch}, although all members run "
-                f"{oldest} or newer",
-                hint="Check the members' logs, then run this command again",
-            )
-        caller.clock.sleep(1)
+    else:
+        version = _wait_for_version(expected.cluster, caller, running, target)
     path = plan_upgrade_path(target, running.values())
     missing = find_missing_steps((*via, target), running.values())
     identity = determine_identity(spec, expected.record, now=options.now)
@@ -195,6 +174,36 @@ def plan_upgrade(
         ),
         directory=directory or options.output / spec.cluster / UPGRADE,
     )
+
+
+def _check_downgrade(target: Version, report: StatusReport) -> Iterator[Problem]:
+    """Report a release that is newer than the target of a downgrade in progress."""
+    downgrade = report.view.downgrade_target
+    if downgrade and target.minor > downgrade.minor:
+        yield Problem(
+            where=f"etcd {target}",
+            what=f"the cluster is being downgraded to {downgrade.branch}",
+            hint=f"Set the spec to a {downgrade.branch} release. To stop the downgrade "
+            f"instead, run `{report.format_etcdctl('downgrade cancel')}`",
+        )
+
+
+def _wait_for_version(
+    cluster: Cluster, caller: Caller, running: Mapping[str, Version], target: Version
+) -> Version:
+    """Return the cluster's version once the members agree on a minor, as the next one requires."""
+    deadline = caller.clock.now() + AGREEMENT_TIMEOUT
+    oldest = min(running.values())
+    needed_minor = min(oldest.minor, target.minor - 1)
+    while (version := _fetch_version(cluster, caller, running)).minor < needed_minor:
+        if caller.clock.now() > deadline:
+            raise ImagegenError(
+                f"the cluster's version is still {version.branch}, although all members run "
+                f"{oldest} or newer",
+                hint="Check the members' logs, then run this command again",
+            )
+        caller.clock.sleep(1)
+    return version
 
 
 def upgrade(

@@ -7,6 +7,7 @@ cannot leave this package.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
@@ -21,7 +22,7 @@ from imagegen.documents.cloud_config import (
     normalize_extra_user_data,
 )
 from imagegen.documents.contents import Sources
-from imagegen.documents.member_files import render_member_files
+from imagegen.documents.member_files import RenderedFile, render_member_files
 from imagegen.documents.network_config import compose_network_config
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.path_conflicts import find_path_conflicts, list_user_data_paths
@@ -49,30 +50,43 @@ def render_node(
     """Render the documents of one member. ``secrets`` is a value of :class:`Secrets`."""
     check_plain_support(cluster.spec, f"secrets: {secrets}")
     sources = Sources(cluster=cluster, member=member, pki=pki, templates=templates, secrets=secrets)
-    rendered = render_member_files(sources)
-    if len({item.path for item in rendered}) < len(rendered):
+    files = render_member_files(sources)
+    if len({item.path for item in files}) < len(files):
         raise_errors(find_path_conflicts(list_user_data_paths(cluster)))
-    keys = [item for item in rendered if item.file.is_secret and not sources.embeds_keys]
-    in_seed = (item for item in rendered if item not in keys)
-    files = [item.to_write_files_entry(is_plain=cluster.spec.is_plain) for item in in_seed]
+    separate_keys = [item for item in files if item.file.is_secret and not sources.embeds_keys]
+    return NodeDocuments(
+        cluster=cluster,
+        member=member,
+        secrets=secrets,
+        keys={PurePosixPath(key.path).name: key.encoded for key in separate_keys},
+        user_data=_render_user_data(sources, [item for item in files if item not in separate_keys]),
+        meta_data=_render_meta_data(cluster, member, templates),
+        network_config=_render_network_config(cluster, member, templates),
+    )
+
+
+def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
+    """Render the cloud-config that writes ``files`` and starts etcd, with ``extra_user_data``."""
+    cluster, member = sources.cluster, sources.member
+    entries = [item.to_write_files_entry(is_plain=cluster.spec.is_plain) for item in files]
     extra = normalize_extra_user_data(cluster.spec)
     if cluster.spec.is_plain:
         if cluster.identity.restored and not cluster.joined(member):
             check_plain_support(cluster.spec, "--from-snapshot")
         template = "user-data-plain.yaml.j2"
-        config = compose_plain_config(cluster, member, files)
+        config = compose_plain_config(cluster, member, entries)
         extra.pop("packages", None)  # `config` already contains these packages
     else:
         template = "user-data.yaml.j2"
-        config = compose_cloud_config(cluster, member, files)
-    user_data = templates.render_checked(
+        config = compose_cloud_config(cluster, member, entries)
+    user_data = sources.templates.render_checked(
         template,
         load_trusted_yaml,
         merge_extra_user_data(config, extra),
         cluster=cluster,
         member=member,
         version=__version__,
-        secrets=secrets,
+        secrets=sources.secrets,
         steps=compose_steps(cluster.spec),
         keys_label=guest.get_keys_label(member.instance_id),
         config={"users": [], "ssh_authorized_keys": [], "bootcmd": []} | config,
@@ -84,19 +98,23 @@ def render_node(
             f"{template}: the first line must be #cloud-config",
             hint="without it, cloud-init ignores the whole document",
         )
-    context = {"cluster": cluster, "member": member}
+    return user_data
+
+
+def _render_meta_data(cluster: Cluster, member: Member, templates: Templates) -> str:
     meta = {"instance-id": member.instance_id, "local-hostname": member.name}
+    return templates.render_checked(
+        "meta-data.yaml.j2", load_trusted_yaml, meta, meta=meta, cluster=cluster, member=member
+    )
+
+
+def _render_network_config(cluster: Cluster, member: Member, templates: Templates) -> str:
     network = compose_network_config(cluster.spec, member.plan)
-    return NodeDocuments(
+    return templates.render_checked(
+        "network-config.yaml.j2",
+        load_trusted_yaml,
+        network or {},
+        network=network,
         cluster=cluster,
         member=member,
-        secrets=secrets,
-        keys={PurePosixPath(key.path).name: key.encoded for key in keys},
-        user_data=user_data,
-        meta_data=templates.render_checked(
-            "meta-data.yaml.j2", load_trusted_yaml, meta, meta=meta, **context
-        ),
-        network_config=templates.render_checked(
-            "network-config.yaml.j2", load_trusted_yaml, network or {}, network=network, **context
-        ),
     )

@@ -6,6 +6,7 @@ import hashlib
 import stat
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from dataclasses import field
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -16,6 +17,7 @@ from cryptography.x509 import Certificate
 from imagegen.base.files import has_modes
 from imagegen.base.parallel import map_parallel
 from imagegen.base.problems import ImagegenError, Problem, Severity, create_warning
+from imagegen.base.values import frozen
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
 from imagegen.documents.output_names import (
@@ -100,42 +102,75 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
     members: dict[str, MemberDocuments] = {}
     instance_ids: dict[str, str] = {}
     for entry in manifest["members"]:
-        name = entry["name"]
-        base = directory / MEMBERS / name
-        if name in members:
-            yield make_error(directory / MANIFEST, f"lists {name} twice", HINT)
-            continue
-        documents = {
-            document: (base / document).read_bytes()
-            for document in ("user-data", "meta-data", "network-config")
-            if (base / document).is_file()
-        }
-        if "user-data" not in documents:
-            continue  # _check_files reports the missing file
-        document_problems = inspect_documents(documents, source=str(base))
-        yield from document_problems
-        has_errors = any(problem.severity is Severity.ERROR for problem in document_problems)
-        key_image = _read_key_image(base)
-        keys = {path.name: path.read_bytes() for path in (base / KEYS).glob("*") if path.is_file()}
-        keys |= {file.name: file.content for file in (key_image.files if key_image else ())}
-        member = MemberDocuments.read(
-            str(base / "user-data"),
-            documents["user-data"],
-            {name: data.decode("utf-8", "replace") for name, data in keys.items()},
+        if entry["name"] in members:
+            yield make_error(directory / MANIFEST, f"lists {entry['name']} twice", HINT)
+        elif built := _read_member(directory / MEMBERS / entry["name"]):
+            members[entry["name"]] = built.member
+            yield from _check_member(built, entry, manifest, instance_ids, now)
+    yield from _check_unlisted_files(directory, manifest)
+    yield from _check_cluster_consistency(members)
+    yield from _check_shared_keys(members, directory)
+    if (directory / CLIENT).is_dir():
+        yield from _check_client_credentials(manifest, directory / CLIENT, members, now)
+
+
+@frozen
+class _BuiltMember:
+    """The files in a member's folder, ``base``."""
+
+    base: Path
+    documents: Mapping[str, bytes] = field(repr=False)
+    member: MemberDocuments = field(repr=False)
+    key_image: SeedVolume | None
+
+
+def _read_member(base: Path) -> _BuiltMember | None:
+    """Read a member's documents and keys. Return None if it has no user-data."""
+    documents = {
+        document: (base / document).read_bytes()
+        for document in ("user-data", "meta-data", "network-config")
+        if (base / document).is_file()
+    }
+    if "user-data" not in documents:
+        return None  # _check_files reports the missing file
+    key_image = _read_key_image(base)
+    keys = {path.name: path.read_bytes() for path in (base / KEYS).glob("*") if path.is_file()}
+    keys |= {file.name: file.content for file in (key_image.files if key_image else ())}
+    member = MemberDocuments.read(
+        str(base / "user-data"),
+        documents["user-data"],
+        {name: data.decode("utf-8", "replace") for name, data in keys.items()},
+    )
+    return _BuiltMember(base=base, documents=documents, member=member, key_image=key_image)
+
+
+def _check_member(
+    built: _BuiltMember,
+    entry: Mapping[str, Any],
+    manifest: Mapping[str, Any],
+    instance_ids: dict[str, str],
+    now: datetime,
+) -> Iterator[Problem]:
+    """Check a member's files, and compare them with each other and with its manifest entry."""
+    base, documents, member = built.base, built.documents, built.member
+    document_problems = inspect_documents(documents, source=str(base))
+    yield from document_problems
+    has_errors = any(problem.severity is Severity.ERROR for problem in document_problems)
+    if not member.config and not member.read_problems and not has_errors:
+        yield make_error(member.where, f"{guest.CONFIG} is not in write_files")
+    yield from member.find_problems(now)
+    yield from _check_entry(entry, manifest, member, base)
+    yield from _check_separate_keys(member, base, built.key_image)
+    if not has_errors:
+        yield from _check_meta_data(documents.get("meta-data", b""), member, instance_ids, base)
+        yield from _check_network(
+            documents.get("network-config", b""), entry.get("address"), member, base
         )
-        members[name] = member
-        if not member.config and not member.read_problems and not has_errors:
-            yield make_error(member.where, f"{guest.CONFIG} is not in write_files")
-        yield from member.find_problems(now)
-        yield from _check_entry(entry, manifest, member, base)
-        yield from _check_separate_keys(member, base, key_image)
-        if not has_errors:
-            yield from _check_meta_data(documents.get("meta-data", b""), member, instance_ids, base)
-            yield from _check_network(
-                documents.get("network-config", b""), entry.get("address"), member, base
-            )
-        if (base / SEED).is_file():
-            yield from _check_seed(base / SEED, documents, member)
+    if (base / SEED).is_file():
+        yield from _check_seed(base / SEED, documents, member)
+
+
+def _check_unlisted_files(directory: Path, manifest: Mapping[str, Any]) -> Iterator[Problem]:
     present = {
         path.relative_to(directory).as_posix() for path in directory.rglob("*") if path.is_file()
     }
@@ -144,10 +179,6 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
         if path.partition("/")[0] not in (CLIENT, MONITORING, *ROLLOUTS):
             hint = "delete this file, or run `imagegen build SPEC --force`"
             yield make_error(directory / path, "is not in the manifest", hint)
-    yield from _check_cluster_consistency(members)
-    yield from _check_shared_keys(members, directory)
-    if (directory / CLIENT).is_dir():
-        yield from _check_client_credentials(manifest, directory / CLIENT, members, now)
 
 
 def _check_modes(directory: Path) -> Iterator[Problem]:

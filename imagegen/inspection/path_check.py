@@ -50,12 +50,15 @@ def find_problems(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
         data = read_image(path)  # read only once, because the path may be a pipe
         if not is_spec(data, source=str(path)):
             return check_seed(parse_source(data, source=str(path)), now=now)
-        loaded = load_spec(path, data, now=now)
-        text = read_spec_text(path, data)
-        user_data_problems = _check_extra_user_data(loaded.spec, text, str(path))
-        return [*judge_for_seeds(loaded.problems), *collect_notes(loaded, now), *user_data_problems]
+        return _check_spec(path, data, now)
     except ImagegenError as error:
         return list(judge_for_seeds(error.problems))
+
+
+def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
+    loaded = load_spec(path, data, now=now)
+    user_data_problems = _check_extra_user_data(loaded.spec, read_spec_text(path, data), str(path))
+    return [*judge_for_seeds(loaded.problems), *collect_notes(loaded, now), *user_data_problems]
 
 
 def _check_extra_user_data(spec: Spec, text: str, source: str) -> Iterator[Problem]:

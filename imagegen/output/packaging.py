@@ -65,6 +65,16 @@ class PackagedMembers:
     bundle_iso: Artifact | None
 
 
+@frozen
+class _PackagedMember:
+    """The files that one member boots with, and its manifest entry."""
+
+    files: dict[str, bytes]
+    entry: dict[str, Any]
+    payloads: dict[Target, Payload]
+    size_problems: list[Problem]
+
+
 def package_members(
     prepared: PreparedCluster,
     options: Options,
@@ -75,58 +85,83 @@ def package_members(
 
     ``member_options`` has the options of members for which they differ from ``options``.
     """
-    cluster, pki = prepared.cluster, prepared.pki
+    cluster = prepared.cluster
     selected = [m for m in cluster.members if not options.members or m.name in options.members]
+    bundle = read_bundle(cluster.spec, prepared.directory)
     artifacts: list[Artifact] = []
     entries = []
     problems: list[Problem] = []
     payloads: dict[Target, Payload] = {}
-    bundle = read_bundle(cluster.spec, prepared.directory)
     for member in selected:
-        current = member_options.get(member.name, options)
-        choices = resolve_targets(cluster.spec, current), resolve_secrets(cluster.spec, current)
-        secrets_by_target = choose_secrets_by_target(*choices)
-        plain = current.plain or choose_document_secrets(*choices)
-        rendered = {
-            secrets: replace(
-                render_node(cluster, member, pki, templates, secrets=secrets), bundle=bundle
-            )
-            for secrets in sorted({*secrets_by_target.values(), plain}, key=plain.__eq__)
-        }
-        files: dict[str, bytes] = {}
-        # Plain documents come last: if a target also creates user-data, the plain version replaces
-        # it.
-        for documents in rendered.values():
-            files |= render_plain_files(documents)
-        render = partial(_render_with_spec, cluster, member, pki, templates)
-        for target, secrets in secrets_by_target.items():
-            payloads[target] = packaged = target.package(rendered[secrets], current.payload)
-            problems += check_size(
-                target,
-                rendered[secrets],
-                packaged,
-                options=current.payload,
-                # Measure smaller alternatives only for the first member, because sizes hardly
-                # differ.
-                render=None if problems else render,
-            )
-            files |= packaged.files
-        artifacts += [create_artifact(name, data) for name, data in files.items()]
-        record = record_options(cluster.spec, current, plain)
-        entries.append(describe_member(cluster, member, pki, files) | {"options": record})
+        own_options = member_options.get(member.name, options)
+        # Measure smaller alternatives only for the first problem, because sizes hardly differ.
+        packaged = _package_member(
+            prepared, member, own_options, templates, bundle, measure=not problems
+        )
+        artifacts += [create_artifact(name, data) for name, data in packaged.files.items()]
+        entries.append(packaged.entry)
+        problems += packaged.size_problems
+        payloads |= packaged.payloads
     raise_errors(problems)
-    bundle_iso = None
-    if bundle and not all(target.makes_seed for target in payloads):
-        label = guest.get_bundle_label([file.sha256 for file in cluster.spec.install.bundled_files])
-        image = build_image(bundle, when=cluster.identity.created, label=label)
-        bundle_iso = create_artifact(BUNDLE_DISC, image)
+    needs_bundle_iso = bundle and not all(target.makes_seed for target in payloads)
     module_warnings = _check_terraform(cluster, selected, artifacts, options.output / cluster.name)
     return PackagedMembers(
         artifacts=artifacts,
         entries=entries,
         warnings=[*problems, *check_capabilities(cluster.spec, payloads), *module_warnings],
-        bundle_iso=bundle_iso,
+        bundle_iso=_build_bundle_iso(cluster, bundle) if needs_bundle_iso else None,
     )
+
+
+def _package_member(
+    prepared: PreparedCluster,
+    member: Member,
+    options: Options,
+    templates: Templates,
+    bundle: Mapping[str, bytes],
+    *,
+    measure: bool,
+) -> _PackagedMember:
+    """Render a member's documents once for each key delivery, and package them for each target.
+
+    With ``measure``, the first problem with a size limit also names smaller alternatives.
+    """
+    cluster, pki = prepared.cluster, prepared.pki
+    choices = resolve_targets(cluster.spec, options), resolve_secrets(cluster.spec, options)
+    secrets_by_target = choose_secrets_by_target(*choices)
+    document_secrets = options.plain or choose_document_secrets(*choices)
+    # The documents next to the seeds come last, because all key deliveries use the same file names.
+    deliveries = (*sorted({*secrets_by_target.values()} - {document_secrets}), document_secrets)
+    rendered: dict[Secrets, NodeDocuments] = {}
+    files: dict[str, bytes] = {}
+    for secrets in deliveries:
+        documents = render_node(cluster, member, pki, templates, secrets=secrets)
+        rendered[secrets] = replace(documents, bundle=bundle)
+        files |= render_plain_files(documents)
+
+    payloads: dict[Target, Payload] = {}
+    problems: list[Problem] = []
+    render = partial(_render_with_spec, cluster, member, pki, templates)
+    for target, secrets in secrets_by_target.items():
+        payloads[target] = target.package(rendered[secrets], options.payload)
+        files |= payloads[target].files
+        problems += check_size(
+            target,
+            rendered[secrets],
+            payloads[target],
+            options=options.payload,
+            render=render if measure and not problems else None,
+        )
+
+    record = record_options(cluster.spec, options, document_secrets)
+    entry = describe_member(cluster, member, pki, files) | {"options": record}
+    return _PackagedMember(files=files, entry=entry, payloads=payloads, size_problems=problems)
+
+
+def _build_bundle_iso(cluster: Cluster, bundle: Mapping[str, bytes]) -> Artifact:
+    label = guest.get_bundle_label([file.sha256 for file in cluster.spec.install.bundled_files])
+    image = build_image(bundle, when=cluster.identity.created, label=label)
+    return create_artifact(BUNDLE_DISC, image)
 
 
 def _check_terraform(
@@ -155,23 +190,9 @@ def assemble_output(
     previous_manifest = previous_manifest or {"members": []}
     by_name = {entry["name"]: entry for entry in (*previous_manifest["members"], *packaged.entries)}
     entries = [by_name[member.name] for member in cluster.members if member.name in by_name]
-    retained = set()
-    if len(entries) > len(packaged.entries):
-        retained.add(BUNDLE_DISC)  # members that are not built now may need this ISO
-    if previous_manifest.get("cluster_id") == format_id(cluster.cluster_id):
-        retained.add(SNAPSHOT_DISC)  # Seeds with the same cluster ID refer to this ISO.
-    isos = [packaged.bundle_iso] if packaged.bundle_iso else []
-    if options.start and options.start.snapshot.fits_a_disc:
-        snapshot = options.start.snapshot
-        label = guest.get_snapshot_label(snapshot.sha256)
-        contents = {"snapshot.db": snapshot.path.read_bytes()}
-        image = build_image(contents, when=cluster.identity.created, label=label)
-        isos.append(create_artifact(SNAPSHOT_DISC, image))
-    files = {
-        name: details
-        for name, details in previous_manifest.get("files", {}).items()
-        if name in retained
-    }
+    isos = [*filter(None, (packaged.bundle_iso, _build_snapshot_iso(cluster, options)))]
+    has_others = len(entries) > len(packaged.entries)
+    files = _select_retained_isos(cluster, previous_manifest, has_other_members=has_others)
     files |= describe_files({str(iso.path): iso.data for iso in isos})
     manifest = build_manifest(cluster, entries, pki, files)
     artifacts = [
@@ -184,6 +205,30 @@ def assemble_output(
     obsolete = list_files(previous_manifest).keys() - list_files(manifest).keys()
     obsolete |= list_client_files(previous_manifest) - list_client_files(manifest)
     return artifacts, obsolete | (FILES - {str(artifact.path) for artifact in artifacts})
+
+
+def _build_snapshot_iso(cluster: Cluster, options: Options) -> Artifact | None:
+    """Return the ISO with the snapshot that a new cluster starts from, if it has one that fits."""
+    if options.start is None or not options.start.snapshot.fits_a_disc:
+        return None
+    snapshot = options.start.snapshot
+    contents = {"snapshot.db": snapshot.path.read_bytes()}
+    label = guest.get_snapshot_label(snapshot.sha256)
+    image = build_image(contents, when=cluster.identity.created, label=label)
+    return create_artifact(SNAPSHOT_DISC, image)
+
+
+def _select_retained_isos(
+    cluster: Cluster, previous_manifest: Mapping[str, Any], *, has_other_members: bool
+) -> dict[str, Any]:
+    """Return the manifest entries of an earlier build's ISOs that seeds still refer to."""
+    retained = set()
+    if has_other_members:
+        retained.add(BUNDLE_DISC)  # members that are not built now may need this ISO
+    if previous_manifest.get("cluster_id") == format_id(cluster.cluster_id):
+        retained.add(SNAPSHOT_DISC)  # seeds with the same cluster ID refer to this ISO
+    files = previous_manifest.get("files", {})
+    return {name: details for name, details in files.items() if name in retained}
 
 
 def _render_with_spec(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -18,16 +18,17 @@ from imagegen.base.timestamps import format_timestamp
 from imagegen.base.values import frozen
 from imagegen.cluster.adopted import find_adopted_among, note_unbuilt_members
 from imagegen.cluster.cluster import Cluster
-from imagegen.cluster.identity import SnapshotRestored
+from imagegen.cluster.identity import Identity, SnapshotRestored
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.output.load import LoadedSpec
 from imagegen.output.manifest import read_manifest
-from imagegen.output.options import Options
+from imagegen.output.options import Options, Start
 from imagegen.output.snapshot import check_snapshot_version
 from imagegen.output.store_guard import check_store_may_be_created
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import Pki
+from imagegen.specification.model import Spec
 from imagegen.store.identity import build_record, determine_identity
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store, StoreContents, parse_stored_certificate
@@ -84,21 +85,9 @@ def prepare_with_store(
     spec = loaded.spec
     record: ClusterRecord | None = stored.record if stored else None
     identity = determine_identity(spec, record, now=options.now, new_cluster=options.new_cluster)
-    raise_errors(find_adopted_among(Cluster(spec=spec, identity=identity), options.members))
-    message, hint = "is not in the cluster yet", "add it: imagegen member add SPEC {}"
-    raise_errors(
-        Problem(where=name, what=message, hint=hint.format(name))
-        for name in sorted(identity.planned & {*options.members})
-    )
-    if start := options.start:
-        check_snapshot_version(start.snapshot.path, spec.etcd_version)
-        restored = SnapshotRestored(
-            at=identity.created,
-            sha256=start.snapshot.sha256,
-            size=start.snapshot.size,
-            bump_revision=start.bump_revision,
-        )
-        identity = replace(identity, restored=restored)
+    _check_requested_members(Cluster(spec=spec, identity=identity), options.members)
+    if options.start:
+        identity = replace(identity, restored=_describe_restore(options.start, spec, identity))
     cluster = Cluster(spec=spec, identity=identity, backup_secrets=loaded.backup_secrets)
     issued = issue_pki(
         cluster,
@@ -120,6 +109,27 @@ def prepare_with_store(
             *(_note_valid_certificates(cluster, stored.pki, options) if stored else ()),
             *_list_notes(cluster, record, options),
         ),
+    )
+
+
+def _check_requested_members(cluster: Cluster, names: Collection[str]) -> None:
+    """Refuse to build a member that imagegen has adopted, or that the cluster does not have yet."""
+    raise_errors(find_adopted_among(cluster, names))
+    message, hint = "is not in the cluster yet", "add it: imagegen member add SPEC {}"
+    raise_errors(
+        Problem(where=name, what=message, hint=hint.format(name))
+        for name in sorted(cluster.identity.planned & {*names})
+    )
+
+
+def _describe_restore(start: Start, spec: Spec, identity: Identity) -> SnapshotRestored:
+    """Return the event for a start from a snapshot. Refuse a snapshot that etcd cannot read."""
+    check_snapshot_version(start.snapshot.path, spec.etcd_version)
+    return SnapshotRestored(
+        at=identity.created,
+        sha256=start.snapshot.sha256,
+        size=start.snapshot.size,
+        bump_revision=start.bump_revision,
     )
 
 

@@ -257,7 +257,7 @@ def _change_members(request: MemberRequest, stored: StoreContents) -> Membership
     plan = _make_plan(request, stored)
     request.store.check_writable()
     request.announce(plan)
-    executor, view, subject = request.executor, plan.view, plan.subject
+    executor, view = request.executor, plan.view
     for step in plan.steps:
         with _add_retry_hint():
             if step.act is StepKind.MOVE_LEADER:
@@ -265,15 +265,24 @@ def _change_members(request: MemberRequest, stored: StoreContents) -> Membership
             elif step.act is StepKind.REMOVE:
                 executor.remove(view, step.member_id)
                 view = view.without_member(step.member_id)
-            elif step.act in (StepKind.ADD, StepKind.RECORD):
-                member_id, listed_members = step.member_id, view.members
-                if step.act is StepKind.ADD:
-                    raise_errors(find_down_members(view))
-                    added = executor.add_learner(view, subject.peer_url)
-                    member_id, listed_members = added.member.member_id, added.members
-                for event in _list_join_events(request, plan, member_id, listed_members, stored):
-                    request.store.record_event(event)
+            elif step.act is StepKind.ADD:
+                raise_errors(find_down_members(view))
+                added = executor.add_learner(view, plan.subject.peer_url)
+                _record_join(request, plan, added.member.member_id, added.members, stored)
+            elif step.act is StepKind.RECORD:
+                _record_join(request, plan, step.member_id, view.members, stored)
     return plan
+
+
+def _record_join(
+    request: MemberRequest,
+    plan: MembershipPlan,
+    member_id: int,
+    listed_members: Iterable[ListedMember],
+    stored: StoreContents,
+) -> None:
+    for event in _list_join_events(request, plan, member_id, listed_members, stored):
+        request.store.record_event(event)
 
 
 def _list_join_events(
