@@ -36,7 +36,7 @@ REQUEST = Path("/run/imagegen-backup-request")
 FIRST_STATUS = 10
 #: The exit status with which systemd reports that it could not load a secret.
 NO_CREDENTIALS = "243"
-FACTS = (
+GAUGES = (
     "future_snapshots",
     "last_success_timestamp_seconds",
     "proven_timestamp_seconds",
@@ -63,17 +63,21 @@ def run_backup(config: dict[str, Any], state: Path) -> int:
     return 0
 
 
-def list_samples(config: dict[str, Any], facts: dict[str, float], since: float) -> Iterator[Sample]:
+def list_samples(
+    config: dict[str, Any], gauges: dict[str, float], since: float
+) -> Iterator[Sample]:
     """Yield the metrics about the backups. ``since`` is when this member got its configuration."""
     # These two exist from the first day, so that alerts fire even if no backup has ever worked.
-    newest, proven = (facts.get(f"{name}_timestamp_seconds") for name in ("last_success", "proven"))
+    newest, proven = (
+        gauges.get(f"{name}_timestamp_seconds") for name in ("last_success", "proven")
+    )
     values = {
         "due_since_timestamp_seconds": newest + config["every"] if newest else since,
         "proof_due_since_timestamp_seconds": proven + WEEK if proven else since,
         "interval_seconds": config["every"],
         "last_run_timestamp_seconds": time.time(),
     }
-    return ((f"backup_{name}", {}, float(value)) for name, value in (values | facts).items())
+    return ((f"backup_{name}", {}, float(value)) for name, value in (values | gauges).items())
 
 
 def publish(config: dict[str, Any], state: Path) -> None:
@@ -83,19 +87,19 @@ def publish(config: dict[str, Any], state: Path) -> None:
     if reason == "exit-code":  # after a timeout, the exit status is not the reason
         reason = (known | {NO_CREDENTIALS: "secrets"}).get(os.environ["EXIT_STATUS"], reason)
     samples = [
-        *list_samples(config, read_facts(state), BACKUP_CONFIG.stat().st_mtime),
+        *list_samples(config, read_gauges(state), BACKUP_CONFIG.stat().st_mtime),
         ("backup_failed", {"reason": reason}, int(bool(reason))),
     ]
     labels = {"cluster": config["cluster"], "member": config["member"]}
     write_metrics(Path(config["metrics"], "imagegen_backup.prom"), labels, samples)
 
 
-def read_facts(state: Path) -> dict[str, float]:
+def read_gauges(state: Path) -> dict[str, float]:
     """Return the metrics of the last run. Their file is untrusted: user backup can write it."""
     try:
         with os.fdopen(open_path(state / "facts.json"), "rb") as file:
             saved = json.loads(file.read(4096) or b"{}")
-        return {name: float(saved[name]) for name in FACTS if name in saved}
+        return {name: float(saved[name]) for name in GAUGES if name in saved}
     except (FailedError, OSError, RecursionError, TypeError, ValueError):  # missing or damaged
         return {}
 

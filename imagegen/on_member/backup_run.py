@@ -68,7 +68,7 @@ class BackupRun:
         known, found = self.memory.get("id"), self.repository.read_id()
         if not found and known:
             self.remember(loss="the repository is gone")
-            self.save_facts(Listing(()))
+            self.save_gauges(Listing(()))
             raise describe_loss(self.memory["loss"])
         if not found:
             if not may_create:
@@ -83,7 +83,7 @@ class BackupRun:
         elif self.memory.get("loss") == "the repository is gone":  # its storage was only away
             self.remember(loss=None)
         self.remember(id=found)
-        return self.save_facts(listing)
+        return self.save_gauges(listing)
 
     def back_up(self) -> Listing:
         """Save a snapshot of this member's data, and upload it."""
@@ -91,7 +91,7 @@ class BackupRun:
         self.repository.add_backup(self.file, tags)
         self.file.unlink()  # free the disk space for the test of the backup
         print(f"saved a backup: {tags}")
-        return self.save_facts(self.repository.read_listing())
+        return self.save_gauges(self.repository.read_listing())
 
     def prove_newest(self, listing: Listing) -> Listing:
         """Restore the newest backup as a test, and record the proof in the repository."""
@@ -99,7 +99,7 @@ class BackupRun:
         failed_id, *failure = self.memory.get("failed_test") or ("",)
         if proven and proven[0] is backup and failed_id not in ("", backup.id):
             self.remember(failed_test=None)  # another member has tested a later backup
-            return self.save_facts(listing)
+            return self.save_gauges(listing)
         if failed_id == backup.id:
             raise BackupError(*failure)
         check_space(self.file.parent, 2 * int(backup.tags["size"]) + (200 << 20))
@@ -108,12 +108,12 @@ class BackupRun:
         except BackupError as error:
             if error.failure in ("proof", "damaged"):
                 self.remember(failed_test=[backup.id, error.failure, error.message])
-                self.save_facts(listing)
+                self.save_gauges(listing)
             raise
         self.remember(failed_test=None)
         self.repository.add_proof(backup, keys)
         print(f"restored backup {backup.id[:8]} as a test; number of keys: {keys}")
-        return self.save_facts(self.repository.read_listing())
+        return self.save_gauges(self.repository.read_listing())
 
     def restore(self, backup: Saved) -> int:
         """Restore a backup, and return its number of keys."""
@@ -155,22 +155,22 @@ class BackupRun:
             write_file(self.state / "memory.json", json.dumps(memory), 0o600)
             self.memory = memory
 
-    def save_facts(self, listing: Listing) -> Listing:
+    def save_gauges(self, listing: Listing) -> Listing:
         """Save the metrics of a listing, and return the listing."""
-        facts: dict[str, Any] = {"future_snapshots": listing.future}
+        gauges: dict[str, Any] = {"future_snapshots": listing.future}
         proven = listing.find_proven()
         # After a failed test, newer backups than the proven one do not count as a success.
         usable = (
             list(proven[:1] if proven else ()) if "failed_test" in self.memory else listing.backups
         )
         if usable:
-            facts["last_success_timestamp_seconds"] = usable[-1].time
+            gauges["last_success_timestamp_seconds"] = usable[-1].time
         if proven:
-            facts |= {
+            gauges |= {
                 "proven_timestamp_seconds": proven[0].time,
                 "proven_keys": proven[1].tags["keys"],
             }
-        write_file(self.state / "facts.json", json.dumps(facts), 0o600)
+        write_file(self.state / "facts.json", json.dumps(gauges), 0o600)
         if listing.backups:
             self.remember(had_backups=True)
         return listing

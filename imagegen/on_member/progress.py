@@ -44,7 +44,7 @@ class Progress:
         return result if result.get("instance_id") == self.config["instance_id"] else {}
 
     def report(
-        self, state: str, reason: str, hint: str = "", *, final: bool = False, **facts: Any
+        self, state: str, reason: str, hint: str = "", *, final: bool = False, **details: Any
     ) -> None:
         """Record the state, and print it if it has changed.
 
@@ -60,7 +60,7 @@ class Progress:
                 is_settled = result.get("state") == "refused" and self.step != "start-check"
                 if not final and (is_settled or (self.finished.exists() and state != "refused")):
                     return
-                self._write(result, {"state": state, "reason": reason, "hint": hint, **facts})
+                self._write(result, {"state": state, "reason": reason, "hint": hint, **details})
                 if state == "healthy":
                     write_file(self.finished, f"{state}\n")
                 elif final:

@@ -124,7 +124,7 @@ def follow(config: dict[str, Any], progress: Progress) -> None:
             time.sleep(pause)
         else:
             uptime = float(Path("/proc/uptime").read_text().split()[0])
-            facts: dict[str, Any] = {"uptime_seconds": uptime}
+            details: dict[str, Any] = {"uptime_seconds": uptime}
             hint = ""
             if config["after_boot"] == "scrub":
                 progress.enter("scrub")
@@ -132,7 +132,7 @@ def follow(config: dict[str, Any], progress: Progress) -> None:
                 if is_seed_detachable(config):
                     hint = "detach the seed: it contains private keys"
             if alarm:
-                facts["alarm"] = alarm
+                details["alarm"] = alarm
                 reason += f"; etcd has raised an alarm: {alarm}"
-            progress.report("healthy", reason, hint, final=True, **facts)
+            progress.report("healthy", reason, hint, final=True, **details)
             return

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from imagegen.on_member import backup_run
-from imagegen.on_member.backup import list_samples, read_facts
+from imagegen.on_member.backup import list_samples, read_gauges
 from imagegen.on_member.backup_repository import Listing, Saved
 from imagegen.on_member.backup_run import BackupRun
 from imagegen.on_member.backup_tools import BackupError
@@ -120,7 +120,7 @@ class World:
             BackupRun(config, state, self).run(request)
         except BackupError as error:
             reason = error.failure
-        samples = list_samples(config, read_facts(state), START)
+        samples = list_samples(config, read_gauges(state), START)
         self.metrics[member] = {name.removeprefix("backup_"): value for name, _, value in samples}
         if self.failures.get(member, ("", 0))[0] != reason:
             self.failures[member] = reason, self.now
