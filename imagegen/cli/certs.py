@@ -199,9 +199,10 @@ def renew(
     if plan.members:
         print_message(f"wrote {plan.directory}")
     if ssh and plan.members:
+        from imagegen.base.files import replace_file
         from imagegen.cli.rollout import open_rollout, print_rebuild
 
-        marker.write_text(started)
+        replace_file(marker, started.encode(), keep_owner=True)
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(plan.directory, plan.members)
         marker.unlink()

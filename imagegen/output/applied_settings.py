@@ -5,16 +5,17 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 from imagegen.base.problems import ImagegenError, Problem, create_note
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.output_names import APPLY, get_member_folder
+from imagegen.output.artifacts import Artifact, write_artifacts
 from imagegen.output.changes import Change, ChangeEffect, compare_member
 
-#: The changes of the last build's settings that imagegen has seen succeed, over SSH.
-APPLIED = f"{APPLY}/applied.json"
+#: In the folder of `apply`: the changes of built settings that have succeeded over SSH.
+APPLIED = PurePosixPath("applied.json")
 
 
 def record_applied_settings(directory: Path, changes: Iterable[Change]) -> None:
@@ -23,8 +24,8 @@ def record_applied_settings(directory: Path, changes: Iterable[Change]) -> None:
     if entries:
         changed = {(entry["member"], entry["what"]) for entry in entries}
         kept = [e for e in _read_applied(directory) if (e["member"], e["what"]) not in changed]
-        (directory / APPLY).mkdir(mode=0o700, exist_ok=True)
-        (directory / APPLIED).write_text(json.dumps([*kept, *entries], indent=2) + "\n")
+        data = f"{json.dumps([*kept, *entries], indent=2)}\n".encode()
+        write_artifacts([Artifact(path=APPLIED, data=data)], directory, APPLY, force=True)
 
 
 def find_unapplied_settings(
@@ -70,7 +71,7 @@ def _list_changed_settings(
 def _read_applied(directory: Path) -> list[dict[str, Any]]:
     """Return the recorded changes. A missing or damaged file has none."""
     with suppress(OSError, ValueError, TypeError, AttributeError):
-        entries = json.loads((directory / APPLIED).read_text())
+        entries = json.loads((directory / APPLY / APPLIED).read_text())
         return [entry for entry in entries if entry.keys() >= {"member", "what"}]
     return []
 

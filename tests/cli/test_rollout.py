@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -12,7 +13,8 @@ from imagegen.day2.ssh import SshHosts
 from imagegen.day2.upgrade import plan_upgrade
 from imagegen.output.load import load_spec
 from imagegen.output.options import Options
-from tests.conftest import NOW
+from tests.conftest import EXAMPLES, NOW
+from tests.helpers.command import Run
 from tests.live.built import BuiltCluster
 
 
@@ -37,3 +39,14 @@ def test_planned_members_are_left_out(tmp_path: Path, monkeypatch: pytest.Monkey
     with open_rollout(loaded, options, site.who, yes=True, as_json=False) as rollout:
         assert [member.name for member in rollout.expected.cluster.members] == names
     assert sorted(plan_upgrade(loaded, options, who=site.who).order) == names
+
+
+def test_check_accepts_the_output_of_an_interrupted_renewal(tmp_path, monkeypatch):
+    shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
+    assert Run("build", "smallest.yaml", cwd=tmp_path).status == 0
+    monkeypatch.setattr("imagegen.cli.rollout.open_rollout", Mock(side_effect=KeyboardInterrupt))
+    renew = ("certs", "renew", "smallest.yaml", "--ssh", "--yes")
+    assert Run(*renew, cwd=tmp_path).status == 130
+    assert "continuing an interrupted renewal" in Run(*renew, cwd=tmp_path).out
+    run = Run("check", "out", cwd=tmp_path)
+    assert run.status == 0, run.err
