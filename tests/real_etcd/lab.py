@@ -204,8 +204,12 @@ class Member(Machine):
         self.client_url: str = entry["client_url"]
         self._etcd_program = etcd
         self._etcd: subprocess.Popen[bytes] | None = None
+        self.write_files(user_data)
+
+    def write_files(self, user_data: str) -> None:
+        """Write the files in this user-data, as cloud-init does."""
         for file in yaml.safe_load(user_data)["write_files"]:
-            path = folder / file["path"].lstrip("/")
+            path = self.folder / file["path"].lstrip("/")
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(decode_content(file))
             path.chmod(int(file.get("permissions", "0644"), 8))

@@ -6,6 +6,7 @@ import re
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import count
 from pathlib import Path
 from threading import Event, Thread
@@ -86,8 +87,33 @@ def test_kubeadm_to_new_machines(move):
         move.list_new_machines()
         for command in list_commands("To new addresses"):
             move.change(command)
-    assert move.read_hint("shared-ca").endswith(rotate.replace("cluster.yaml", "SPEC"))
-    assert "step 1 of 3" in move.run(rotate)
+        assert move.read_hint("shared-ca").endswith(rotate.replace("cluster.yaml", "SPEC"))
+        assert peer_ports_accept_clients(move) == {True}
+        rotate_peer_ca(move, rotate)
+    assert not move.read_hint("shared-ca")
+    assert peer_ports_accept_clients(move) == {False}
+
+
+def rotate_peer_ca(move: Move, command: str) -> None:
+    """Take all steps. These members lack systemd, so they get the files of a new build."""
+    for step in (1, 2, 3):
+        assert f"-> step {step} of 3" in move.run(command)
+        move.run("imagegen build cluster.yaml --force")
+        for name in (member["name"] for member in move.spec["members"]):
+            machine = move[name]
+            machine.write_files((move.folder / f"out/prod/members/{name}/user-data").read_text())
+            move.restart(machine, machine.client_url)
+        command = "imagegen certs rotate-ca cluster.yaml --next"
+    assert "peer-ca: replaced" in move.run(command)
+
+
+def peer_ports_accept_clients(move: Move) -> set[bool]:
+    """Return for the new members whether an old client certificate can read the member list."""
+    _, certificate, key = (move.folder / name for name in move.credentials)
+    ca = move.folder / "pki/prod/peer-ca.pem"
+    urls = (f"{move[member['name']].peer_url}/members" for member in move.spec["members"])
+    curl = partial(move.lab.operator.curl, ca=ca, credential=(certificate, key))
+    return {curl(url).returncode == 0 for url in urls}
 
 
 @pytest.mark.full
