@@ -46,14 +46,21 @@ ENDINGS = {
 def encode_document(data: bytes, encoding: Encoding) -> bytes:
     """Encode a document; the result is reproducible."""
     if encoding in (Encoding.GZIP, Encoding.GZIP_BASE64):
-        # wbits=31 selects the gzip format. memLevel=6 compresses user-data better than the default.
-        compressor = zlib.compressobj(level=9, wbits=31, memLevel=6)
-        data = compressor.compress(data) + compressor.flush()
-        # Byte 9 names the operating system; 255 means unknown.
-        data = data[:9] + b"\xff" + data[10:]
+        # Z_FILTERED suits text that is mostly base64. With it, RSA keys of 4,096 bits fit into the
+        # 32,000 bytes of OCI and Nutanix.
+        strategies = (zlib.Z_DEFAULT_STRATEGY, zlib.Z_FILTERED)
+        data = min((_compress(data, strategy) for strategy in strategies), key=len)
     if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):
         data = base64.b64encode(data)
     return data
+
+
+def _compress(data: bytes, strategy: int) -> bytes:
+    # wbits=31 selects the gzip format. memLevel=6 compresses user-data better than the default.
+    compressor = zlib.compressobj(level=9, wbits=31, memLevel=6, strategy=strategy)
+    compressed = compressor.compress(data) + compressor.flush()
+    # Byte 9 names the operating system; 255 means unknown.
+    return compressed[:9] + b"\xff" + compressed[10:]
 
 
 def decompress(data: bytes) -> bytes:
