@@ -219,7 +219,8 @@ def _read_process_list(session: int) -> Iterator[str]:
 
 def _read_files(*roots: Path) -> Iterator[tuple[Path, str]]:
     for root in roots:
-        for path in root.rglob("*"):
+        # Unlike rglob, os.walk skips a directory that a running command has just deleted.
+        for path in (Path(folder, name) for folder, _, names in os.walk(root) for name in names):
             try:
                 if path.is_file():
                     yield path, path.read_text(errors="replace")
