@@ -128,6 +128,7 @@ def _list_texts(der: bytes) -> Iterator[tuple[int, bytes]]:
         is_san = is_san or (kind == 0x06 and value == b"\x55\x1d\x11")
 
 
+@lru_cache(maxsize=64)  # one status check reads the same few texts a hundred times
 def parse_certificates(text: str) -> tuple[x509.Certificate, ...]:
     """Parse the certificates of a PEM text.
 
