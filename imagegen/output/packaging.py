@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import field, replace
 from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -69,9 +69,9 @@ class PackagedMembers:
 class _PackagedMember:
     """The files that one member boots with, and its manifest entry."""
 
-    files: dict[str, bytes]
+    files: dict[str, bytes] = field(repr=False)
     entry: dict[str, Any]
-    payloads: dict[Target, Payload]
+    payloads: dict[Target, Payload] = field(repr=False)
     size_problems: list[Problem]
 
 
