@@ -519,6 +519,11 @@ class Install:
         return self.packages if self.mode == "package" else ()
 
     @property
+    def has_own_sources(self) -> bool:
+        """Tell whether packages may come from a mirror or source that the spec names."""
+        return bool(self.apt and (self.apt.mirror or self.apt.sources))
+
+    @property
     def held_package(self) -> str | None:
         """Return the package to put on hold, or None."""
         names = [package.partition("=")[0] for package in self.pinned_packages]

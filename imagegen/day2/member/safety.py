@@ -201,8 +201,7 @@ def find_wrong_package(spec: Spec) -> Iterator[Problem]:
     `imagegen adopt` knows the version of a cluster, but not where new machines can get it.
     """
     install, version = spec.install, spec.etcd.version
-    has_own_source = install.apt and (install.apt.mirror or install.apt.sources)
-    if not version or install.mode != "package" or has_own_source:
+    if not version or install.mode != "package" or install.has_own_sources:
         return
     packaged = install.etcd_version(spec.distribution)
     if packaged.branch != version.branch:

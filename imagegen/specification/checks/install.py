@@ -87,8 +87,7 @@ def check_versions_agree(draft: Draft) -> Iterator[SettingProblem]:
     install, distribution = draft.get(Install, "install"), draft.get(str, "distribution") or ""
     if install is None:
         return
-    has_own_sources = install.apt and (install.apt.mirror or install.apt.sources)
-    is_shipped = install.mode == "package" and not has_own_sources
+    is_shipped = install.mode == "package" and not install.has_own_sources
     shipped = DISTRIBUTIONS.get(distribution, "") if is_shipped else ""
     pinned = install.release_version or install.pinned_etcd_version
     try:
@@ -128,7 +127,7 @@ def check_package_names(draft: Draft) -> Iterator[SettingProblem]:
         yield create_warning(("install", "packages"), message, "add etcd-server")
     if draft.has_value("extra_user_data", "apt"):
         return
-    if install.apt and (install.apt.mirror or install.apt.sources):
+    if install.has_own_sources:
         return  # the mirror or source may have the package
     for path, package in draft.iterate(str, "install", str, int):
         if package.partition("=")[0] == "etcd":
