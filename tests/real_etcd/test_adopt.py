@@ -113,7 +113,10 @@ def peer_ports_accept_clients(move: Move) -> set[bool]:
     ca = move.folder / "pki/prod/peer-ca.pem"
     urls = (f"{move[member['name']].peer_url}/members" for member in move.spec["members"])
     curl = partial(move.lab.operator.curl, ca=ca, credential=(certificate, key))
-    return {curl(url).returncode == 0 for url in urls}
+    answers = [curl(url) for url in urls]
+    # Only a TLS alert from the member counts as a rejection.
+    assert all(done.returncode == 0 or "alert" in done.stderr for done in answers), answers
+    return {done.returncode == 0 for done in answers}
 
 
 @pytest.mark.full
