@@ -109,7 +109,7 @@ bench: venv  ## compare the speed with a shell script of cfssl, envsubst and clo
 # JSON reports are in out/boot/.
 BOOT = $(BIN)/python -m tests.machines --report out/boot/$@.json
 
-boot-test: venv  ## boot three Debian 13 machines, and run DRILLS=2 drills, which change daily; needs root
+boot-test: venv  ## boot three Debian 13 machines, and run two drills, which change daily; DRILLS=1 runs one; needs root
 	$(BOOT) --members 3 --rotate $(or $(DRILLS),2) form refusals
 
 packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root

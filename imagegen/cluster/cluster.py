@@ -144,8 +144,8 @@ class Member:
     @property
     def server_addresses(self) -> tuple[Address, ...]:
         """Return the IP addresses of the server certificate: all that clients can connect to."""
-        plan = self.plan
-        addresses = (self.client_address, plan.address, *plan.extra_addresses, *LOOPBACK)
+        entry = self.plan
+        addresses = (self.client_address, entry.address, *entry.extra_addresses, *LOOPBACK)
         return tuple(dict.fromkeys(addresses))
 
     @property

@@ -18,14 +18,14 @@ _OTHER_DISKS = re.compile(r"/dev/(disk/by-id/|[sh]d|xvd|nvme|vd(?!b$))")
 
 def list_mac_addresses(cluster: Cluster, member: Member) -> tuple[str | None, ...]:
     """Return the MAC address of each NIC in order; None if the spec does not set it."""
-    plan = member.plan
+    entry = member.plan
     # Several machines can share a network_config that lists the NICs of all of them.
     foreign_macs = {m.plan.mac for m in cluster.members if m is not member} - {None}
-    if macs := [mac for mac in find_mac_addresses(plan.network_config) if mac not in foreign_macs]:
+    if macs := [mac for mac in find_mac_addresses(entry.network_config) if mac not in foreign_macs]:
         # The member's `mac` belongs to a NIC that network_config identifies by name.
-        member_mac = iter(() if plan.mac in macs else (plan.mac,))
+        member_mac = iter(() if entry.mac in macs else (entry.mac,))
         return tuple(mac or next(member_mac, None) for mac in macs)
-    return (plan.mac, *(nic.mac for nic in plan.nics))
+    return (entry.mac, *(nic.mac for nic in entry.nics))
 
 
 def assign_mac_addresses(cluster: Cluster, member: Member) -> tuple[str, ...]:

@@ -191,9 +191,10 @@ def _check_downgrade(target: Version, report: StatusReport) -> Iterator[Problem]
 def _wait_for_version(
     cluster: Cluster, caller: Caller, running: Mapping[str, Version], target: Version
 ) -> Version:
-    """Return the cluster's version once the members agree on a minor, as the next one requires."""
+    """Wait until the cluster's version allows the next upgrade step, and return that version."""
     deadline = caller.clock.now() + AGREEMENT_TIMEOUT
     oldest = min(running.values())
+    # The members must agree on a minor before they can run the next one.
     needed_minor = min(oldest.minor, target.minor - 1)
     while (version := _fetch_version(cluster, caller, running)).minor < needed_minor:
         if caller.clock.now() > deadline:

@@ -46,8 +46,8 @@ ENDINGS = {
 def encode_document(data: bytes, encoding: Encoding) -> bytes:
     """Encode a document; the result is reproducible."""
     if encoding in (Encoding.GZIP, Encoding.GZIP_BASE64):
-        # Z_FILTERED suits text that is mostly base64. With it, RSA keys of 4,096 bits fit into the
-        # 32,000 bytes of OCI and Nutanix.
+        # Z_FILTERED saves about 100 bytes if user-data has RSA keys of 4,096 bits. A cluster of
+        # five needs that to fit into the 32,000 bytes of OCI and Nutanix.
         strategies = (zlib.Z_DEFAULT_STRATEGY, zlib.Z_FILTERED)
         data = min((_compress(data, strategy) for strategy in strategies), key=len)
     if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):

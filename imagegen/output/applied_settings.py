@@ -14,7 +14,7 @@ from imagegen.documents.output_names import APPLY, get_member_folder
 from imagegen.output.artifacts import Artifact, write_artifacts
 from imagegen.output.changes import Change, ChangeEffect, compare_member
 
-#: In the folder of `apply`: the changes of built settings that have succeeded over SSH.
+#: The file in the folder APPLY that lists the settings which were changed over SSH.
 APPLIED = PurePosixPath("applied.json")
 
 

@@ -174,6 +174,7 @@ def load_spec(
 def _read_imports(
     spec: Spec, folder: Path, now: datetime, passphrase: bytes | None
 ) -> tuple[ImportedPki | None, Sequence[Problem]]:
+    """Read `pki.imports`. A spec without that section does not load its modules."""
     if spec.pki.imports is None:
         return None, ()
     from imagegen.pki.imported_certificates import read_imports
@@ -182,6 +183,7 @@ def _read_imports(
 
 
 def _read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], Sequence[Problem]]:
+    """Read the secrets of `backup`. A spec without that section does not load their module."""
     if spec.backup is None:
         return {}, ()
     from imagegen.output.backup_secrets import read_backup_secrets

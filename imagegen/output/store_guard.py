@@ -43,10 +43,6 @@ FIND_STORE_HINT = (
 
 #: The comment in a spec that `imagegen adopt` has written.
 _ADOPTED = re.compile(rb"^#.*\bimagegen adopt\b", re.MULTILINE)
-_FIND_STORE = (
-    "stop and use its store: pass --pki DIR, or remove the new store and run "
-    "`imagegen store restore FILE`"
-)
 
 
 def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpec) -> None:
@@ -138,7 +134,8 @@ def report_new_store(loaded: LoadedSpec, store: Store, options: Options) -> list
         message = f"{verb} a new store, but {sign}"
         hint = (
             f"If {store.cluster} is running, it will reject the new seeds and certificates. In "
-            f"that case, {_FIND_STORE}"
+            "that case, stop and use its store: pass --pki DIR, or remove the new store and run "
+            "`imagegen store restore FILE`"
         )
         return [create_warning(str(store.path), message, hint)]
     message = f"{verb} {store.path}, which holds this cluster's keys"
