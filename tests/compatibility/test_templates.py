@@ -22,6 +22,9 @@ from tests.documents.rendered import RENDERED, built, documents, files_of
 
 ALL_PROGRAMS = ("firstboot.py", *PROGRAMS)
 VERSIONS = sorted(Path(__file__).parent.glob("*/templates"))
+#: The versions that also exported the members' programs.
+WITH_PROGRAMS = [path for path in VERSIONS if (path / "firstboot.py").exists()]
+with_programs = pytest.mark.parametrize("exported", WITH_PROGRAMS, ids=lambda p: p.parent.name)
 
 
 @pytest.fixture(params=VERSIONS, ids=lambda path: path.parent.name)
@@ -43,12 +46,14 @@ def test_client_files_and_scripts_are_rendered(exported: Path, tmp_path: Path) -
         served=(Software.KUBEADM, Software.PATRONI),
     )  # fmt: skip
     loaded = load_spec(EXAMPLES / "smallest.yaml", now=NOW)
-    assert any("no longer templates" in p.what for p in build_cluster(loaded, options).warnings)
+    warnings = build_cluster(loaded, options).warnings
+    assert any("no longer templates" in p.what for p in warnings) is (exported in WITH_PROGRAMS)
     assert len(apply_settings(loaded, options).members) == 3
     cluster, _ = built("release")
     assert render_upgrade_script(cluster, cluster.members[0], Templates(exported)).data
 
 
+@with_programs
 @pytest.mark.parametrize("names", [ALL_PROGRAMS, *((name,) for name in ALL_PROGRAMS)], ids=len)
 def test_programs_of_scripts_find_each_other(
     exported: Path, names: tuple[str, ...], tmp_path: Path
@@ -64,6 +69,7 @@ def test_programs_of_scripts_find_each_other(
     subprocess.run([sys.executable, "-c", "import upgrade"], cwd=tmp_path, check=True)
 
 
+@with_programs
 def test_old_and_new_programs_are_never_mixed(exported: Path, tmp_path: Path) -> None:
     """One exported script selects the whole old set; exported documents and units do not."""
     for name, is_old in (("user-data.yaml.j2", False), ("upgrade.sh.j2", True)):
@@ -73,6 +79,7 @@ def test_old_and_new_programs_are_never_mixed(exported: Path, tmp_path: Path) ->
         assert any(check_templates(Templates(tmp_path))) is is_old
 
 
+@with_programs
 def test_exported_files_with_known_faults_cause_warnings(exported: Path) -> None:
     faulty = {"firstboot.py", "apply.sh.j2", "upgrade.sh.j2", "backup.py", "renew.py"}
     faulty |= {"imagegen-backup.service.j2", "imagegen-renewal.service.j2"}

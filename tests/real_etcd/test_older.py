@@ -50,7 +50,7 @@ def change_renew_and_upgrade(lab: Lab, folder: Path, releases, *options: str) ->
     assert cluster.versions() == [NEW, OLD, OLD]
 
 
-@pytest.mark.parametrize("commit", ["bd5bcb3", "c0c1a19", "457a81a"])
+@pytest.mark.parametrize("commit", ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90"])
 def test_members_of_a_released_version(commit, releases, tmp_path, monkeypatch):
     source = tmp_path / "source"
     source.mkdir()

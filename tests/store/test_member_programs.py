@@ -13,6 +13,7 @@ from imagegen.store.store import Store
 from tests.fixtures.older import CLUSTER, NOW, VERSIONS, put_in_place
 from tests.helpers.command import Run
 
+FAULTY_VERSIONS = VERSIONS[: VERSIONS.index("0.3.0")]
 WARNING = "cannot see the programs on the members"
 SECTIONS = {
     "backup: {repository: /backups, password_file: password}\n": "user backup can become root",
@@ -41,7 +42,7 @@ def add_section(folder: Path, section: str) -> None:
 
 
 @pytest.mark.parametrize("section", SECTIONS, ids=["backup", "renewal"])
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", FAULTY_VERSIONS)
 def test_an_older_store_warns_until_each_member_has_an_apply(version, section, tmp_path):
     put_in_place(version, "separate", tmp_path)
     assert WARNING not in build(tmp_path)
@@ -58,7 +59,7 @@ def test_an_older_store_warns_until_each_member_has_an_apply(version, section, t
 
 
 def test_writing_scripts_does_not_show_that_a_cluster_has_run(tmp_path):
-    put_in_place(VERSIONS[-1], "lab", tmp_path)
+    put_in_place(FAULTY_VERSIONS[-1], "lab", tmp_path)
     assert Run("apply", "cluster.yaml", "--now", NOW, cwd=tmp_path).status == 0
     record = Store(tmp_path / "pki", CLUSTER).load_existing().record
     assert record.events

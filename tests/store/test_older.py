@@ -19,7 +19,16 @@ from imagegen.store.record import MemberAdded, MemberPromoted, MemberRemoved, Ob
 from imagegen.store.store import Store
 from tests.conftest import ROOT
 from tests.fixtures.make import SPECS
-from tests.fixtures.older import CLUSTER, FIXTURES, NOW, VERSIONS, Older, put_in_place
+from tests.fixtures.older import (
+    CLUSTER,
+    FIXTURES,
+    NOW,
+    VERSIONS,
+    VERSIONS_WITH_BACKUP,
+    Older,
+    put_in_place,
+    write_old_backup,
+)
 from tests.helpers.command import Run, tree
 
 #: What a build writes differently than each version did, as named by `imagegen diff`, and why.
@@ -48,6 +57,7 @@ CHANGED = {
         "/usr/local/lib/imagegen/firstboot": "it ignores the files of other users",
         "first boot's files": "digests of the program",
     },
+    "0.3.0": {},
 }
 #: Files that have other comments, which `imagegen diff` ignores.
 REWORDED = dict.fromkeys(
@@ -202,6 +212,19 @@ def test_rotation_started_by_an_old_version_continues(tmp_path):
         rotation = Store(older.folder / "pki", CLUSTER).load_existing().pki.rotation
         assert rotation is not None
         assert rotation.step == 2
+
+
+@pytest.mark.parametrize("version", VERSIONS_WITH_BACKUP)
+def test_an_old_backup_restores_the_store_and_the_spec(version, tmp_path):
+    older = put_in_place(version, "shared", tmp_path / "older")
+    write_old_backup(version, tmp_path / "backup.tar.gz")
+    restored = tmp_path / "restored"
+    restored.mkdir()
+    run = Run("store", "restore", tmp_path / "backup.tar.gz", cwd=restored)
+    assert run.status == 0, run.err
+    assert tree(restored / "pki" / CLUSTER / "generations") == tree(older.store / "generations")
+    run = Run("build", "cluster.yaml", "--now", NOW, cwd=restored)
+    assert run.status == 0, run.err
 
 
 def test_create_the_next_fixture(tmp_path):
