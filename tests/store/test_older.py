@@ -57,7 +57,10 @@ CHANGED = {
         "/usr/local/lib/imagegen/firstboot": "it ignores the files of other users",
         "first boot's files": "digests of the program",
     },
-    "0.3.0": {},
+    "0.3.0": {
+        "/usr/local/lib/imagegen/firstboot": "it names its version",
+        "first boot's files": "digests of the program",
+    },
 }
 #: Files that have other comments, which `imagegen diff` ignores.
 REWORDED = dict.fromkeys(
