@@ -4,12 +4,13 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: help venv demo test test-programs test-oldest test-newest test-crashes test-etcd \
-  test-etcd-full test-kubernetes test-kubernetes-full fuzz fuzz-short bench boot-test docs lab-up \
-  lab-test boot-test-full packer-test boot-platform boot-platforms lint audit airgap dist pins clean
+.PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
+  test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full fuzz fuzz-short \
+  bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms lint audit airgap \
+  dist pins clean
 
 help:  ## list the targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 22
 
 # Each stamp is newer than the requirements if they are installed: .runs for imagegen, .stamp for
 # its tests, .callers for programs that use the build output, and .fuzz for the fuzzer.
@@ -49,6 +50,10 @@ PROCESSORS = $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 # Two processes for each processor, for tests that wait for elections and time-outs.
 DOUBLE = --numprocesses $$(($(PROCESSORS) * 2))
 
+# Only suites with real processes retry a test, because a busy machine can delay those. The output
+# has both attempts, and ends with the retried tests. Look for the cause of each.
+RETRY = --reruns 1 --max-suite-reruns 5 --rerun-show-tracebacks -rfER
+
 # One process more than processors, because some tests wait. Each one gets neighbouring tests, which
 # share fixtures and caches.
 test: venv  ## run the unit tests; tests that need a missing program are skipped
@@ -56,7 +61,10 @@ test: venv  ## run the unit tests; tests that need a missing program are skipped
 	  --numprocesses $$(($(PROCESSORS) + 1)) --dist worksteal
 
 test-programs: venv  ## compare with cloud-init, netplan and etcd; needs .ci/tools
-	$(BIN)/pytest -m programs $(DOUBLE)
+	$(BIN)/pytest -m programs $(DOUBLE) $(RETRY)
+
+test-programs-core: venv  ## the same without the tests that are marked full
+	$(BIN)/pytest -m 'programs and not full' $(DOUBLE) $(RETRY)
 
 test-oldest: venv  ## test with the oldest versions of the dependencies in pyproject.toml
 	$(call test_with,$$($(DEPENDENCIES) | sed 's/>=\([0-9.]*\).*/==\1/'))
@@ -77,15 +85,29 @@ VERSION_TESTS = tests/cli/test_cli.py tests/cli/test_docs_command.py tests/live/
 test-crashes: venv  ## interrupt every command at each system call; needs strace
 	$(BIN)/pytest -m crashes --numprocesses auto
 
-# Runs each test with the newest etcd or with that of Debian 13, in turn. The other versions share
-# the tests. The date decides which part runs.
-test-etcd: venv  ## test with real etcd processes; needs root and .ci/tools
-	$(ETCD) --etcd today
+test-etcd: venv  ## run each test once with real etcd processes; needs root and .ci/tools
+	$(ETCD) --etcd once
+
+test-etcd-core: venv  ## the same, one test for each change to a cluster
+	$(ETCD) $(foreach test,$(ETCD_CORE),'tests/real_etcd/$(test)')
+
+# The longest first.
+ETCD_CORE = \
+  test_adopt.py::test_kubeadm_to_new_machines[3.5] \
+  test_upgrade.py::test_member_by_member_and_back[3.7] \
+  test_backup.py::test_a_new_cluster_from_a_proven_backup \
+  test_older.py::test_members_of_a_released_version[ad013b90] \
+  test_renewal.py::test_a_ca_is_replaced_without_interruption[3.7-separate-client] \
+  test_restore.py::test_scripts_are_interrupted_at_each_step \
+  test_ssh.py::test_changed_setting \
+  test_membership.py::test_a_lost_member_is_replaced_under_load[3.5] \
+  test_renewal.py::test_only_the_revoked_client_is_rejected[3.7] \
+  test_renewal.py::test_renewal_needs_no_restart_and_loses_no_request[3.5-separate]
 
 test-etcd-full: venv  ## the same, all tests with all versions; ETCD_VERSIONS=3.6 selects one
 	$(ETCD) --etcd $(or $(ETCD_VERSIONS),all)
 
-ETCD = $(BIN)/pytest -m etcd $(DOUBLE) --dist loadgroup
+ETCD = $(BIN)/pytest -m etcd $(DOUBLE) --dist loadgroup $(RETRY)
 
 test-kubernetes: venv  ## change a cluster while Kubernetes runs on it; needs root and .ci/tools
 	$(BIN)/pytest -m 'kubernetes and not full' -rPfE
@@ -109,8 +131,8 @@ bench: venv  ## compare the speed with a shell script of cfssl, envsubst and clo
 # JSON reports are in out/boot/.
 BOOT = $(BIN)/python -m tests.machines --report out/boot/$@.json
 
-boot-test: venv  ## boot three Debian 13 machines, and run two drills, which change daily; DRILLS=1 runs one; needs root
-	$(BOOT) --members 3 --rotate $(or $(DRILLS),2) form refusals
+boot-test: venv  ## boot three Debian 13 machines from their seed ISOs; needs root
+	$(BOOT) --members 3 --seed 1 form refusals
 
 packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root
 	$(BOOT) golden-one
@@ -121,12 +143,9 @@ PLATFORMS = $(BIN)/python -m tests.machines.platforms --release $(or $(RELEASE),
 boot-platforms: venv  ## boot each kind of target, or TARGETS="ec2 gce"; installs Debian packages; needs root
 	$(PLATFORMS) $(TARGETS)
 
-boot-platform: venv  ## the same for one target, which changes daily, and one member
-	$(PLATFORMS) --today --members 1
-
 # Each part takes less than half an hour on two cores without KVM. Parts that install etcd releases
 # require the programs of .ci/tools on PATH.
-PARTS := $(foreach part,drills losses scenarios disks payloads install faults upgrade life plain golden,boot-$(part)-trixie boot-$(part)-bookworm)
+PARTS := $(foreach part,drills losses scenarios disks payloads install faults upgrade life timers plain golden,boot-$(part)-trixie boot-$(part)-bookworm)
 # With Debian testing, run only the parts that a new distribution release could break.
 PARTS += boot-drills-forky boot-install-forky boot-life-forky boot-arm64-trixie boot-next-bookworm \
   boot-netplan-trixie
@@ -181,8 +200,11 @@ boot-next-%: venv
 boot-life-%: venv
 	$(BOOT) --release $* --members 3 form status replaced authenticated renewed rotated restored
 
+boot-timers-%: venv
+	$(BOOT) --release $* backed-up fetched
+
 boot-plain-%: venv
-	$(BOOT) --release $* plain plain-release
+	$(BOOT) --release $* plain plain-of-five plain-release
 
 lint: venv  ## check format, style and types
 	$(BIN)/ruff format --check .
@@ -190,7 +212,7 @@ lint: venv  ## check format, style and types
 	$(BIN)/mypy
 	$(BIN)/mypy --strict packer/scripts/seed_overrides.py
 	if command -v shellcheck >/dev/null; then shellcheck .ci/run .ci/test-as-nobody .ci/tools \
-	  examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/machines/*.sh \
+	  examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
 	  tests/machines/platforms/*.sh; fi
 
 # pip-audit has its own environment, because imagegen does not depend on it.

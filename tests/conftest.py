@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import shutil
 import subprocess
+from collections import defaultdict
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import lru_cache
 from pathlib import Path
@@ -20,7 +23,8 @@ from tests.helpers.network_guard import install_network_guard
 pytest_plugins = [
     "tests.helpers.linux_only",
     "tests.helpers.skip_summary",
-    "tests.real_etcd.versions",
+    "tests.harness.simulation.fixtures",
+    "tests.harness.versions",
 ]
 
 ROOT = Path(__file__).parents[1]
@@ -28,10 +32,8 @@ EXAMPLES = ROOT / "examples"
 TEMPLATES = ROOT / "cloud_init_templates"
 NOW = datetime(2026, 12, 1, 12, 0, tzinfo=UTC)
 
-#: Fixtures that start members with real etcd.
-MEMBER_FIXTURES = {"lab", "site", "small_site", "any_site", "ran"}
-#: Fixtures of tests that start QEMU. Its default network is a multicast group, which needs a route.
-QEMU_FIXTURES = {"work"}
+#: The markers of the suites other than `make test` and `make test-programs`.
+_OWN_SUITES = ("crashes", "etcd", "kubernetes")
 #: Files with fixtures that skip their tests without root.
 ROOT_ONLY_FILES = {ROOT / "tests/first_boot/test_log_directory.py"}
 
@@ -45,6 +47,11 @@ def pytest_configure() -> None:
     install_network_guard()
     # Programs such as cloud-init run blkid by name, but these directories are only on root's PATH.
     os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector from visiting all tests again and again, also in forks."""
+    gc.freeze()
 
 
 def require_program(name: str) -> str:
@@ -65,13 +72,35 @@ def require_namespace(*options: str) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Move tests to `make test-programs` if they need root, or start QEMU or real etcd."""
+    """Move tests to `make test-programs` if they need root or servers, or are not in a sample."""
+    cases: dict[str, list[pytest.Item]] = defaultdict(list)
     for item in items:
-        if any(map(item.get_closest_marker, ("crashes", "etcd", "kubernetes"))):
+        if any(map(item.get_closest_marker, _OWN_SUITES)):
             continue
-        fixtures = set(getattr(item, "fixturenames", ()))
-        if fixtures & (MEMBER_FIXTURES | QEMU_FIXTURES) or _needs_root(item):
+        if "starts_servers" in getattr(item, "fixturenames", ()) or _needs_root(item):
             item.add_marker("programs")
+        elif item.get_closest_marker("sampled"):
+            cases[item.nodeid.partition("[")[0]].append(item)
+    for unordered in cases.values():
+        ordered = sorted(unordered, key=lambda item: item.nodeid)
+        [size] = ordered[0].get_closest_marker("sampled").args
+        sample = {ordered[number * len(ordered) // size] for number in range(size)}
+        for item in set(ordered) - sample:
+            item.add_marker("programs")
+
+
+@pytest.fixture(autouse=True)
+def _skip_syncs(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Keep `make test` from waiting for the disk. The other suites cut the power."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not any(map(request.node.get_closest_marker, ("programs", *_OWN_SUITES))):
+            patch.setattr(os, "fsync", lambda _: None)
+        yield
+
+
+@pytest.fixture
+def starts_servers() -> None:
+    """Move a test to `make test-programs`. For fixtures that start etcd or QEMU."""
 
 
 def _needs_root(item: pytest.Item) -> bool:

@@ -29,23 +29,13 @@ from imagegen.day2.rotate_ca import rotate_ca
 from imagegen.inspection.path_check import check_path
 from imagegen.output.build import build_cluster
 from imagegen.output.load import LoadedSpec, load_spec
-from imagegen.output.options import Options
-from imagegen.pki.certificate_checks import check_authority, check_credential
-from imagegen.pki.model import Leaf, Pki, Role
-from imagegen.pki.pem import parse_certificates, parse_private_key
+from imagegen.pki.model import Pki
 from imagegen.store.backup import restore_backup, write_backup
 from imagegen.store.history import restore_generation
 from imagegen.store.record import ObservedStatus
-from imagegen.store.store import Store, StoreContents
+from imagegen.store.store import StoreContents
 from tests.conftest import NOW, ROOT, require_namespace, require_program
-
-SPEC = """\
-cluster: c
-members: [{name: a, address: 10.0.0.1}]
-clients: [{name: backup}]
-pki: {layout: lab}
-"""
-CHANGED = SPEC.replace("10.0.0.1}", "10.0.0.1, dns_names: [a.example.org]}")
+from tests.helpers.workspace import CHANGED, SPEC, Workspace, assert_tidy, assert_whole
 
 #: The exit status of a child that stopped with an explained error.
 EXPLAINED = 3
@@ -59,33 +49,6 @@ _CALL = re.compile(rf"^\d+ +({CHANGING})\((.*)\) += (-?\d+)", re.MULTILINE)
 
 
 # --- operations and invariants ----------------------------------------------------------
-
-
-class Workspace:
-    """A directory with a spec, a store and build output."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.spec = directory / "c.yaml"
-        self.store = Store(directory / "pki", "c")
-        self.options = Options(
-            now=NOW, output=directory / "out", pki=directory / "pki", targets=("nocloud-iso",)
-        )
-
-    def build(self, **options: bool) -> None:
-        build_cluster(load_spec(self.spec, now=NOW), replace(self.options, **options))
-
-    @property
-    def stored(self) -> StoreContents | None:
-        return self.store.load()
-
-    def keys(self) -> set[str]:
-        """Return the private keys of all generations, including incomplete ones."""
-        return {path.read_text() for path in self.store.path.rglob("*-key.pem") if path.is_file()}
-
-    def files(self) -> dict[str, bytes]:
-        paths = [path for path in self.options.output.rglob("*") if path.is_file()]
-        return {str(p.relative_to(self.options.output)): p.read_bytes() for p in paths}
 
 
 @dataclass(frozen=True)
@@ -173,31 +136,12 @@ OPERATIONS = {
 }
 
 
-def assert_whole(stored: StoreContents) -> None:
-    """Check that every key matches its certificate, and that its CA has signed it."""
-    pki = stored.pki
-    for authority in {pki.ca, pki.peer_ca}:
-        key = parse_private_key(authority.key_pem or "")
-        certificates = parse_certificates(authority.certificate_pem)
-        assert not check_authority(certificates[:1], (), key=key, now=NOW)
-    leaves = [(name, Role.MEMBER, member.server) for name, member in pki.members.items()]
-    leaves += [(name, Role.CLIENT, credential) for name, credential in pki.clients.items()]
-    for owner, role, credential in leaves:
-        leaf = Leaf(owner=owner, role=role, common_name="", days=0)
-        assert not check_credential(credential, leaf, ca_pem=pki.ca.certificate_pem, now=NOW)
-
-
 def assert_private(workspace: Workspace) -> None:
     """Check that only the owner can read the files, including those of a killed run."""
     for root in [*workspace.directory.glob("pki/*"), *workspace.directory.glob("out/*")]:
         for path in (root, *root.rglob("*")):
             if not path.is_symlink():
                 assert not path.stat().st_mode & 0o077, path
-
-
-def assert_tidy(workspace: Workspace) -> None:
-    """Check that there are no incomplete files."""
-    assert {path.name for path in workspace.directory.rglob(".*")} <= {".lock"}
 
 
 def assert_old_or_new(
@@ -370,6 +314,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("injection", OPERATIONS, indirect=True)
 def test_interrupted_at_some_calls(injection: FaultInjection, fault: str) -> None:
@@ -395,7 +340,8 @@ FULL = """
 import subprocess, sys
 from pathlib import Path
 from imagegen.base.problems import ImagegenError
-from tests.test_crashes import CHANGED, SPEC, Workspace, assert_tidy, assert_whole, check_path
+from imagegen import check_path
+from tests.helpers.workspace import CHANGED, SPEC, Workspace, assert_tidy, assert_whole
 from tests.conftest import NOW
 
 def mount(options):
@@ -505,6 +451,7 @@ def _check_output(workspace: Workspace) -> list[Problem]:
 # --- parallel builds --------------------------------------------------------------------
 
 
+@pytest.mark.programs
 def test_parallel_builds_create_one_cluster(tmp_path: Path) -> None:
     """Check that all builds succeed, and that they share one CA and one output."""
     workspace = Workspace(tmp_path)

@@ -124,3 +124,15 @@ def test_diagram_in_contributing_matches_the_imports():
 )
 def test_find_imports(source, expected):
     assert set(find_imports(source)) == expected
+
+
+def test_no_test_imports_another_test_module():
+    statement = re.compile(
+        r"^(?:from [\w.]*\btest_|import [\w.]*\btest_|from \S+ import .*\btest_)", re.M
+    )
+    importing = [
+        str(path.relative_to(ROOT))
+        for path in (ROOT / "tests").rglob("*.py")
+        if statement.search(path.read_text())
+    ]
+    assert importing == []

@@ -76,6 +76,7 @@ def wheel_of_the_sdist(tmp_path_factory) -> Path:
     return work / wheel
 
 
+@pytest.mark.programs
 def test_wheels_are_reproducible(wheel_of_the_sdist, tmp_path):
     """Check also that files of a Packer build, such as its SSH key, are not in the wheel."""
     checkout = tmp_path / "checkout"
@@ -93,6 +94,7 @@ def test_wheels_are_reproducible(wheel_of_the_sdist, tmp_path):
     assert (tmp_path / wheel).read_bytes() == wheel_of_the_sdist.read_bytes()
 
 
+@pytest.mark.programs
 def test_wheel_has_the_marker_for_type_checkers(wheel_of_the_sdist):
     """Without this file, type checkers ignore imagegen's annotations (PEP 561)."""
     assert "imagegen/py.typed" in zipfile.ZipFile(wheel_of_the_sdist).namelist()
@@ -107,6 +109,7 @@ def home(wheel_of_the_sdist, tmp_path_factory) -> Path:
     return home
 
 
+@pytest.mark.programs
 def test_installed_wheel_works(home, tmp_path):
     """Check also that commands do not write to the installed files."""
     module_path = run("-c", "import imagegen; print(imagegen.__file__)", cwd=tmp_path, path=home)
@@ -128,11 +131,13 @@ def test_installed_wheel_works(home, tmp_path):
     assert (tmp_path / "out/small/members/small-1/seed.iso").is_file()
 
 
+@pytest.mark.programs
 def test_messages_do_not_name_files_of_the_checkout(home):
     texts = list_texts(home / "imagegen")
     assert [(place, path) for place, text in texts for path in find_checkout_paths(text)] == []
 
 
+@pytest.mark.programs
 def test_installed_manual_has_every_page_and_each_section_that_a_message_names(home, tmp_path):
     texts = [text for _, text in list_texts(home / "imagegen")]
     named = {arguments for text in texts for arguments in find_docs_arguments(text)}
@@ -158,6 +163,7 @@ def test_references_are_found(text, paths, arguments):
     assert (find_checkout_paths(text), [*find_docs_arguments(text)]) == (paths, arguments)
 
 
+@pytest.mark.programs
 def test_description_for_a_package_index_has_no_relative_links(home):
     [metadata] = home.glob("imagegen-*.dist-info/METADATA")
     description = metadata.read_text(encoding="utf-8").partition("\n\n")[2]
@@ -165,6 +171,7 @@ def test_description_for_a_package_index_has_no_relative_links(home):
     assert all(link.startswith("https://") for link in list_links(description))
 
 
+@pytest.mark.programs
 def test_every_imported_library_is_declared(home):
     """A library that arrives only through another one may disappear with its next release."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]

@@ -123,6 +123,7 @@ def test_text_for_etcd_and_ssh_survives(value, token, comment):
     assert config["ssh_authorized_keys"] == [f"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAAA== {comment}"]
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @very_few
 @example(TRICKY)

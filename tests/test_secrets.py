@@ -13,7 +13,7 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,9 +22,8 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from imagegen.cli.commands import COMMANDS
-from imagegen.cli.groups import Command, Group
 from imagegen.pki.pem import is_encrypted, parse_private_key
+from tests.helpers.command import all_commands
 
 PASSPHRASE = "passphrase-of-a-test"
 # No program listens on this loopback address, so commands for a running cluster fail at once.
@@ -127,19 +126,6 @@ lab images
 lab images --json
 lab down
 """
-
-
-def all_commands() -> Iterator[str]:
-    """Yield every command, as the user types it."""
-
-    def walk(commands: Mapping[str, Command | Group], *words: str) -> Iterator[str]:
-        for name, command in commands.items():
-            if isinstance(command, Group):
-                yield from walk(command.commands, *words, name)
-            else:
-                yield " ".join((*words, name))
-
-    return walk(COMMANDS)
 
 
 @dataclass
@@ -267,6 +253,7 @@ def test_lists_contain_every_command() -> None:
         assert any(f"{line} ".startswith(f"{name} ") for line in lines), name
 
 
+@pytest.mark.programs
 def test_no_command_exposes_a_private_key(home: Home) -> None:
     """Check the output, the process list, TMPDIR and HOME, also for commands that fail."""
     runs = [home.run(*line.split()) for line in CHANGING.splitlines()]
@@ -342,6 +329,7 @@ FUNCTIONS_WITH_KEYS = {
 }
 
 
+@pytest.mark.programs
 def test_tracebacks_do_not_contain_keys(home: Home) -> None:
     """Make each function fail with the repr of its arguments, which must hide the keys."""
     home.run("build", "embed.yaml", "split.yaml")

@@ -25,6 +25,7 @@ def read_contents(image: Path) -> tuple[dict[str, object], dict[str, str]]:
     return documents, files
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("layout", ["separate", "lab"])
 def test_script_and_imagegen_build_equivalent_seeds(tmp_path, layout):
     """Compare the files, and the names and key usages in the certificates."""

@@ -252,6 +252,7 @@ def read_modes(root: Path) -> dict[str, str]:
     return {str(p.relative_to(root)): oct(p.stat().st_mode) for p in root.rglob("*")}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("case", ELSEWHERE)
 def test_builds_are_reproducible(case, all_targets, tmp_path):
     """Compare every file of every target and its mode, built in another environment."""
@@ -595,6 +596,7 @@ def test_render_prints_the_built_document(built):
         assert run.data == (base / document).read_bytes()
 
 
+@pytest.mark.programs
 def test_render_hides_keys_on_a_terminal(built):
     arguments = ("render", "icc-etcd.yaml", "--member", "icc-etcd-1")
     key = (built / "pki/icc-etcd/members/icc-etcd-1/member-key.pem").read_text().splitlines()[1]

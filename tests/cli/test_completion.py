@@ -28,6 +28,7 @@ def complete(words: str, cwd: Path = ROOT) -> set[str]:
     return set(done.stdout.split())
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("words", "expected"),
     [

@@ -73,6 +73,7 @@ def test_unreadable_output_is_not_reported_as_missing(workdir):
     assert done.stderr == "error: out/c: cannot read: Permission denied\n"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
 def test_closed_standard_streams(closed, workdir):
     """Check that commands work, and that a file written by them is complete."""

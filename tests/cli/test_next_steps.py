@@ -195,6 +195,7 @@ def test_a_wrong_address_after_the_first_boot(here):
     assert "1. Create new machines" in build(here, *flags.split(), "--offline")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("first", "later"),
     [

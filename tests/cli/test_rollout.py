@@ -14,8 +14,8 @@ from imagegen.day2.upgrade import plan_upgrade
 from imagegen.output.load import load_spec
 from imagegen.output.options import Options
 from tests.conftest import EXAMPLES, NOW
+from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import Run
-from tests.live.built import BuiltCluster
 
 
 def test_secrets_are_deleted_after_a_rollout(tmp_path: Path) -> None:
@@ -29,16 +29,16 @@ def test_secrets_are_deleted_after_a_rollout(tmp_path: Path) -> None:
 
 def test_planned_members_are_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Their machines may not exist yet, and etcd does not run there."""
-    site = BuiltCluster(tmp_path)
-    names = [member.name for member in site.spec.members]
+    cluster = SimulatedCluster(tmp_path)
+    names = [member.name for member in cluster.spec.members]
     planned = "members:\n  - {name: planned, address: 192.0.2.99}\n"
-    site.path.write_text(site.path.read_text().replace("members:\n", planned))
+    cluster.path.write_text(cluster.path.read_text().replace("members:\n", planned))
     monkeypatch.setattr(SshHosts, "forward_ports", lambda *_: None)
-    loaded, options = load_spec(site.path, now=NOW), Options(now=NOW, pki=site.pki)
+    loaded, options = load_spec(cluster.path, now=NOW), Options(now=NOW, pki=cluster.pki)
     assert len(loaded.spec.members) == len(names) + 1
-    with open_rollout(loaded, options, site.who, yes=True, as_json=False) as rollout:
+    with open_rollout(loaded, options, cluster.who, yes=True, as_json=False) as rollout:
         assert [member.name for member in rollout.expected.cluster.members] == names
-    assert sorted(plan_upgrade(loaded, options, who=site.who).order) == names
+    assert sorted(plan_upgrade(loaded, options, who=cluster.who).order) == names
 
 
 def test_check_accepts_the_output_of_an_interrupted_renewal(tmp_path, monkeypatch):

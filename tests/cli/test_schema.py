@@ -16,9 +16,8 @@ from imagegen.base.package_files import load_schema
 from imagegen.cli.entry import app
 from imagegen.cli.schema import SchemaName
 from tests.conftest import EXAMPLES
-from tests.helpers.command import Run
+from tests.helpers.command import Run, all_commands
 from tests.helpers.schemas import forbid_more_fields
-from tests.test_secrets import all_commands
 
 SEED = "out/icc-etcd/members/icc-etcd-1/seed.iso"
 

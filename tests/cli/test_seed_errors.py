@@ -9,6 +9,7 @@ import pytest
 
 import imagegen
 from imagegen.base.problems import Severity
+from imagegen.live.client import SystemClock
 from imagegen.output.previous_options import read_previous_member_options
 from tests.conftest import NOW
 from tests.helpers.command import Run, spec_of, tree
@@ -94,9 +95,13 @@ def test_the_seed_that_replaces_a_member_is_built(built: Path, tmp_path: Path) -
     assert any(word in problem.what for problem in result.warnings)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", BLOCKING)
-def test_commands_for_a_running_cluster_warn_once(name: str, built: Path, tmp_path: Path) -> None:
+def test_commands_for_a_running_cluster_warn_once(name, built, tmp_path, monkeypatch) -> None:
     word = copy_with(built, tmp_path, name)
+    pauses: list[float] = []
+    monkeypatch.setattr(SystemClock, "sleep", lambda _, seconds: pauses.append(seconds))
+    monkeypatch.setattr(SystemClock, "now", lambda _: sum(pauses))
     # The members do not run, so two of the commands get only as far as asking them.
     for *command, sign in (
         ("certs", "renew", "c.yaml", "--now", NOW.isoformat(), ""),

@@ -16,6 +16,7 @@ from imagegen.live.facts import bad
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe, PeerProbe
 from imagegen.live.report import StatusReport
+from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.schemas import forbid_more_fields
 from tests.live.builders import (
     FOREIGN_ID,
@@ -26,7 +27,6 @@ from tests.live.builders import (
     get_ids,
     silent,
 )
-from tests.live.built import BuiltCluster
 
 LONG = "a-member-whose-name-has-many-more-letters-than-any-table-has-room"
 ALARMS = tuple(f"memberID:{get_ids()['a']} alarm:{alarm} " for alarm in ("NOSPACE", "CORRUPT"))
@@ -82,24 +82,24 @@ def test_json_matches_its_schema(name: str) -> None:
 
 
 @pytest.fixture
-def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> BuiltCluster:
+def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimulatedCluster:
     """A simulated cluster that the command connects to."""
-    built = BuiltCluster(tmp_path)
+    built = SimulatedCluster(tmp_path)
     monkeypatch.setattr("imagegen.cli.status.choose_caller", lambda *_: built.who)
     return built
 
 
 def test_data_is_compared_once_at_the_end_of_waiting(
-    built: BuiltCluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    built: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     calls: list[str] = []
-    built.cluster.on_call = calls.append
-    built.cluster.stop("c")
+    built.etcd.on_call = calls.append
+    built.etcd.stop("c")
 
     def start_member(_: float) -> None:
         assert "before hash" not in calls
-        built.cluster.start("c")
-        built.cluster.pass_time(10)
+        built.etcd.start("c")
+        built.etcd.pass_time(10)
 
     monkeypatch.setattr("imagegen.cli.status.time.sleep", start_member)
     status([built.path], pki=built.pki, wait="1m")
@@ -108,9 +108,9 @@ def test_data_is_compared_once_at_the_end_of_waiting(
 
 
 def test_a_large_database_is_compared_only_on_request(
-    built: BuiltCluster, capsys: pytest.CaptureFixture[str]
+    built: SimulatedCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    built.cluster.db_size = 2 * 1024**3
+    built.etcd.db_size = 2 * 1024**3
     status([built.path], pki=built.pki)
     output = capsys.readouterr().out
     assert "made: healthy" in output
@@ -121,9 +121,9 @@ def test_a_large_database_is_compared_only_on_request(
 
 
 def test_members_with_different_data_are_not_healthy(
-    built: BuiltCluster, capsys: pytest.CaptureFixture[str]
+    built: SimulatedCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    built.cluster.server("b").missing = 1
+    built.etcd.server("b").missing = 1
     with pytest.raises(typer.Exit):
         status([built.path], pki=built.pki)
     output = capsys.readouterr().out

@@ -33,6 +33,7 @@ def exported(request: pytest.FixtureRequest) -> Path:
     return Path(request.param)
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("example", RENDERED)
 def test_seeds_are_rendered(exported: Path, example: str) -> None:
     templates = Templates(exported)
@@ -40,6 +41,7 @@ def test_seeds_are_rendered(exported: Path, example: str) -> None:
         assert documents(example, templates=templates, secrets=secrets).user_data
 
 
+@pytest.mark.sampled(1)
 def test_client_files_and_scripts_are_rendered(exported: Path, tmp_path: Path) -> None:
     options = Options(
         now=NOW, output=tmp_path / "out", pki=tmp_path / "pki", templates=exported,
@@ -53,6 +55,7 @@ def test_client_files_and_scripts_are_rendered(exported: Path, tmp_path: Path) -
     assert render_upgrade_script(cluster, cluster.members[0], Templates(exported)).data
 
 
+@pytest.mark.sampled(4)
 @with_programs
 @pytest.mark.parametrize("names", [ALL_PROGRAMS, *((name,) for name in ALL_PROGRAMS)], ids=len)
 def test_programs_of_scripts_find_each_other(

@@ -17,7 +17,6 @@ import pytest
 from imagegen.base.problems import ImagegenError, Problem, ProblemsError
 from imagegen.cli import member
 from imagegen.cli.status import status as command
-from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import RecordedMember, compute_instance_id
 from imagegen.day2.member.change import (
     add_member,
@@ -49,30 +48,17 @@ from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe
 from imagegen.live.report import save_observation
 from imagegen.output.build import build_cluster
-from imagegen.output.load import LoadedSpec, load_spec
-from imagegen.output.options import Options
 from imagegen.pki.issue import issue_pki
 from imagegen.specification.read import parse_spec
-from imagegen.store.identity import build_record, determine_identity
 from imagegen.store.record import (
-    ClusterRecord,
-    Event,
     MemberAdded,
     MemberPromoted,
     MemberRemoved,
-    event_json,
 )
-from imagegen.store.store import Store
-from tests.conftest import NOW, make_cluster
-from tests.live.simulated import Simulated, caller_for
+from tests.conftest import NOW
+from tests.day2.changed_cluster import SPEC, make_changed_cluster, make_record
+from tests.harness.simulation.cluster import SimulatedCluster
 
-SPEC = """
-cluster: life
-members:
-  - {name: a, address: 192.0.2.11}
-  - {name: b, address: 192.0.2.12}
-  - {name: c, address: 192.0.2.13}
-"""
 IDS = {"a": 0xA, "b": 0xB, "c": 0xC, "d": 0xD, "e": 0xE}
 NEW = 0xF00
 
@@ -434,11 +420,6 @@ def test_no_member_joins_during_a_downgrade() -> None:
 # --- the record and the documents -----------------------------------------------------
 
 
-def make_record(*events: Event) -> ClusterRecord:
-    cluster = make_cluster(SPEC, token="t")
-    return replace(build_record(cluster), observed=tuple(map(event_json, events)))
-
-
 def make_addition(name: str, number: int, others: str = "abc") -> MemberAdded:
     members = [
         RecordedMember(
@@ -447,12 +428,6 @@ def make_addition(name: str, number: int, others: str = "abc") -> MemberAdded:
         for n in sorted({*others, name})
     ]
     return MemberAdded(at=NOW, name=name, members=tuple(members))
-
-
-def make_changed_cluster(*events: Event, spec: str = SPEC) -> Cluster:
-    parsed, _ = parse_spec(spec, source="spec")
-    record = ClusterRecord.from_json(make_record(*events).to_json())
-    return Cluster(spec=parsed, identity=determine_identity(parsed, record, now=NOW))
 
 
 def test_replacement_changes_only_its_member() -> None:
@@ -537,42 +512,19 @@ def test_unstarted_voter_has_its_name_from_the_record() -> None:
 # --- the commands, on a cluster in memory ---------------------------------------------
 
 
-class Place:
-    """An operator's directory, and the cluster that was built there."""
-
-    def __init__(self, folder: Path, spec: str = SPEC, etcd: str = "3.5.33") -> None:
-        self.folder = folder
-        self.options = Options(now=NOW, output=folder / "out", pki=folder / "pki")
-        built = build_cluster(self.loaded(spec), self.options)
-        self.cluster = Simulated(built.cluster, version=etcd)
-        self.who = caller_for(self.cluster)
-
-    def loaded(self, spec: str) -> LoadedSpec:
-        (self.folder / "cluster.yaml").write_text(spec)
-        return load_spec(self.folder / "cluster.yaml", now=NOW)
-
-    @property
-    def record(self) -> ClusterRecord:
-        return Store(self.options.pki, "life").load_existing().record
-
-    @property
-    def listed(self) -> dict[str, int]:
-        return {member.name: member.member_id for member in self.cluster.state.members}
-
-
 @pytest.fixture
-def place(tmp_path: Path) -> Place:
-    return Place(tmp_path)
+def place(tmp_path: Path) -> SimulatedCluster:
+    return SimulatedCluster(tmp_path, SPEC)
 
 
 FOUR = SPEC + "  - {name: d, address: 192.0.2.14}\n"
 
 
-def test_status_from_before_a_replacement_is_not_recorded(place: Place) -> None:
+def test_status_from_before_a_replacement_is_not_recorded(place: SimulatedCluster) -> None:
     """It lists the removed member, so the next build would write that member's seed."""
-    place.cluster.stop("c")
-    place.cluster.pass_time(30)
-    spec = place.loaded(SPEC)
+    place.etcd.stop("c")
+    place.etcd.pass_time(30)
+    spec = place.write_spec(SPEC)
     before = status(spec.spec, place.options.pki, clock=lambda: NOW, who=place.who)
     replace_member(spec, place.options, "c", who=place.who)
     record = place.record
@@ -583,20 +535,20 @@ def test_status_from_before_a_replacement_is_not_recorded(place: Place) -> None:
 FIVE = FOUR + "  - {name: e, address: 192.0.2.15}\n"
 
 
-def join_and_boot(place: Place, join, spec: str, name: str) -> None:
+def join_and_boot(place: SimulatedCluster, join, spec: str, name: str) -> None:
     """Add or replace a member, boot its machine and promote the member."""
-    loaded = place.loaded(spec)
+    loaded = place.write_spec(spec)
     joined = join(loaded, place.options, name, who=place.who)
     assert joined.built
     assert not joined.promoted
-    place.cluster.boot(next(m for m in joined.built.cluster.members if m.name == name))
-    place.cluster.pass_time(30)
+    place.etcd.boot(next(m for m in joined.built.cluster.members if m.name == name))
+    place.etcd.pass_time(30)
     assert join(loaded, place.options, name, who=place.who).promoted
 
 
-def test_several_planned_members_are_added_one_by_one(place: Place) -> None:
+def test_several_planned_members_are_added_one_by_one(place: SimulatedCluster) -> None:
     """Meanwhile, builds and replacements work, and the cluster is healthy."""
-    spec = place.loaded(FIVE)
+    spec = place.write_spec(FIVE)
     built = build_cluster(spec, replace(place.options, force=True))
     assert [member.name for member in built.cluster.members] == ["a", "b", "c"]
     assert any(problem.where == "d, e" for problem in built.problems)
@@ -605,36 +557,36 @@ def test_several_planned_members_are_added_one_by_one(place: Place) -> None:
     report = status(spec.spec, place.options.pki, clock=lambda: NOW, who=place.who)
     assert report.healthy
     assert {note.where for note in report.notes if note.kind == "not-listed"} == {"d", "e"}
-    place.cluster.stop("c")
-    place.cluster.pass_time(30)
+    place.etcd.stop("c")
+    place.etcd.pass_time(30)
     join_and_boot(place, replace_member, FIVE, "c")
     for name in "ed":
         join_and_boot(place, add_member, FIVE, name)
-    assert place.listed.keys() == set("abcde")
+    assert place.etcd.listed.keys() == set("abcde")
 
 
 def test_the_second_voter_of_a_cluster_joins_without_a_quorum(tmp_path: Path) -> None:
     """`etcdctl member add` gave a cluster of one a vote that it needs for its quorum."""
     one = SPEC.split("  - {name: b")[0]
-    place = Place(tmp_path, one)
-    servers, two = place.cluster.servers, one + "  - {name: b, address: 192.0.2.12}\n"
-    place.cluster.add(servers[0], ("https://192.0.2.12:2380",))
-    place.cluster.state = replace(
-        place.cluster.state,
-        members=tuple(replace(m, is_learner=False) for m in place.cluster.state.members),
+    place = SimulatedCluster(tmp_path, one)
+    servers, two = place.etcd.servers, one + "  - {name: b, address: 192.0.2.12}\n"
+    place.etcd.add(servers[0], ("https://192.0.2.12:2380",))
+    place.etcd.state = replace(
+        place.etcd.state,
+        members=tuple(replace(m, is_learner=False) for m in place.etcd.state.members),
     )
-    servers[0].state = place.cluster.state
-    place.cluster.settle()
-    assert not place.cluster.has_quorum
+    servers[0].state = place.etcd.state
+    place.etcd.settle()
+    assert not place.etcd.has_quorum
     with pytest.raises(ImagegenError, match="no quorum"):
-        replace_member(place.loaded(two), place.options, "a", who=place.who)
+        replace_member(place.write_spec(two), place.options, "a", who=place.who)
     join_and_boot(place, add_member, two, "b")
-    assert place.cluster.has_quorum
+    assert place.etcd.has_quorum
 
 
-def test_cluster_is_reached_at_its_recorded_addresses(place: Place) -> None:
+def test_cluster_is_reached_at_its_recorded_addresses(place: SimulatedCluster) -> None:
     """The spec already has new addresses for all members, or new names."""
-    moved = place.loaded(SPEC.replace("192.0.2.1", "192.0.2.2"))
+    moved = place.write_spec(SPEC.replace("192.0.2.1", "192.0.2.2"))
     report = status(moved.spec, place.options.pki, clock=lambda: NOW, who=place.who)
     assert report.view.serving
     hints = {
@@ -647,9 +599,9 @@ def test_cluster_is_reached_at_its_recorded_addresses(place: Place) -> None:
     )
 
 
-def test_a_renamed_member_is_not_removed(place: Place) -> None:
+def test_a_renamed_member_is_not_removed(place: SimulatedCluster) -> None:
     """Every command suggests to restore the old name."""
-    renamed = place.loaded(SPEC.replace("name: c", "name: x"))
+    renamed = place.write_spec(SPEC.replace("name: c", "name: x"))
     report = status(renamed.spec, place.options.pki, clock=lambda: NOW, who=place.who)
     texts = [str(finding) for finding in report.findings]
     for change in (build_cluster, partial(add_member, name="x", who=place.who)):
@@ -661,21 +613,21 @@ def test_a_renamed_member_is_not_removed(place: Place) -> None:
     assert not any("member remove" in text for text in texts)
 
 
-def test_a_moved_member_needs_new_certificates(place: Place) -> None:
+def test_a_moved_member_needs_new_certificates(place: SimulatedCluster) -> None:
     """The refusal names the option with which the same command works."""
-    place.cluster.stop("c")
-    place.cluster.pass_time(30)
-    loaded = place.loaded(SPEC.replace("192.0.2.13", "192.0.2.23"))
+    place.etcd.stop("c")
+    place.etcd.pass_time(30)
+    loaded = place.write_spec(SPEC.replace("192.0.2.13", "192.0.2.23"))
     with pytest.raises(ImagegenError, match="imagegen member replace SPEC c --reissue"):
         replace_member(loaded, place.options, "c", who=place.who)
     options = replace(place.options, reissue=True)
     assert replace_member(loaded, options, "c", who=place.who).built
 
 
-def test_several_moved_members_do_not_name_each_other(place: Place) -> None:
-    place.cluster.stop("c")
-    place.cluster.pass_time(30)
-    loaded = place.loaded(SPEC.replace("192.0.2.1", "192.0.2.2"))
+def test_several_moved_members_do_not_name_each_other(place: SimulatedCluster) -> None:
+    place.etcd.stop("c")
+    place.etcd.pass_time(30)
+    loaded = place.write_spec(SPEC.replace("192.0.2.1", "192.0.2.2"))
     with pytest.raises(ImagegenError, match="New addresses") as refusal:
         replace_member(loaded, replace(place.options, reissue=True), "c", who=place.who)
     assert "member replace" not in str(refusal.value)
@@ -692,11 +644,13 @@ def test_several_moved_members_do_not_name_each_other(place: Place) -> None:
         ({"running": False, "refusal": "its data directory is empty"}, ""),
     ],
 )
-def test_a_disk_with_unique_data_is_not_discarded(place: Place, changes: dict, reason: str) -> None:
-    place.cluster.put(10)
-    vars(place.cluster.server("c")).update(changes)
-    place.cluster.pass_time(30)
-    loaded, lost = place.loaded(SPEC), place.listed["c"]
+def test_a_disk_with_unique_data_is_not_discarded(
+    place: SimulatedCluster, changes: dict, reason: str
+) -> None:
+    place.etcd.put(10)
+    vars(place.etcd.server("c")).update(changes)
+    place.etcd.pass_time(30)
+    loaded, lost = place.write_spec(SPEC), place.etcd.listed["c"]
     plan = plan_replacement(loaded, place.options, "c", lost=lost, who=place.who)
     assert len(plan.warnings) == bool(reason)
     for warning in plan.warnings:
@@ -705,26 +659,26 @@ def test_a_disk_with_unique_data_is_not_discarded(place: Place, changes: dict, r
 
 
 @pytest.mark.parametrize("refusal", ["its data directory is empty", ""])
-def test_a_learner_whose_machine_was_created_again(place: Place, refusal: str) -> None:
+def test_a_learner_whose_machine_was_created_again(place: SimulatedCluster, refusal: str) -> None:
     """It is replaced if it reports its empty disk. Otherwise the error has the command for it."""
-    loaded = place.loaded(FOUR)
+    loaded = place.write_spec(FOUR)
     built = add_member(loaded, place.options, "d", who=place.who).built
     assert built
-    place.cluster.boot(built.cluster.members[-1])
-    place.cluster.pass_time(30)
-    place.cluster.stop("d")
-    place.cluster.server("d").refusal, old_id = refusal, place.listed["d"]
+    place.etcd.boot(built.cluster.members[-1])
+    place.etcd.pass_time(30)
+    place.etcd.stop("d")
+    place.etcd.server("d").refusal, old_id = refusal, place.etcd.listed["d"]
     command = f"imagegen member replace SPEC d --id {old_id:x}"
     with nullcontext() if refusal else pytest.raises(ImagegenError, match=command):
         replace_member(loaded, place.options, "d", who=place.who)
-    assert (old_id in place.listed.values()) is not bool(refusal)
+    assert (old_id in place.etcd.listed.values()) is not bool(refusal)
 
 
-def test_a_stuck_addition_is_undone_before_a_replacement(place: Place) -> None:
-    loaded = place.loaded(FOUR)
+def test_a_stuck_addition_is_undone_before_a_replacement(place: SimulatedCluster) -> None:
+    loaded = place.write_spec(FOUR)
     add_member(loaded, place.options, "d", who=place.who)
-    place.cluster.stop("c")
-    place.cluster.pass_time(30)
+    place.etcd.stop("c")
+    place.etcd.pass_time(30)
     report = status(loaded.spec, place.options.pki, clock=lambda: NOW, who=place.who)
     [hint] = (finding.hint for finding in report.findings if finding.where == "c")
     assert hint.index("member remove SPEC d ") < hint.index("member replace SPEC c ")
@@ -734,112 +688,114 @@ def test_a_stuck_addition_is_undone_before_a_replacement(place: Place) -> None:
 
 @pytest.mark.parametrize(("hours", "is_refused"), [(30, True), (0.5, False), (-30, False)])
 def test_certificates_must_be_valid_by_the_clocks_of_the_members(
-    place: Place, hours: float, is_refused: bool
+    place: SimulatedCluster, hours: float, is_refused: bool
 ) -> None:
     """This machine's clock is some hours ahead."""
-    for server in place.cluster.servers:
+    for server in place.etcd.servers:
         server.clock = NOW - timedelta(hours=hours)
     with pytest.raises(ImagegenError, match="not valid yet") if is_refused else nullcontext():
-        add_member(place.loaded(FOUR), place.options, "d", who=place.who)
-    assert len(place.listed) == (3 if is_refused else 4)
+        add_member(place.write_spec(FOUR), place.options, "d", who=place.who)
+    assert len(place.etcd.listed) == (3 if is_refused else 4)
 
 
-def test_a_survivor_that_has_rebooted_is_saved_from_its_disk(place: Place) -> None:
+def test_a_survivor_that_has_rebooted_is_saved_from_its_disk(place: SimulatedCluster) -> None:
     for name in "ab":
-        place.cluster.stop(name)
-    place.cluster.server("c").is_waiting = True
+        place.etcd.stop(name)
+    place.etcd.server("c").is_waiting = True
     for name in None, "c":
         with pytest.raises(ImagegenError, match="imagegen snapshot rescue SPEC FILE --from"):
-            choose_source(place.loaded(SPEC).spec, place.options.pki, name=name, who=place.who)
+            choose_source(place.write_spec(SPEC).spec, place.options.pki, name=name, who=place.who)
 
 
-def test_snapshot_of_a_survivor_is_suggested(place: Place) -> None:
+def test_snapshot_of_a_survivor_is_suggested(place: SimulatedCluster) -> None:
     for name in "ab":
-        place.cluster.stop(name)
-    place.cluster.pass_time(30)
+        place.etcd.stop(name)
+    place.etcd.pass_time(30)
     with pytest.raises(ImagegenError, match="imagegen snapshot save SPEC FILE --from c"):
-        choose_source(place.loaded(SPEC).spec, place.options.pki, who=place.who)
+        choose_source(place.write_spec(SPEC).spec, place.options.pki, who=place.who)
 
 
-def replace_and_boot(place: Place, name: str) -> None:
+def replace_and_boot(place: SimulatedCluster, name: str) -> None:
     join_and_boot(place, replace_member, FIVE, name)
 
 
 @pytest.mark.parametrize(("etcd", "adds"), [("3.4.44", False), ("3.5.16", False), ("3.5.30", True)])
 def test_two_of_five_members_are_lost(tmp_path: Path, etcd: str, adds: bool) -> None:
     """The plan says that older etcd accepts no new member while one is down; its advice works."""
-    place = Place(tmp_path, FIVE, etcd)
+    place = SimulatedCluster(tmp_path, FIVE, version=etcd)
     for name in "de":
-        place.cluster.stop(name)
-    place.cluster.pass_time(30)
+        place.etcd.stop(name)
+    place.etcd.pass_time(30)
     if not adds:
-        plan = plan_replacement(place.loaded(FIVE), place.options, "d", who=place.who)
+        plan = plan_replacement(place.write_spec(FIVE), place.options, "d", who=place.who)
         assert "start or replace e: " in plan.steps[1].why
         for _ in range(2):
             with pytest.raises(ImagegenError, match=r"replace SPEC e \("):
-                replace_member(place.loaded(FIVE), place.options, "d", who=place.who)
-            assert place.listed.keys() == set("abce")
+                replace_member(place.write_spec(FIVE), place.options, "d", who=place.who)
+            assert place.etcd.listed.keys() == set("abce")
         replace_and_boot(place, "e")
     replace_and_boot(place, "d")
     if adds:
         replace_and_boot(place, "e")
-    assert place.listed.keys() == set("abcde")
+    assert place.etcd.listed.keys() == set("abcde")
 
 
 @pytest.fixture(params=[0, 1, 4])
-def voting(request: pytest.FixtureRequest, tmp_path: Path) -> Place:
+def voting(request: pytest.FixtureRequest, tmp_path: Path) -> SimulatedCluster:
     """Return a cluster with one of five members down that loses its leader during a probe."""
-    place = Place(tmp_path, FIVE)
-    place.cluster.stop("e")
-    place.cluster.pass_time(30)
-    place.cluster.random = Random(request.param)  # it decides who is asked first
-    leader = next(n for n, number in place.listed.items() if number == place.cluster.leader)
+    place = SimulatedCluster(tmp_path, FIVE)
+    place.etcd.stop("e")
+    place.etcd.pass_time(30)
+    place.etcd.random = Random(request.param)  # it decides who is asked first
+    leader = next(n for n, number in place.etcd.listed.items() if number == place.etcd.leader)
     calls: list[str] = []
 
     def lose_the_leader(call: str) -> None:
         calls.append(call)
         if call == "before read" and calls.count(call) == 2:
-            place.cluster.stop(leader)
+            place.etcd.stop(leader)
 
-    place.cluster.on_call = lose_the_leader
+    place.etcd.on_call = lose_the_leader
     return place
 
 
-def test_election_is_not_reported_as_a_fault(voting: Place) -> None:
+def test_election_is_not_reported_as_a_fault(voting: SimulatedCluster) -> None:
     """Members without a leader are probed again after the election."""
-    spec = voting.loaded(FIVE).spec
+    spec = voting.write_spec(FIVE).spec
     report = status(spec, voting.options.pki, clock=lambda: NOW, who=voting.who)
     assert {finding.kind for finding in report.findings} == {"unreachable"}
 
 
-def test_election_does_not_block_a_replacement(voting: Place) -> None:
-    assert replace_member(voting.loaded(FIVE), voting.options, "e", who=voting.who).built
+def test_election_does_not_block_a_replacement(voting: SimulatedCluster) -> None:
+    assert replace_member(voting.write_spec(FIVE), voting.options, "e", who=voting.who).built
 
 
 def test_running_member_is_not_removed_if_none_can_be_added(tmp_path: Path) -> None:
     """The member that is down must be replaced first, with the suggested command."""
-    place = Place(tmp_path, FIVE, "3.5.16")
-    place.cluster.stop("e")
-    place.cluster.pass_time(30)
-    before = place.listed
+    place = SimulatedCluster(tmp_path, FIVE, version="3.5.16")
+    place.etcd.stop("e")
+    place.etcd.pass_time(30)
+    before = place.etcd.listed
     with pytest.raises(ImagegenError, match="imagegen member replace SPEC e "):
-        replace_member(place.loaded(FIVE), place.options, "d", lost=before["d"], who=place.who)
-    assert place.listed == before
+        replace_member(place.write_spec(FIVE), place.options, "d", lost=before["d"], who=place.who)
+    assert place.etcd.listed == before
     replace_and_boot(place, "e")
-    loaded = place.loaded(FIVE)
+    loaded = place.write_spec(FIVE)
     assert replace_member(loaded, place.options, "d", lost=before["d"], who=place.who).built
 
 
-def test_lost_data_is_accepted_whoever_found_it(place: Place, monkeypatch, capsys) -> None:
+def test_lost_data_is_accepted_whoever_found_it(
+    place: SimulatedCluster, monkeypatch, capsys
+) -> None:
     """Other commands report the loss too, but only `status` records it."""
     monkeypatch.setattr("imagegen.cli.status.choose_caller", lambda *_: place.who)
-    spec = place.loaded(SPEC)
-    place.cluster.state = replace(place.cluster.state, revision=50)
-    place.cluster.settle()
+    spec = place.write_spec(SPEC)
+    place.etcd.state = replace(place.etcd.state, revision=50)
+    place.etcd.settle()
     arguments = {"specs": [place.folder / "cluster.yaml"], "pki": place.options.pki}
     command(**arguments)
-    place.cluster.state = replace(place.cluster.state, revision=2)
-    place.cluster.settle()
+    place.etcd.state = replace(place.etcd.state, revision=2)
+    place.etcd.settle()
     assert "--accept-loss" in str(
         status(spec.spec, place.options.pki, clock=lambda: NOW, who=place.who).findings
     )
@@ -856,26 +812,28 @@ def test_member_unreachable_only_from_here_does_not_block_others(
     tmp_path: Path, monkeypatch
 ) -> None:
     """Without metrics from the members, etcd decides whether another one can be added."""
-    place = Place(tmp_path, FIVE, "3.5.16")
-    place.cluster.server("d").reachable = False
-    place.cluster.stop("e")
-    place.cluster.pass_time(30)
+    place = SimulatedCluster(tmp_path, FIVE, version="3.5.16")
+    place.etcd.server("d").reachable = False
+    place.etcd.stop("e")
+    place.etcd.pass_time(30)
     monkeypatch.setattr("imagegen.live.probe.parse_metrics", lambda *_: MemberMetrics())
-    lost = place.listed["e"]
-    assert replace_member(place.loaded(FIVE), place.options, "e", lost=lost, who=place.who).built
+    lost = place.etcd.listed["e"]
+    assert replace_member(
+        place.write_spec(FIVE), place.options, "e", lost=lost, who=place.who
+    ).built
 
 
-def test_store_restored_from_before_a_member_joined(place: Place) -> None:
+def test_store_restored_from_before_a_member_joined(place: SimulatedCluster) -> None:
     """The member is recorded again, and the cluster does not change."""
     older = place.folder / "older"
     shutil.copytree(place.options.pki, older, symlinks=True)
-    loaded = place.loaded(FOUR)
+    loaded = place.write_spec(FOUR)
     joined = add_member(loaded, place.options, "d", who=place.who)
     assert joined.built
-    place.cluster.boot(joined.built.cluster.members[3])
-    place.cluster.pass_time(30)
+    place.etcd.boot(joined.built.cluster.members[3])
+    place.etcd.pass_time(30)
     assert add_member(loaded, place.options, "d", who=place.who).promoted
-    before, recorded = place.listed, place.record.current_members
+    before, recorded = place.etcd.listed, place.record.current_members
 
     shutil.rmtree(place.options.pki)
     older.rename(place.options.pki)
@@ -883,20 +841,20 @@ def test_store_restored_from_before_a_member_joined(place: Place) -> None:
         StepKind.ADOPT
     ]
     assert add_member(loaded, place.options, "d", who=place.who).promoted
-    assert place.listed == before
+    assert place.etcd.listed == before
     assert place.record.current_members == recorded
     assert place.record.joined_members["d"].promoted
 
 
 def test_member_without_quorum_counts_as_down(tmp_path: Path) -> None:
     """It answers, but etcd would reject a new member after the healthy one was removed."""
-    place = Place(tmp_path, FIVE, "3.5.16")
-    place.cluster.server("e").connected = False
-    place.cluster.pass_time(30)
-    before = place.listed
+    place = SimulatedCluster(tmp_path, FIVE, version="3.5.16")
+    place.etcd.server("e").connected = False
+    place.etcd.pass_time(30)
+    before = place.etcd.listed
     with pytest.raises(ImagegenError, match=r"^error: e: "):
-        replace_member(place.loaded(FIVE), place.options, "d", lost=before["d"], who=place.who)
-    assert place.listed == before
+        replace_member(place.write_spec(FIVE), place.options, "d", lost=before["d"], who=place.who)
+    assert place.etcd.listed == before
 
 
 @pytest.mark.parametrize(("etcd", "adds"), [("3.5.16", False), ("3.5.33", True)])
@@ -904,56 +862,56 @@ def test_down_member_blocks_additions_only_in_older_etcd(
     tmp_path: Path, etcd: str, adds: bool
 ) -> None:
     """Newer etcd adds a member while enough others are running."""
-    place = Place(tmp_path, FIVE, etcd)
-    place.cluster.stop("e")
-    place.cluster.pass_time(30)
-    loaded = place.loaded(FIVE + "  - {name: f, address: 192.0.2.16}\n")
+    place = SimulatedCluster(tmp_path, FIVE, version=etcd)
+    place.etcd.stop("e")
+    place.etcd.pass_time(30)
+    loaded = place.write_spec(FIVE + "  - {name: f, address: 192.0.2.16}\n")
     with nullcontext() if adds else pytest.raises(ImagegenError, match=r"^error: e: "):
         assert add_member(loaded, place.options, "f", who=place.who).built
 
 
 @pytest.mark.parametrize("started", [True, False])
-def test_address_taken_over_by_another_member(place: Place, started: bool) -> None:
+def test_address_taken_over_by_another_member(place: SimulatedCluster, started: bool) -> None:
     """`member add` also updates an old record that still has the removed member."""
     older = place.folder / "older"
     shutil.copytree(place.options.pki, older, symlinks=True)
-    remove_member(place.loaded(SPEC), place.options, "c", who=place.who)
-    place.cluster.pass_time(30)
-    loaded = place.loaded(SPEC.replace("name: c", "name: d"))
+    remove_member(place.write_spec(SPEC), place.options, "c", who=place.who)
+    place.etcd.pass_time(30)
+    loaded = place.write_spec(SPEC.replace("name: c", "name: d"))
     joined = add_member(loaded, place.options, "d", who=place.who)
     assert joined.built
     if started:
-        place.cluster.boot(joined.built.cluster.members[2])
-        place.cluster.pass_time(30)
+        place.etcd.boot(joined.built.cluster.members[2])
+        place.etcd.pass_time(30)
         assert add_member(loaded, place.options, "d", who=place.who).promoted
-    before = place.cluster.state.members
+    before = place.etcd.state.members
 
     shutil.rmtree(place.options.pki)
     older.rename(place.options.pki)
     with pytest.raises(ImagegenError, match="imagegen member add SPEC d"):
         build_cluster(loaded, place.options)
     assert add_member(loaded, place.options, "d", who=place.who).promoted is started
-    assert place.cluster.state.members == before
+    assert place.etcd.state.members == before
     assert place.record.current_members.keys() == {"a", "b", "d"}
     build_cluster(loaded, replace(place.options, force=True))
 
 
-def test_member_added_by_hand_is_removed_by_its_id(place: Place) -> None:
+def test_member_added_by_hand_is_removed_by_its_id(place: SimulatedCluster) -> None:
     """The record does not change, unless it has a member with this ID."""
-    servers = place.cluster.servers
-    stranger = place.cluster.add(servers[0], ("https://192.0.2.99:2380",)).member_id
-    place.cluster.stop("c")
-    loaded, before = place.loaded(SPEC), place.record
+    servers = place.etcd.servers
+    stranger = place.etcd.add(servers[0], ("https://192.0.2.99:2380",)).member_id
+    place.etcd.stop("c")
+    loaded, before = place.write_spec(SPEC), place.record
     with pytest.raises(
         ImagegenError, match=f"imagegen member remove SPEC {stranger:x} "
     ) as blocked:
         replace_member(loaded, place.options, "c", who=place.who)
     assert "another change" in str(blocked.value)
     remove_member(loaded, place.options, f"{stranger:x}", who=place.who)
-    assert place.listed.keys() == {"a", "b", "c"}
+    assert place.etcd.listed.keys() == {"a", "b", "c"}
     assert place.record == before
-    remove_member(loaded, place.options, f"{place.listed['c']:x}", who=place.who)
-    assert place.listed.keys() == place.record.current_members.keys() == {"a", "b"}
+    remove_member(loaded, place.options, f"{place.etcd.listed['c']:x}", who=place.who)
+    assert place.etcd.listed.keys() == place.record.current_members.keys() == {"a", "b"}
 
 
 @contextmanager
@@ -967,12 +925,14 @@ def fill_disk() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
 
 
-def test_no_member_is_removed_if_its_seed_cannot_be_written(place: Place, tmp_path: Path) -> None:
+def test_no_member_is_removed_if_its_seed_cannot_be_written(
+    place: SimulatedCluster, tmp_path: Path
+) -> None:
     """The plan reports this too, and leaves no files behind."""
     elsewhere = replace(place.options, output=tmp_path / "other", pki=tmp_path / "other-pki")
-    build_cluster(place.loaded(SPEC), elsewhere)
-    place.cluster.stop("c")
-    before, files = place.listed, sorted(tmp_path.rglob("*"))
+    build_cluster(place.write_spec(SPEC), elsewhere)
+    place.etcd.stop("c")
+    before, files = place.etcd.listed, sorted(tmp_path.rglob("*"))
     for output, space, message in (
         (elsewhere.output, nullcontext(), "store"),
         (Path("/proc/x"), nullcontext(), "/proc: "),
@@ -980,35 +940,35 @@ def test_no_member_is_removed_if_its_seed_cannot_be_written(place: Place, tmp_pa
     ):
         options = replace(place.options, output=output)
         with space, pytest.raises(ImagegenError, match=message):
-            plan_replacement(place.loaded(SPEC), options, "c", who=place.who)
+            plan_replacement(place.write_spec(SPEC), options, "c", who=place.who)
         with pytest.raises(ImagegenError), fill_disk():
-            replace_member(place.loaded(SPEC), options, "c", who=place.who)
-        assert place.listed == before
+            replace_member(place.write_spec(SPEC), options, "c", who=place.who)
+        assert place.etcd.listed == before
     assert sorted(tmp_path.rglob("*")) == files
-    assert plan_replacement(place.loaded(SPEC), place.options, "c", who=place.who).steps
+    assert plan_replacement(place.write_spec(SPEC), place.options, "c", who=place.who).steps
 
 
-def test_commands_add_replace_and_remove(place: Place, monkeypatch, capsys) -> None:
+def test_commands_add_replace_and_remove(place: SimulatedCluster, monkeypatch, capsys) -> None:
     """Each prints its plan and the path of the seed; the next run promotes the member."""
     monkeypatch.setattr("imagegen.cli.member.choose_caller", lambda *_: place.who)
-    place.loaded(FOUR)
+    place.write_spec(FOUR)
     spec = place.folder / "cluster.yaml"
     roots = {"pki": place.options.pki, "output": place.options.output, "now": NOW.isoformat()}
-    before = place.listed
+    before = place.etcd.listed
     member.add(spec, "d", dry_run=True, **roots)
     assert "https://192.0.2.14:2380" in capsys.readouterr().out
-    assert place.listed == before
+    assert place.etcd.listed == before
     member.add(spec, "d", **roots)
     assert f"{place.options.output / 'life'}" in capsys.readouterr().out
     with pytest.raises(ImagegenError, match=r"^error: d: .*1m"):
         member.add(spec, "d", wait="1m", **roots)
 
-    before = place.listed
-    place.cluster.stop("c")
+    before = place.etcd.listed
+    place.etcd.stop("c")
     member.remove(spec, "d", pki=place.options.pki)
-    assert "d" not in place.listed
+    assert "d" not in place.etcd.listed
     with pytest.raises(ImagegenError, match=r"^error: --id: 'x'"):
         member.replace(spec, "c", lost="x", **roots)
-    place.loaded(SPEC)
+    place.write_spec(SPEC)
     member.replace(spec, "c", lost=f"{before['c']:x}", **roots)
-    assert before["c"] not in place.listed.values()
+    assert before["c"] not in place.etcd.listed.values()

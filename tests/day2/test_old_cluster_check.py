@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import shutil
-import socket
-import ssl
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from threading import Thread
 
 import pytest
 
 from imagegen.store.record import ObservedStatus
 from imagegen.store.store import Store
-from tests.first_boot.lab import load_program
+from tests.day2.servers import serving
+from tests.first_boot.program import load_program
 from tests.helpers.command import Run, edit, tree
 
 SPEC = "cluster: c\nmembers: [{name: a, address: 127.99.7.1}, {name: b, address: 127.99.7.2}]\n"
@@ -44,33 +40,6 @@ def record_status(directory: Path) -> None:
     )
     with store.lock():
         store.save(contents.record.add_event(event), contents.pki)
-
-
-@contextmanager
-def serving(pair: Path, address: str, port: int) -> Iterator[None]:
-    """Run a TLS server that has this certificate and sends no data."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(f"{pair}.pem", f"{pair}-key.pem")
-
-    def serve(listener: socket.socket) -> None:
-        while True:
-            try:
-                connection, _ = listener.accept()
-            except OSError:
-                return
-            try:
-                context.wrap_socket(connection, server_side=True).close()
-            except OSError:
-                connection.close()
-
-    with socket.create_server((address, port)) as listener:
-        thread = Thread(target=serve, args=(listener,))
-        thread.start()
-        try:
-            yield
-        finally:
-            listener.shutdown(socket.SHUT_RDWR)
-            thread.join()
 
 
 @pytest.mark.parametrize(("role", "port"), [("peer", 2380), ("server", 2379)])

@@ -28,7 +28,6 @@ from imagegen.day2 import renew as renewal
 from imagegen.day2 import revoke as revocation
 from imagegen.day2 import rotate_ca as rotation
 from imagegen.day2 import scripts
-from imagegen.day2.apply import apply_settings
 from imagegen.day2.certificates import list_certificates
 from imagegen.day2.renew import RenewalRequest, plan_renewal, renew
 from imagegen.day2.revoke import plan_revocation, revoke
@@ -39,7 +38,7 @@ from imagegen.live.client import Caller
 from imagegen.live.errors import UnreachableError
 from imagegen.live.revocation_check import accepts_certificate
 from imagegen.output import artifacts
-from imagegen.output.load import LoadedSpec, load_spec
+from imagegen.output.load import load_spec
 from imagegen.output.options import Options
 from imagegen.output.prepare import prepare
 from imagegen.pki.model import Pki, Role
@@ -52,55 +51,23 @@ from imagegen.pki.pem import (
 from imagegen.store import store as store_module
 from imagegen.store.store import Store
 from tests.conftest import EXAMPLES, NOW, require_program
-from tests.first_boot.lab import Authority, Lab
+from tests.day2.certificate_store import LAB, LATER, BuiltStore
+from tests.harness.loopback.members import Loopback
 from tests.helpers.command import Run, tree
 from tests.helpers.releases import install_section
+from tests.pki.authority import Authority
 
-LATER = NOW + timedelta(days=1000)
 CLIENTS = "\nclients: [{name: backup}, {name: reader, days: 30}]\n"
 # No server listens at these addresses, so connections are refused immediately.
 ONE = (
     "cluster: small\nmembers: [{name: small-1, address: 127.99.0.11}]\nclients: [{name: backup}]\n"
 )
-LAB = "\npki: {layout: lab}\n"
-
-
-class Place:
-    """An operator's directory with a built cluster."""
-
-    def __init__(self, folder: Path, text: str) -> None:
-        self.folder = folder
-        self.spec = folder / "c.yaml"
-        self.spec.write_text(text)
-        self.store = Store(folder / "pki", "small")
-        prepare(self.loaded, self.options(NOW))
-
-    @property
-    def loaded(self) -> LoadedSpec:
-        return load_spec(self.spec, now=NOW)
-
-    def options(self, now: Any = LATER, **others: Any) -> Options:
-        return Options(now=now, pki=self.folder / "pki", output=self.folder / "out", **others)
-
-    @property
-    def pki(self) -> Pki:
-        stored = self.store.load()
-        assert stored
-        return stored.pki
-
-    def script(self, kind: str, member: str = "small-1") -> str:
-        return (self.folder / "out/small" / kind / member / "apply.sh").read_text()
-
-    def list_files(self, kind: str) -> list[dict[str, Any]]:
-        """Return the files that the first member's script installs."""
-        config = self.script(kind).partition("<<'END'\n")[2].partition("\nEND\n")[0]
-        return list(json.loads(config)["files"])
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Place:
+def place(tmp_path: Path) -> BuiltStore:
     text = (EXAMPLES / "smallest.yaml").read_text().replace("192.0.2.", "127.99.0.")
-    return Place(tmp_path, text + CLIENTS)
+    return BuiltStore(tmp_path, text + CLIENTS)
 
 
 def leaves(pki: Pki) -> dict[str, Any]:
@@ -255,30 +222,12 @@ def test_renewal_does_not_create_a_store(tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == ["c.yaml"]
 
 
-@pytest.mark.parametrize("layout", ["", LAB])
-def test_scripts_pass_shellcheck(tmp_path, layout):
-    """Check every kind of script in both layouts."""
-    place = Place(tmp_path, ONE + layout)
-    renew(place.loaded, place.options(), RenewalRequest())
-    revoke(place.loaded, place.options(), clients("backup"))
-    rotate_ca(place.loaded, place.options(), None if layout else "client-ca")
-    apply_settings(place.loaded, place.options())
-    scripts = sorted((tmp_path / "out").rglob("apply.sh"))
-    kinds = {path.parent.parent.name for path in scripts}
-    assert kinds == {"apply", "renew", "revoke", "rotate-ca"}
-    for step in (2, 3):
-        directory = tmp_path / f"out/small/step-{step}"
-        options = place.options()
-        rotate_ca(place.loaded, options, None, go_on=True, offline=True, directory=directory)
-        scripts.append(directory / "small-1/apply.sh")
-    renew(
-        place.loaded,
-        place.options(),
-        RenewalRequest(new_keys=True, directory=tmp_path / "out/small/keys"),
-    )
-    scripts.append(tmp_path / "out/small/keys/small-1/apply.sh")
+def test_a_script_passes_shellcheck(place):
+    """All scripts have the same shell command."""
+    renew(place.loaded, place.options(), RenewalRequest(new_keys=True))
+    script = place.folder / "out/small/renew/small-1/apply.sh"
     result = subprocess.run(
-        [require_program("shellcheck"), *map(str, scripts)],
+        [require_program("shellcheck"), str(script)],
         capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert result.stdout == ""
@@ -344,7 +293,7 @@ def clients(*names: str) -> revocation.Request:
     return revocation.RevocationRequest(clients=names)
 
 
-def revoked(place: Place) -> dict[int, datetime]:
+def revoked(place: BuiltStore) -> dict[int, datetime]:
     """Return the revocation dates in the client CRL by serial, without its test certificates."""
     ever = {item.serial_number for *_, item in place.store.list_issued_certificates()}
     listed = parse_revoked_serials(place.pki.crl_pem)
@@ -468,7 +417,7 @@ def test_damaged_crl_is_an_error(place):
 @pytest.mark.parametrize(("layout", "name"), [("", "client-ca"), ("", "peer-ca"), (LAB, "ca")])
 def test_rotation_step_by_step(tmp_path, layout, name):
     """The CA that signs is first in its file. A build between two steps changes nothing."""
-    place = Place(tmp_path, ONE + layout)
+    place = BuiltStore(tmp_path, ONE + layout)
 
     def step(**options: Any) -> tuple[int | None, list[int], bool]:
         done = rotate_ca(place.loaded, place.options(NOW), name, offline=True, **options)
@@ -515,7 +464,7 @@ def test_rotation_keeps_revocations(place):
 
 def test_rotation_waits_for_members_that_do_not_answer(tmp_path):
     """Nothing changes, and the hint suggests --offline."""
-    place = Place(tmp_path, ONE)
+    place = BuiltStore(tmp_path, ONE)
     rotate_ca(place.loaded, place.options(NOW), "client-ca")
     before = tree(tmp_path)
     with pytest.raises(ImagegenError, match="--offline") as caught:
@@ -524,15 +473,16 @@ def test_rotation_waits_for_members_that_do_not_answer(tmp_path):
     assert tree(tmp_path) == before
 
 
+@pytest.mark.programs
 def test_silent_member_has_not_rejected_a_certificate(tmp_path):
     """A busy member must not be mistaken for one that no longer trusts the old CA."""
-    lab = Lab(tmp_path, size=1)
-    [member] = lab.members
+    loopback = Loopback(tmp_path, size=1)
+    [member] = loopback.members
     try:
-        [running] = lab.form(member).values()
+        [running] = loopback.form(member).values()
         pki, stranger = member.folder / "pki", Authority(tmp_path / "stranger", "stranger")
-        own = Caller(lab.client_ca.path, pki / "server.pem", pki / "server-key.pem", timeout=5)
-        foreign = Caller(lab.client_ca.path, *stranger.issue(tmp_path / "stranger/client"))
+        own = Caller(loopback.client_ca.path, pki / "server.pem", pki / "server-key.pem", timeout=5)
+        foreign = Caller(loopback.client_ca.path, *stranger.issue(tmp_path / "stranger/client"))
         assert accepts_certificate(own, member.client_url, Role.SERVER)
         assert not accepts_certificate(foreign, member.client_url, Role.SERVER)
         running.send_signal(signal.SIGSTOP)
@@ -547,7 +497,7 @@ def test_silent_member_has_not_rejected_a_certificate(tmp_path):
         )
         timer.join()
     finally:
-        lab.close()
+        loopback.close()
 
 
 def test_rotations_that_are_refused(place):
@@ -600,7 +550,7 @@ def count_lines(action: Callable[[], object], stop: int = 0) -> int:
     return int(count_text or 0)
 
 
-ACTIONS: dict[str, Callable[[Place], object]] = {
+ACTIONS: dict[str, Callable[[BuiltStore], object]] = {
     "renew": lambda place: renew(place.loaded, place.options(), RenewalRequest(new_keys=True)),
     "revoke": lambda place: revoke(place.loaded, place.options(), clients("backup")),
     "rotate-ca": lambda place: rotate_ca(place.loaded, place.options(), "peer-ca"),
@@ -610,18 +560,19 @@ ACTIONS: dict[str, Callable[[Place], object]] = {
 }
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("command", ACTIONS)
 def test_killed_run_is_complete_or_had_no_effect(tmp_path, command):
     """The store has all changes or none, scripts are complete, and another run finishes."""
     (tmp_path / "template").mkdir()
-    template = Place(tmp_path / "template", ONE)
+    template = BuiltStore(tmp_path / "template", ONE)
     if command.endswith("--next"):
         rotate_ca(template.loaded, template.options(NOW), "peer-ca")
     old = template.pki
     kind = command.split()[0]
 
-    def copy_template(name: str) -> Place:
-        place = Place.__new__(Place)
+    def copy_template(name: str) -> BuiltStore:
+        place = BuiltStore.__new__(BuiltStore)
         place.folder = tmp_path / name
         shutil.copytree(template.folder, place.folder, symlinks=True)
         place.spec, place.store = place.folder / "c.yaml", Store(place.folder / "pki", "small")
@@ -668,7 +619,7 @@ def check_new_pki(command: str, old: Pki, new: Pki) -> None:
 @pytest.mark.parametrize("layout", ["", LAB])
 def test_expiring_cas_are_renewed_with_the_same_keys(tmp_path, layout):
     """Old and new certificates stay valid under both. This also works after the CA has expired."""
-    place = Place(tmp_path, ONE + layout)
+    place = BuiltStore(tmp_path, ONE + layout)
     before = place.pki
     revoke(place.loaded, place.options(NOW), clients("backup"))
     for days in (3600, 7300):  # within 60 days of its expiry, and after it

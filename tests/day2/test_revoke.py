@@ -21,8 +21,8 @@ from imagegen.pki.model import Leaf, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, parse_certificates, parse_revoked_serials
 from imagegen.pki.sign import Signer, create_authority
 from tests.conftest import NOW
-from tests.day2.test_old_cluster_check import serving
-from tests.day2.test_renew import LAB, Place
+from tests.day2.certificate_store import LAB, BuiltStore
+from tests.day2.servers import serving
 from tests.fixtures.older import put_in_place
 from tests.helpers.command import Run, tree
 
@@ -34,15 +34,15 @@ TWO = (
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Place:
-    return Place(tmp_path, TWO)
+def place(tmp_path: Path) -> BuiltStore:
+    return BuiltStore(tmp_path, TWO)
 
 
 def serial(pem: str) -> int:
     return parse_certificates(pem)[0].serial_number
 
 
-def lists(place: Place) -> tuple[dict[int, datetime], dict[int, datetime]]:
+def lists(place: BuiltStore) -> tuple[dict[int, datetime], dict[int, datetime]]:
     """Return the entries of both CRLs, without the test certificate."""
     pki = place.pki
     clients = dict(parse_revoked_serials(pki.crl_pem))
@@ -51,7 +51,7 @@ def lists(place: Place) -> tuple[dict[int, datetime], dict[int, datetime]]:
     return clients, dict(parse_revoked_serials(pki.peer_crl_pem))
 
 
-def signed_elsewhere(place: Place, authority: str = "ca") -> str:
+def signed_elsewhere(place: BuiltStore, authority: str = "ca") -> str:
     """Sign a certificate with one of the store's CAs, and do not save it there."""
     leaf = Leaf(owner="x", role=Role.CLIENT, common_name="by hand", days=9)
     signer = Signer(getattr(place.pki, authority), None)
@@ -126,7 +126,7 @@ def test_all_refused_certificates_are_reported_at_once(place):
 @pytest.mark.parametrize("layout", ["", LAB])
 def test_revoke_old_keys_of_a_member(tmp_path, layout):
     """Each certificate is revoked at the port that accepts it; current ones are not revoked."""
-    place = Place(tmp_path, TWO + layout)
+    place = BuiltStore(tmp_path, TWO + layout)
     stolen = place.pki.members["a"]
     renew(place.loaded, place.options(NOW), Renewal(members=("a",)))  # for the stolen keys
     same_key = place.pki.members["a"]
@@ -143,7 +143,7 @@ def test_revoke_old_keys_of_a_member(tmp_path, layout):
     assert seed_settings(place) >= {"ETCD_CLIENT_CRL_FILE", "ETCD_PEER_CRL_FILE"}
 
 
-def seed_settings(place: Place) -> set[str]:
+def seed_settings(place: BuiltStore) -> set[str]:
     """Return the names of a new member's etcd settings. Check that the CRL files exist."""
     run = Run("render", place.spec, "--member", "a", cwd=place.folder)
     assert run.status == 0, run.err
@@ -229,7 +229,7 @@ def test_imagegen_replaces_its_own_revoked_certificate(place):
 
 def test_imported_client_certificate_must_be_replaced_first(tmp_path):
     """Without it, imagegen could not connect to the cluster."""
-    place = Place(tmp_path, TWO)
+    place = BuiltStore(tmp_path, TWO)
     (tmp_path / "mine").mkdir()
     for name in ("client", "client-key"):
         text = (place.store.path / f"clients/{name}.pem").read_text()
@@ -259,7 +259,7 @@ def test_wrong_usage(place, options):
     assert "--serial" in run.err
 
 
-def test_a_damaged_certificate_does_not_prevent_a_revocation(place: Place) -> None:
+def test_a_damaged_certificate_does_not_prevent_a_revocation(place: BuiltStore) -> None:
     (place.store.path / "members/a/server.pem").write_text("damaged")
     request = RevocationRequest(clients=("backup",))
     assert [e.of for e in plan_revocation(place.loaded, place.options(NOW), request).added] == [

@@ -36,7 +36,8 @@ from imagegen.output.options import Options
 from imagegen.store.identity import determine_identity
 from imagegen.store.store import Store
 from tests.conftest import NOW
-from tests.live.simulated import Killed, Simulated, caller_for
+from tests.harness.simulation.client import caller_for
+from tests.harness.simulation.etcd import Killed, Simulated
 
 COUNT = int(os.environ.get("IMAGEGEN_SCHEDULES", "120"))
 #: The number of schedules in one test.
@@ -230,6 +231,7 @@ class Life:
         self.check_snapshot()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("start", range(0, COUNT, CHUNK))
 def test_member_changes_under_random_faults(places: dict[int, Place], start: int) -> None:
     for seed in range(start, start + CHUNK):

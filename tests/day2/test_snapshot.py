@@ -9,21 +9,23 @@ import pytest
 from imagegen.base.problems import ImagegenError
 from imagegen.day2.snapshot import SnapshotSource, choose_source
 from imagegen.live.hash_check import HASHED_SIZE
-from tests.live.built import BuiltCluster
+from tests.harness.simulation.cluster import SimulatedCluster
 
 
 @pytest.fixture
-def built(tmp_path: Path) -> BuiltCluster:
-    return BuiltCluster(tmp_path)
+def built(tmp_path: Path) -> SimulatedCluster:
+    return SimulatedCluster(tmp_path)
 
 
-def choose(built: BuiltCluster, name: str | None = None) -> SnapshotSource:
+def choose(built: SimulatedCluster, name: str | None = None) -> SnapshotSource:
     return choose_source(built.spec, built.pki, name=name, who=built.who)
 
 
 @pytest.mark.parametrize("name", "abc")
-def test_a_member_that_differs_is_saved_only_if_it_is_named(built: BuiltCluster, name: str) -> None:
-    built.cluster.server(name).missing = 1
+def test_a_member_that_differs_is_saved_only_if_it_is_named(
+    built: SimulatedCluster, name: str
+) -> None:
+    built.etcd.server(name).missing = 1
     source = choose(built)
     assert source.name != name
     assert source.data.is_bad
@@ -31,18 +33,20 @@ def test_a_member_that_differs_is_saved_only_if_it_is_named(built: BuiltCluster,
 
 
 @pytest.mark.parametrize("db_size", [0, HASHED_SIZE + 1])
-def test_without_a_majority_the_member_has_to_be_named(built: BuiltCluster, db_size: int) -> None:
+def test_without_a_majority_the_member_has_to_be_named(
+    built: SimulatedCluster, db_size: int
+) -> None:
     """In a large database, it is unknown which members agree."""
-    built.cluster.server("a").missing = 1
-    built.cluster.server("b").missing = 0 if db_size else 2
-    built.cluster.db_size = db_size
+    built.etcd.server("a").missing = 1
+    built.etcd.server("b").missing = 0 if db_size else 2
+    built.etcd.db_size = db_size
     with pytest.raises(ImagegenError, match="different data") as refusal:
         choose(built)
     assert "--from NAME" in refusal.value.problems[0].hint
     assert choose(built, "b").name == "b"
 
 
-def test_a_follower_of_a_consistent_cluster(built: BuiltCluster) -> None:
+def test_a_follower_of_a_consistent_cluster(built: SimulatedCluster) -> None:
     source = choose(built)
-    assert source.status.member_id != built.cluster.leader
+    assert source.status.member_id != built.etcd.leader
     assert source.data.is_good

@@ -14,8 +14,9 @@ from imagegen.day2.ssh import LOST, SshError, SshHosts
 from imagegen.day2.ssh_errors import suggest_remedy
 from imagegen.live.client import create_caller
 from tests.conftest import make_cluster, require_program
-from tests.real_etcd.lab import Machine, eventually
-from tests.real_etcd.sshd import create_key
+from tests.harness.namespaces.machine import Machine
+from tests.harness.namespaces.sshd import create_key
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.programs
 

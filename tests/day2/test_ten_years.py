@@ -11,8 +11,7 @@ import yaml
 
 from imagegen.base.problems import Severity
 from tests.conftest import require_program
-
-from .years import Site
+from tests.day2.years import Years
 
 pytestmark = pytest.mark.programs
 
@@ -33,62 +32,62 @@ TROUBLES = {
 @pytest.mark.parametrize("trouble", TROUBLES)
 def test_every_failure_is_announced_two_weeks_earlier(tmp_path, trouble):
     """The operator ignores every warning until clients fail, and then follows the hints."""
-    site, (away, off) = Site(tmp_path), TROUBLES[trouble]
+    years, (away, off) = Years(tmp_path), TROUBLES[trouble]
     metrics: dict[int, dict[str, float]] = {}
     hints: dict[int, str] = {}
     failures: dict[int, list[str]] = {}
     for day in range(1, DAYS):
-        site.go_to(day)
-        for name, member in site.members.items():
+        years.go_to(day)
+        for name, member in years.members.items():
             if not member.is_on:
-                member.started = site.now
+                member.started = years.now
             member.is_on = day not in off.get(name, ())
-        holders = (site.client, *site.members.values())
+        holders = (years.client, *years.members.values())
         # On all other days, the command has nothing to sign.
-        if day % 100 == 1 or any((holder.expiry - site.now).days < 62 for holder in holders):
-            site.publish()
-            for name in (name for name, member in site.members.items() if member.is_on):
-                site.fetch(name, is_served=day not in away)
-            warnings = [item for item in site.check_status() if item.severity is not Severity.NOTE]
+        if day % 100 == 1 or any((holder.expiry - years.now).days < 62 for holder in holders):
+            years.publish()
+            for name in (name for name, member in years.members.items() if member.is_on):
+                years.fetch(name, is_served=day not in away)
+            warnings = [item for item in years.check_status() if item.severity is not Severity.NOTE]
             hints[day] = " ".join(item.hint for item in warnings)
-        if not site.works:
-            failures[day] = list_expected_alerts(site)
-            follow_hints(site, hints[day - NOTICE])
-            assert site.works, hints[day - NOTICE]
-            assert not site.check_status()
-        metrics[day] = dict(list_metrics(site))
+        if not years.works:
+            failures[day] = list_expected_alerts(years)
+            follow_hints(years, hints[day - NOTICE])
+            assert years.works, hints[day - NOTICE]
+            assert not years.check_status()
+        metrics[day] = dict(list_metrics(years))
     assert len(failures) == FAILURES
     announced = [(metrics[day - NOTICE], alerts) for day, alerts in failures.items()]
     check_alerts(tmp_path, [*announced, *((metrics[day], []) for day in (500, 1500, DAYS - 1))])
 
 
-def list_expected_alerts(site: Site) -> list[str]:
+def list_expected_alerts(years: Years) -> list[str]:
     """Return the alert for each kind of certificate that has expired."""
     expiry = {
-        "EtcdClientCertificateExpires": site.client.expiry,
-        "EtcdCertificateExpires": min(m.expiry for m in site.members.values() if m.is_on),
+        "EtcdClientCertificateExpires": years.client.expiry,
+        "EtcdCertificateExpires": min(m.expiry for m in years.members.values() if m.is_on),
     }
-    return [alert for alert, end in expiry.items() if end < site.now]
+    return [alert for alert, end in expiry.items() if end < years.now]
 
 
-def follow_hints(site: Site, hints: str) -> None:
+def follow_hints(years: Years, hints: str) -> None:
     if "certs renew SPEC" in hints:
-        site.run_scripts("".join(name for name, member in site.members.items() if member.is_on))
+        years.run_scripts("".join(name for name, member in years.members.items() if member.is_on))
     if "imagegen build SPEC --force" in hints:
-        site.hand_out()
+        years.hand_out()
 
 
-def list_metrics(site: Site) -> Iterator[tuple[str, float]]:
+def list_metrics(years: Years) -> Iterator[tuple[str, float]]:
     """Yield the dates that Prometheus has on this day, in seconds from now."""
-    certificates = {("built_client", 'client="app"'): site.client.leaves["app"]}
-    for name, member in site.members.items():
+    certificates = {("built_client", 'client="app"'): years.client.leaves["app"]}
+    for name, member in years.members.items():
         for file, item in {"ca": member.ca, **member.leaves}.items() if member.is_on else ():
             certificates["certificate", f'member="{name}",file="{file}"'] = item
     for (kind, labels), item in certificates.items():
         dates = {"before": item.not_valid_before_utc, "after": item.not_valid_after_utc}
         for part, date in dates.items():
             metric = f'imagegen_{kind}_not_{part}_timestamp_seconds{{cluster="made",{labels}}}'
-            yield metric, (date - site.now).total_seconds()
+            yield metric, (date - years.now).total_seconds()
 
 
 def check_alerts(folder: Path, days: list[tuple[dict[str, float], list[str]]]) -> None:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from tests.conftest import NOW
+from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import Run, tree
-from tests.live.built import BuiltCluster
 
 
 @pytest.mark.parametrize(
     "command", ["renew", "revoke --client client", "rotate-ca --peer --offline"]
 )
 def test_the_store_does_not_change(command, tmp_path):
-    built = BuiltCluster(tmp_path)
+    built = SimulatedCluster(tmp_path)
     (tmp_path / "file").touch()
     before = tree(built.pki)
     options = ("--directory", "file/scripts", "--now", NOW.isoformat())

@@ -21,21 +21,22 @@ from imagegen.output.load import load_spec
 from imagegen.output.options import Options
 from imagegen.store.record import MemberAdded, MemberRemoved
 from tests.conftest import EXAMPLES, NOW
-from tests.day2.test_membership import make_changed_cluster
+from tests.day2.changed_cluster import make_changed_cluster
+from tests.harness.loopback.cluster import LoopbackCluster
 from tests.helpers.command import Run
 from tests.helpers.guest_root import GuestRoot
 from tests.helpers.releases import archive, elf, install_section
 from tests.helpers.schemas import forbid_more_fields
-from tests.live.site import Site
 
 
+@pytest.mark.programs
 def test_plan_shows_the_whole_upgrade_path(tmp_path):
     """No script is written while there are problems."""
-    site = Site(tmp_path, etcd="3.4")
+    cluster = LoopbackCluster(tmp_path, etcd="3.4")
     try:
-        running = site.form()
-        site.path.write_text(site.format_spec(install_section("3.7.3")))
-        command = ("upgrade", site.path, "--pki", site.root, "--output", tmp_path / "out")
+        running = cluster.form()
+        cluster.path.write_text(cluster.format_spec(install_section("3.7.3")))
+        command = ("upgrade", cluster.path, "--pki", cluster.root, "--output", tmp_path / "out")
         plan = Run(*command, "--json", cwd=tmp_path)
         report = json.loads(plan.out)
         assert set(report["running"].values()) == {"3.4.23"}
@@ -48,35 +49,36 @@ def test_plan_shows_the_whole_upgrade_path(tmp_path):
         assert (plan.status, report["order"][-1]) == (1, report["leader"])
         assert first["what"] in plan.err
 
-        site.path.write_text(site.format_spec(install_section("3.5.35")))
+        cluster.path.write_text(cluster.format_spec(install_section("3.5.35")))
         lost = next(name for name in report["order"] if name != report["leader"])
-        site.lab.end(running[lost])
+        cluster.loopback.end(running[lost])
         plan = Run(*command, cwd=tmp_path)
         assert plan.status == 1
         assert f"error: {lost}: " in plan.err
         assert not (tmp_path / "out").exists()
     finally:
-        site.lab.close()
+        cluster.close()
 
 
+@pytest.mark.programs
 def test_warning_about_a_release_without_fixes(tmp_path):
     """The warning names the release that has the fixes."""
-    site = Site(tmp_path, etcd="3.5")
+    cluster = LoopbackCluster(tmp_path, etcd="3.5")
     try:
-        site.form()
+        cluster.form()
         for version, words in {
             "3.5.29": ["3.5.36"],
             "3.5.36": [],
         }.items():
-            site.path.write_text(site.format_spec(install_section(version)))
-            loaded = load_spec(site.path, now=NOW)
-            options = Options(now=NOW, pki=site.root, output=tmp_path / "out")
+            cluster.path.write_text(cluster.format_spec(install_section(version)))
+            loaded = load_spec(cluster.path, now=NOW)
+            options = Options(now=NOW, pki=cluster.root, output=tmp_path / "out")
             plan = plan_upgrade(loaded, options)
             warnings = [problem for problem in plan.warnings if problem not in loaded.warnings]
             assert [problem.severity for problem in warnings] == [Severity.WARNING] * len(words)
             assert all(w in problem.what for w, problem in zip(words, warnings, strict=True))
     finally:
-        site.lab.close()
+        cluster.close()
 
 
 def test_releases_in_between(tmp_path):

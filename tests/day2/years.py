@@ -48,7 +48,7 @@ class Holder:
         return min(item.not_valid_after_utc for item in (self.ca, *self.leaves.values()))
 
 
-class Site:
+class Years:
     """A cluster of three members with one client, and its operator's directory."""
 
     def __init__(self, folder: Path, settings: str = RENEWAL) -> None:

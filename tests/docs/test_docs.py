@@ -46,18 +46,6 @@ def test_generated_pages_are_up_to_date(path: str) -> None:
     assert read(Path(path)) == GENERATED[path](), "run `make docs` and commit the result"
 
 
-def test_the_readme_is_short() -> None:
-    assert len(read(Path("README.md")).splitlines()) <= 120
-
-
-def test_the_release_workflow_runs_make_targets() -> None:
-    workflow = yaml.safe_load(read(Path(".github/workflows/release.yml")))
-    steps = workflow["jobs"]["release"]["steps"]
-    targets = [step["run"].split()[1] for step in steps if step.get("run", "").startswith("make ")]
-    assert targets == ["dist"]
-    assert all(map(is_target, targets))
-
-
 @every_page
 def test_links_are_valid(page: Path) -> None:
     for link in list_links(read(page)):

@@ -41,3 +41,23 @@ def files_in(user_data: str) -> dict[str, dict]:
     """Return the entries of ``write_files`` by their paths, with decoded content."""
     files = yaml.safe_load(user_data)["write_files"]
     return {file["path"]: {**file, "content": get_file_text(file)} for file in files}
+
+
+BOTH = """\
+cluster: c
+members:
+  - name: a
+    address: 10.0.0.11
+    mac: "52:54:00:AA:00:01"
+    nics:
+      - {interface: ens4, addresses: [10.1.0.11/24, "2001:db8:1::11/64"], gateway: "2001:db8:1::1"}
+  - {name: b, address: 10.0.0.12, interface: ens3}
+  - {name: d, address: 10.0.0.13, interface: ens3, mac: "52:54:00:aa:00:03"}
+network:
+  prefix: 24
+  gateway: 10.0.0.1
+  dns: [10.0.0.53]
+  search: [example.org]
+  routes: [{to: 10.9.0.0/16, via: 10.0.0.254, metric: 9}]
+  mtu: 1400
+"""

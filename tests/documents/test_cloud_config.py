@@ -47,6 +47,7 @@ def extended(extra: str, more: str = "") -> bytes:
     return user_data_of(f"{text}{more}\nextra_user_data: {extra}\n")
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 def test_extra_user_data_is_appended(version):
     """Load the operator's settings unchanged, after imagegen's own."""
@@ -108,6 +109,7 @@ with tempfile.NamedTemporaryFile("r") as file:
 """
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 def test_cloud_init_configures_the_selected_ntp_client(version):
     """Return chrony's configuration file."""
@@ -126,6 +128,7 @@ result = ug_util.extract_default(users)[0]
 KEY = "ssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAAA== me]"
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 @pytest.mark.parametrize(
     ("users", "more", "who"),
@@ -160,6 +163,7 @@ with tempfile.TemporaryDirectory() as folder, mock.patch.object(util, "chownbyna
 """
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 def test_operators_files_have_the_intended_mode_and_content(version):
     """Accept an octal mode without quotes, and a file without content."""

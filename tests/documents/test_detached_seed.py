@@ -58,6 +58,7 @@ def is_cloud_init_on(version: str, root: Path, label: str) -> bool:
     return done.returncode == 0
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 @pytest.mark.parametrize(
     ("datasource", "image_file", "listed"),

@@ -9,25 +9,7 @@ import pytest
 
 from imagegen.documents.network_config import compose_network_config
 from tests.conftest import EXAMPLES, make_cluster, require_program
-
-BOTH = """\
-cluster: c
-members:
-  - name: a
-    address: 10.0.0.11
-    mac: "52:54:00:AA:00:01"
-    nics:
-      - {interface: ens4, addresses: [10.1.0.11/24, "2001:db8:1::11/64"], gateway: "2001:db8:1::1"}
-  - {name: b, address: 10.0.0.12, interface: ens3}
-  - {name: d, address: 10.0.0.13, interface: ens3, mac: "52:54:00:aa:00:03"}
-network:
-  prefix: 24
-  gateway: 10.0.0.1
-  dns: [10.0.0.53]
-  search: [example.org]
-  routes: [{to: 10.9.0.0/16, via: 10.0.0.254, metric: 9}]
-  mtu: 1400
-"""
+from tests.documents.rendered import BOTH
 
 
 def config_of(text: str, index: int = 0):
@@ -179,6 +161,7 @@ members:
     assert names == ["eth1", "eth2", "enp130s0f1np1", "vlan4000", "enp130s0f1np2", "vlan4000-0"]
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     ("distribution", "version"), [("ubuntu-24.04", 2), ("ubuntu-26.04", 1), ("debian-12", 1)]
 )

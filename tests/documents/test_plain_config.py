@@ -62,6 +62,7 @@ def test_user_data_is_short():
     assert len(gzip.compress(user_data)) <= 4_000
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 @pytest.mark.parametrize("text", [THREE, THREE + RELEASE + EXTRA], ids=["packages", "release"])
 def test_cloud_inits_own_schema(version, text, tmp_path):

@@ -12,6 +12,7 @@ from tests.documents.rendered import RENDERED, built, documents
 from tests.helpers.cloud_init import run_commands
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("example", RENDERED)
 @pytest.mark.parametrize("version", ["22.4", "25.1"])
 def test_cloud_inits_own_schema(example, version, tmp_path):
@@ -27,6 +28,7 @@ def test_cloud_inits_own_schema(example, version, tmp_path):
         assert "eprecat" not in output
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("example", [n for n in RENDERED if n not in ("smallest", "release")])
 def test_cloud_inits_network_schema(example, tmp_path):
     """Validate network-config with a cloud-init that has a schema for it."""
@@ -39,6 +41,7 @@ def test_cloud_inits_network_schema(example, tmp_path):
     assert "eprecat" not in output
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", ["22.4", "25.1"])
 @pytest.mark.parametrize("renderer", ["netplan", "eni", "networkd"])
 @pytest.mark.parametrize("example", ["icc-etcd", "three-members-ipv6", "hardened"])

@@ -197,6 +197,7 @@ def test_networks_work_except_for_reported_losses(cloud_init):
             assert lines & losses, loss
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("cloud_init", VERSIONS)
 @pytest.mark.parametrize("path", sorted(EXAMPLES.glob("*.yaml")), ids=lambda path: path.stem)
 def test_networks_of_the_examples_work(path: Path, cloud_init):
@@ -232,6 +233,7 @@ FORMS = {
 }
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("cloud_init", VERSIONS)
 def test_losses_of_an_own_network_config_are_reported(cloud_init):
     """Report the same losses as for generated documents."""

@@ -37,6 +37,7 @@ class Untyped(ast.NodeTransformer):
         return ast.Assign(targets=[node.target], value=node.value)
 
 
+@pytest.mark.sampled(19)
 @pytest.mark.parametrize("path", sorted(SOURCES.glob("*.py")), ids=lambda path: path.stem)
 def test_a_shortened_module_has_the_same_syntax_tree(path):
     source = path.read_text()

@@ -8,7 +8,8 @@ from types import ModuleType
 
 import pytest
 
-from tests.first_boot.lab import Lab, Member, load_program
+from tests.first_boot.program import load_program
+from tests.harness.loopback.members import Loopback, Member
 
 
 @pytest.fixture(scope="session")
@@ -18,18 +19,18 @@ def firstboot() -> ModuleType:
 
 
 @pytest.fixture
-def lab(tmp_path: Path) -> Iterator[Lab]:
+def loopback(starts_servers: None, tmp_path: Path) -> Iterator[Loopback]:
     """Return a cluster of three members that are not running."""
-    lab = Lab(tmp_path)
-    yield lab
-    lab.close()
+    loopback = Loopback(tmp_path)
+    yield loopback
+    loopback.close()
 
 
 @pytest.fixture
 def alone(tmp_path: Path) -> Iterator[Member]:
     """Return the only member of a cluster, with an etcd that only prints its version."""
-    lab = Lab(tmp_path, size=1)
-    (member,) = lab.members
+    loopback = Loopback(tmp_path, size=1)
+    (member,) = loopback.members
     member.stand_in("etcd", "echo 'etcd Version: 3.4.23'")
     yield member
-    lab.close()
+    loopback.close()

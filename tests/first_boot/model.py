@@ -26,7 +26,7 @@ from functools import cached_property
 from itertools import combinations, groupby, permutations, product
 from typing import Any, NamedTuple
 
-from tests.first_boot.lab import load_program
+from tests.first_boot.program import load_program
 
 program = load_program()
 

@@ -10,29 +10,30 @@ from types import ModuleType
 import pytest
 
 from tests.conftest import require_program
-from tests.first_boot.lab import Lab, Member, etcd_program, eventually
+from tests.harness.loopback.members import Loopback, Member, etcd_program
+from tests.harness.waiting import eventually
 
 REFUSED = 1
 RELEASES = ("3.4", "3.5", "3.6", "3.7")
 
 
 @pytest.fixture(params=RELEASES)
-def ran(request: pytest.FixtureRequest, tmp_path: Path) -> Member:
+def ran(starts_servers: None, request: pytest.FixtureRequest, tmp_path: Path) -> Member:
     """Return a stopped member with the data of each etcd release."""
     etcd_program(request.param)
-    lab = Lab(tmp_path, size=1, etcd=request.param)
-    (member,) = lab.members
+    loopback = Loopback(tmp_path, size=1, etcd=request.param)
+    (member,) = loopback.members
     member.start_etcd()
     eventually(lambda: member.put("a", "b"))
-    lab.end()
+    loopback.end()
     return member
 
 
 @pytest.fixture
-def two(lab: Lab) -> tuple[Member, Member]:
+def two(loopback: Loopback) -> tuple[Member, Member]:
     """Return two members of a stopped cluster, each with its own data."""
-    lab.end(*lab.form(*lab.members).values())
-    return lab.members[0], lab.members[1]
+    loopback.end(*loopback.form(*loopback.members).values())
+    return loopback.members[0], loopback.members[1]
 
 
 def exchange(one: Member, other: Member) -> None:
@@ -57,14 +58,14 @@ def test_a_member_starts_with_its_own_data(ran: Member) -> None:
 def test_a_wal_with_several_files(ran: Member, firstboot: ModuleType) -> None:
     """Read the owner from later WAL files too, because etcd deletes the first ones."""
     # etcd starts a new WAL file after 64 MB.
-    process = ran.lab.spawn([*ran.etcd_command(), "--unsafe-no-fsync"], ran)
+    process = ran.loopback.spawn([*ran.etcd_command(), "--unsafe-no-fsync"], ran)
     value = "x" * 1_000_000
     eventually(lambda: ran.put("a", value))
     while len(logs := sorted((ran.data / "member/wal").glob("*.wal"))) < 2:
         assert ran.put("a", value)
-    ran.lab.end(process)
+    ran.loopback.end(process)
     for log in logs:
-        assert firstboot.read_wal_owner(log) == (ran.member_id, ran.lab.cluster_id)
+        assert firstboot.read_wal_owner(log) == (ran.member_id, ran.loopback.cluster_id)
 
 
 def test_exchanged_disks(two: tuple[Member, Member]) -> None:
@@ -100,14 +101,14 @@ def test_data_from_before_a_replacement(two: tuple[Member, Member]) -> None:
 def test_data_of_another_cluster(two: tuple[Member, Member], tmp_path: Path) -> None:
     """Report the IDs of an unknown member and its cluster."""
     member, _ = two
-    (stranger,) = Lab(tmp_path / "other", size=1).members
+    (stranger,) = Loopback(tmp_path / "other", size=1).members
     stranger.start_etcd()
     eventually(lambda: stranger.put("a", "b"))
-    stranger.lab.end()
+    stranger.loopback.end()
     shutil.rmtree(member.data)
     stranger.data.rename(member.data)
     assert member.start_check() == REFUSED
-    ids = f"member {stranger.member_id:x} of cluster {stranger.lab.cluster_id:x}"
+    ids = f"member {stranger.member_id:x} of cluster {stranger.loopback.cluster_id:x}"
     assert f"({ids})" in member.result["reason"]
 
 
@@ -119,8 +120,8 @@ def test_a_restored_snapshot_has_the_expected_owner(two: tuple[Member, Member]) 
     shutil.rmtree(member.data)
     flags = {
         "name": member.name,
-        "initial-cluster": ",".join(f"{m.name}={m.peer_url}" for m in member.lab.members),
-        "initial-cluster-token": member.lab.token,
+        "initial-cluster": ",".join(f"{m.name}={m.peer_url}" for m in member.loopback.members),
+        "initial-cluster-token": member.loopback.token,
         "initial-advertise-peer-urls": member.peer_url,
         "data-dir": member.data,
     }
@@ -166,15 +167,16 @@ def test_a_database_without_its_wal(ran: Member) -> None:
     first_boot = ran.run()  # answers "no data" until the WAL is back
     aside.rename(log)
     eventually(lambda: ran.state != "refused")
-    ran.lab.end(first_boot)
+    ran.loopback.end(first_boot)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_first_start_that_failed(tmp_path: Path, release: str) -> None:
     """Start again after a failed first start, which also leaves a database without a WAL."""
-    (member,) = Lab(tmp_path, size=1, etcd=release).members
+    (member,) = Loopback(tmp_path, size=1, etcd=release).members
     command = [*member.etcd_command(), "--initial-cluster-state=existing"]
-    assert member.lab.spawn(command, member).wait(30) == 1
+    assert member.loopback.spawn(command, member).wait(30) == 1
     assert (member.data / "member/snap/db").exists()
     assert member.start_check() == 0
 
@@ -190,7 +192,7 @@ def test_a_new_refusal_replaces_the_old_reason(two: tuple[Member, Member]) -> No
     shutil.rmtree(first.data)  # a blank disk, as in the hint
     check = first.check()
     eventually(lambda: first.state == "waiting")
-    first.lab.members[2].start_etcd()
+    first.loopback.members[2].start_etcd()
     assert check.wait(30) == REFUSED
     assert "reports that this member has started" in first.result["reason"]
     assert first.result["reason"] in first.console

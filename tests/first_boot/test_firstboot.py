@@ -28,17 +28,10 @@ from imagegen.documents.program import join_program
 from imagegen.live.client import Caller, MemberClient
 from imagegen.live.errors import RefusedError
 from tests.conftest import require_program
-from tests.first_boot.lab import (
-    Authority,
-    Lab,
-    Member,
-    etcd_program,
-    eventually,
-    https,
-    run_until,
-    write,
-)
+from tests.harness.loopback.members import Loopback, Member, etcd_program, https, run_until, write
+from tests.harness.waiting import eventually
 from tests.helpers.releases import archive, elf, real_archive, sha256, web_server
+from tests.pki.authority import Authority
 
 # Exit statuses with a special meaning for systemd (systemd.service, ExecCondition).
 REFUSED, FAILED = 1, 255
@@ -69,7 +62,7 @@ def test_cloud_init_tolerates_a_detached_seed(
     listing.parent.mkdir(parents=True)
     process = alone.run()
     eventually(lambda: "192.0.2.77" in alone.result.get("reason", ""))
-    alone.lab.end(process)
+    alone.loopback.end(process)
     assert listing.exists() == kept
     if kept:
         assert yaml.safe_load(listing.read_text()) == {
@@ -91,13 +84,14 @@ def test_missing_address(
     assert "127.0.0.1" in present
     assert "network-config" in alone.result["hint"]
     assert not alone.gate.exists()
-    alone.lab.end(process)
+    alone.loopback.end(process)
     answers = iter([False, True])
     monkeypatch.setattr(firstboot, "can_bind", lambda _: next(answers))
     config = {**json.loads(alone.config_path.read_text()), "addresses": ["192.0.2.77"]}
     firstboot.wait_for_addresses(config, firstboot.Progress(config, "address"))
 
 
+@pytest.mark.programs
 def test_clock_before_the_certificates(alone: Member) -> None:
     """Report both times until the clock has reached the start of the certificates' validity."""
     begin = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 4))
@@ -106,7 +100,7 @@ def test_clock_before_the_certificates(alone: Member) -> None:
     eventually(lambda: begin in alone.result.get("reason", ""))
     assert (alone.state, alone.result["step"]) == ("waiting", "clock")
     eventually(alone.gate.exists, seconds=20)
-    alone.lab.end(process)
+    alone.loopback.end(process)
 
 
 PACKAGES = {"mode": "package", "packages": ["etcd-server", "etcd-client=3.5.16-4"]}
@@ -176,6 +170,7 @@ def test_etcd_is_held_until_a_version_is_pinned(
     assert changed[0].startswith(brought)
 
 
+@pytest.mark.programs
 def test_the_package_of_etcd_is_held(alone: Member) -> None:
     """Put the package on hold, even if apt was locked at first or first boot was interrupted."""
     dpkg(alone, "3.5.16-4")
@@ -190,6 +185,7 @@ def test_the_package_of_etcd_is_held(alone: Member) -> None:
     assert [call for call in alone.calls if "apt-mark" in call] == ["apt-mark hold etcd-server"] * 2
 
 
+@pytest.mark.programs
 def test_mirror_away_then_back(alone: Member) -> None:
     """Retry the installation until it works, and report the reason without passwords."""
     alone.stand_in("dpkg-query", "exit 1")
@@ -208,7 +204,7 @@ def test_mirror_away_then_back(alone: Member) -> None:
     assert not alone.gate.exists()
     (alone.folder / "mirror").touch()
     eventually(lambda: alone.gate.exists())
-    alone.lab.end(process)
+    alone.loopback.end(process)
     assert alone.result["seconds"]["install"] >= 5
 
 
@@ -310,7 +306,7 @@ def installs(member: Member) -> None:
     (member.folder / "state/result.json").unlink(missing_ok=True)
     process = member.run()
     eventually(lambda: member.result.get("step") not in ("address", "clock", "install", None))
-    member.lab.end(process)
+    member.loopback.end(process)
 
 
 def fails(member: Member) -> str:
@@ -324,6 +320,7 @@ def fails(member: Member) -> str:
     return reason
 
 
+@pytest.mark.programs
 def test_a_release_is_downloaded_and_linked(
     bare: Member, releases: dict[str, tuple[Path, str]]
 ) -> None:
@@ -371,6 +368,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("way", ["release", "bundle"])
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_wrong_release_is_rejected(
@@ -434,6 +432,7 @@ def test_the_digest_is_in_the_reason(
     assert bare.result["hint"]
 
 
+@pytest.mark.programs
 def test_a_release_that_is_not_available_yet(
     bare: Member, releases: dict[str, tuple[Path, str]], tmp_path: Path
 ) -> None:
@@ -448,10 +447,11 @@ def test_a_release_that_is_not_available_yet(
         assert not bare.gate.exists()
         (tmp_path / right.name).write_bytes(right.read_bytes())
         eventually(lambda: bare.gate.exists())
-        bare.lab.end(process)
+        bare.loopback.end(process)
     assert called(bare) == version
 
 
+@pytest.mark.programs
 def test_an_interrupted_download(bare: Member, releases: dict[str, tuple[Path, str]]) -> None:
     """Treat an interrupted download as a temporary error, not as a wrong file."""
     right, version = releases["3.4"]
@@ -473,7 +473,7 @@ def test_an_interrupted_download(bare: Member, releases: dict[str, tuple[Path, s
         process = bare.run()
         eventually(lambda: f" 5000 of {len(data)} bytes" in bare.result.get("reason", ""))
         eventually(lambda: bare.gate.exists())
-        bare.lab.end(process)
+        bare.loopback.end(process)
     assert called(bare) == version
 
 
@@ -508,6 +508,7 @@ def test_no_release_for_this_machine(bare: Member, releases: dict[str, tuple[Pat
     assert path.name in reason
 
 
+@pytest.mark.programs
 def test_a_bundle_on_a_disk(
     bare: Member, releases: dict[str, tuple[Path, str]], tmp_path: Path
 ) -> None:
@@ -523,7 +524,7 @@ def test_a_bundle_on_a_disk(
     eventually(lambda: f"{right.name}: no such file on cidata" in bare.result["reason"])
     (tmp_path / "seed" / right.name).write_bytes(right.read_bytes())
     eventually(lambda: bare.gate.exists())
-    bare.lab.end(process)
+    bare.loopback.end(process)
     assert called(bare) == version
     assert f"umount {bare.folder}/state/disk" in bare.calls
 
@@ -604,7 +605,7 @@ def test_fetch_does_not_change_the_running_release(
         )
         previous = os.umask(0o077)  # as in apply.sh
         try:
-            assert bare.lab.spawn(bare.firstboot("fetch"), bare).wait(60) == 0
+            assert bare.loopback.spawn(bare.firstboot("fetch"), bare).wait(60) == 0
         finally:
             os.umask(previous)
     assert called(bare) == old_version
@@ -666,7 +667,7 @@ def test_a_disk_with_other_data_is_not_changed(
     alone: Member, disk: Path, program: str, arguments: tuple[str, ...], found: str
 ) -> None:
     """Stop before writing to a disk with other content, and name the content."""
-    alone.lab.spawn([require_program(program), *arguments, str(disk)], alone).wait(30)
+    alone.loopback.spawn([require_program(program), *arguments, str(disk)], alone).wait(30)
     before = disk.read_bytes()
     assert alone.run().wait(30) == FAILED
     assert (alone.state, alone.result["step"]) == ("failed", "data_disk")
@@ -741,7 +742,7 @@ def test_missing_data_disk(alone: Member, disk: Path) -> None:
     assert not alone.gate.exists()
     aside.rename(disk)
     eventually(alone.gate.exists)
-    alone.lab.end(process)
+    alone.loopback.end(process)
 
 
 def test_unmounted_data_disk_at_a_later_boot(alone: Member, disk: Path) -> None:
@@ -814,6 +815,7 @@ def test_keys_from_a_disk(alone: Member, keyless: Path) -> None:
     assert not list((alone.folder / "state/keys").iterdir())
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("secrets", ["split", "external"])
 def test_the_key_for_tokens_arrives_with_the_others(
     alone: Member, keyless: Path, secrets: str
@@ -835,7 +837,7 @@ def test_the_key_for_tokens_arrives_with_the_others(
         eventually(lambda: "jwt-key.pem" in alone.result.get("reason", ""))
         (pki / "jwt-key.pem").write_text(key)
         eventually(lambda: alone.result["step"] == "follow")
-        alone.lab.end(process)
+        alone.loopback.end(process)
     assert (pki / "jwt-key.pem").read_text() == key
     assert stat.S_IMODE((pki / "jwt-key.pem").stat().st_mode) == 0o400
 
@@ -872,7 +874,7 @@ def test_keys_that_do_not_match(alone: Member, keyless: Path, tmp_path: Path) ->
     assert not list((alone.folder / "pki").glob("*-key.pem"))
     attach(alone, keyless)
     eventually(lambda: alone.result["step"] == "follow")
-    alone.lab.end(process)
+    alone.loopback.end(process)
 
 
 def test_disk_that_cannot_be_mounted(alone: Member, keyless: Path) -> None:
@@ -882,9 +884,10 @@ def test_disk_that_cannot_be_mounted(alone: Member, keyless: Path) -> None:
     alone.stand_in("mount", "echo 'mount: wrong fs type' >&2; exit 32")
     process = alone.run()
     eventually(lambda: "wrong fs type" in alone.result.get("reason", ""))
-    alone.lab.end(process)
+    alone.loopback.end(process)
 
 
+@pytest.mark.programs
 def test_keys_copied_by_the_operator(alone: Member, keyless: Path) -> None:
     """End first boot until a key exists, and then report problems until all keys match."""
     result = waits_with(alone, "external")
@@ -898,7 +901,7 @@ def test_keys_copied_by_the_operator(alone: Member, keyless: Path) -> None:
     (pki / "peer-key.pem").write_bytes((keyless / "peer-key.pem").read_bytes())
     eventually(lambda: alone.result["step"] == "follow")
     assert "systemctl stop imagegen-keys.path" in alone.calls
-    alone.lab.end(process)
+    alone.loopback.end(process)
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can give files away")
@@ -953,7 +956,7 @@ def test_start_enables_the_unit(alone: Member) -> None:
 def test_a_program_without_optional_modules(alone: Member) -> None:
     """Run the program without the modules that only some members need."""
     alone.program.write_text(join_program("firstboot", frozenset()))
-    alone.lab.form(alone)
+    alone.loopback.form(alone)
     alone.unit(ActiveState="active")
     assert alone.run().wait(30) == 0
     assert alone.state == "healthy"
@@ -980,8 +983,8 @@ def test_a_failing_etcd_is_reported(alone: Member) -> None:
 
 def test_healthy_in_the_wrong_cluster(alone: Member) -> None:
     """Fail if the cluster has another ID, even if it is healthy."""
-    alone.lab.form(alone)
-    cluster_id = f"{alone.lab.cluster_id:x}"
+    alone.loopback.form(alone)
+    cluster_id = f"{alone.loopback.cluster_id:x}"
     alone.configure(cluster_id="cdf818194e3a8c32")
     alone.unit(ActiveState="active")
     assert alone.run().wait(30) == FAILED
@@ -1063,18 +1066,19 @@ def test_keep(alone: Member, guest_files: dict[str, bool]) -> None:
     """Leave all files of cloud-init unchanged with `after_boot: keep`."""
     write(alone.root / "run/cloud-init/result.json", "{}")
     (alone.root / "etc/cloud/cloud.cfg.d").mkdir()
-    alone.lab.form(alone)
+    alone.loopback.form(alone)
     alone.unit(ActiveState="active")
     assert alone.run().wait(30) == 0
     assert all((alone.root / path).exists() for path in guest_files)
     assert not (alone.root / "etc/cloud/cloud-init.disabled").exists()
 
 
+@pytest.mark.programs
 def test_scrub(alone: Member, guest_files: dict[str, bool]) -> None:
     """Wait until cloud-init has finished, then remove its copies of the keys and disable it."""
     (alone.root / "etc/cloud/cloud.cfg.d").mkdir()
     alone.configure(after_boot="scrub")
-    alone.lab.form(alone)
+    alone.loopback.form(alone)
     alone.unit(ActiveState="active")
     process = alone.run()
     eventually(lambda: alone.result.get("step") == "scrub")
@@ -1090,12 +1094,13 @@ def test_scrub(alone: Member, guest_files: dict[str, bool]) -> None:
     assert (alone.root / "etc/cloud/cloud-init.disabled").exists()
 
 
+@pytest.mark.programs
 def test_scrub_continues_after_a_power_cut(alone: Member, guest_files: dict[str, bool]) -> None:
     """Do not wait for cloud-init at the next boot, when it is already disabled."""
     (alone.root / "etc/cloud/cloud.cfg.d").mkdir()
     write(alone.root / "etc/cloud/cloud-init.disabled", "")
     alone.configure(after_boot="scrub")
-    alone.lab.form(alone)
+    alone.loopback.form(alone)
     alone.unit(ActiveState="active")
     assert alone.run().wait(30) == 0
     remaining = {path for path in guest_files if (alone.root / path).exists()}
@@ -1109,9 +1114,9 @@ def test_a_cluster_of_one_starts_at_once(alone: Member) -> None:
     assert alone.start_check() == 0
 
 
-def test_no_other_member_is_reachable(lab: Lab) -> None:
+def test_no_other_member_is_reachable(loopback: Loopback) -> None:
     """Report the missing members with their errors, and stop quickly when systemd asks."""
-    member = lab.members[0]
+    member = loopback.members[0]
     check = member.wait_at_start_check()
     reason = member.result["reason"]
     assert reason.startswith("waiting for icc-etcd-2, icc-etcd-3; ")
@@ -1123,26 +1128,26 @@ def test_no_other_member_is_reachable(lab: Lab) -> None:
     assert member.state == "waiting"
 
 
-def test_the_peer_port_is_in_use(lab: Lab) -> None:
+def test_the_peer_port_is_in_use(loopback: Loopback) -> None:
     """Report that the peer port is in use, and answer when it is free."""
-    member = lab.members[0]
+    member = loopback.members[0]
     with socket.create_server((member.address, 2380)):
         member.wait_at_start_check()
         assert f"{member.address} port 2380" in member.result["reason"]
     eventually(lambda: "port 2380" not in member.result["reason"])
 
 
-def test_bootstrap_until(lab: Lab) -> None:
+def test_bootstrap_until(loopback: Loopback) -> None:
     """Do not bootstrap after the deadline, but join a running cluster."""
-    late, *founders = lab.members
-    for member in lab.members:
+    late, *founders = loopback.members
+    for member in loopback.members:
         member.configure(bootstrap_until="2020-01-01T00:00:00+00:00")
     check = late.wait_at_start_check()
     waiting = founders[0].wait_at_start_check()
     assert "bootstrap deadline 2020-01-01" in late.result["reason"]
     eventually(lambda: "icc-etcd-2: has no data" in late.result["reason"])
-    lab.end(waiting)
-    lab.form(*founders)
+    loopback.end(waiting)
+    loopback.form(*founders)
     assert check.wait(30) == 0
 
 
@@ -1163,9 +1168,9 @@ def test_a_cluster_of_one_respects_the_bootstrap_deadline(
     firstboot.bootstrap_alone(config, firstboot.Progress(config, "start-check"))
 
 
-def test_a_refused_member_continues_to_answer(lab: Lab) -> None:
+def test_a_refused_member_continues_to_answer(loopback: Loopback) -> None:
     """Continue to answer "no data" until data returns, because others may need this answer."""
-    member, asker, _ = lab.members
+    member, asker, _ = loopback.members
     member.finished.parent.mkdir()
     member.finished.write_text("healthy\n")
     assert member.start_check() == REFUSED
@@ -1186,55 +1191,55 @@ def test_a_refused_member_continues_to_answer(lab: Lab) -> None:
     eventually(lambda: not answer())
 
 
-def test_a_healthy_member_that_lost_its_data(lab: Lab) -> None:
+def test_a_healthy_member_that_lost_its_data(loopback: Loopback) -> None:
     """Refuse a member that was healthy here before, without asking the others."""
-    member = lab.members[0]
+    member = loopback.members[0]
     member.finished.parent.mkdir()
     member.finished.write_text("healthy\n")
     assert member.start_check() == REFUSED
     assert member.state == "refused"
 
 
-def test_new_generation_starts_over(lab: Lab) -> None:
+def test_new_generation_starts_over(loopback: Loopback) -> None:
     """Ignore the result of an earlier instance-id."""
-    member = lab.members[0]
+    member = loopback.members[0]
     member.finished.parent.mkdir()
     member.finished.touch()
     assert member.start_check() == REFUSED
     member.configure(instance_id="i-2", finished=str(member.folder / "state/finished-i-2"))
-    lab.spawn(member.firstboot("start-check"), member)
+    loopback.spawn(member.firstboot("start-check"), member)
     eventually(lambda: (member.state, member.result["instance_id"]) == ("waiting", "i-2"))
 
 
-def test_only_members_are_answered(lab: Lab, tmp_path: Path) -> None:
+def test_only_members_are_answered(loopback: Loopback, tmp_path: Path) -> None:
     """Answer only callers with a certificate of the peer CA."""
-    member, asker, _ = lab.members
+    member, asker, _ = loopback.members
     member.wait_at_start_check()
     url = f"{member.peer_url}/members"
     answer, _ = asker.ask(url)
     assert answer == {
         "waiting": True,
-        "cluster_id": f"{lab.cluster_id:x}",
+        "cluster_id": f"{loopback.cluster_id:x}",
         "member_id": f"{member.member_id:x}",
     }
     stranger = Authority(tmp_path, "stranger").issue(tmp_path / "stranger", asker.address)
     for credential in (None, stranger):
         with pytest.raises(OSError, match=r"(?i)alert|reset|closed|EOF"):
-            https(url, lab.peer_ca.path, credential)
+            https(url, loopback.peer_ca.path, credential)
 
 
 @pytest.mark.parametrize(
     ("listens", "reached"), [("::1", "::1"), ("0.0.0.0", "::1"), ("::", "127.0.0.1")]
 )
-def test_ipv6(listens: str, reached: str, lab: Lab) -> None:
+def test_ipv6(listens: str, reached: str, loopback: Loopback) -> None:
     """Listen in both address families if the address is a wildcard, as etcd does."""
     if not socket.has_ipv6:
         pytest.skip("no IPv6")
-    first, second, _ = lab.members
+    first, second, _ = loopback.members
     host = f"[{reached}]" if ":" in reached else reached
     ports = {}
     for member in (first, second):
-        lab.peer_ca.issue(member.folder / "pki/peer", reached)
+        loopback.peer_ca.issue(member.folder / "pki/peer", reached)
         with socket.create_server(("::1", 0), family=socket.AF_INET6) as free:
             ports[member.name] = free.getsockname()[1]
     for member, peer in ((first, second), (second, first)):
@@ -1248,17 +1253,17 @@ def test_ipv6(listens: str, reached: str, lab: Lab) -> None:
                 }
             ],
         )
-    checks = [lab.spawn(member.firstboot("start-check"), member) for member in (first, second)]
+    checks = [loopback.spawn(member.firstboot("start-check"), member) for member in (first, second)]
     assert [check.wait(20) for check in checks] == [0, 0]
 
 
-def test_other_clusters_do_not_count(lab: Lab, tmp_path: Path) -> None:
+def test_other_clusters_do_not_count(loopback: Loopback, tmp_path: Path) -> None:
     """Ignore peers of another cluster or with another CA, and report the reason."""
-    member, _, stranger = lab.members
-    other_cluster = Lab(tmp_path / "other", size=1)
+    member, _, stranger = loopback.members
+    other_cluster = Loopback(tmp_path / "other", size=1)
     (neighbour,) = other_cluster.members
-    lab.peer_ca.issue(neighbour.folder / "pki/peer", neighbour.address)
-    other_cluster.peer_ca = lab.peer_ca
+    loopback.peer_ca.issue(neighbour.folder / "pki/peer", neighbour.address)
+    other_cluster.peer_ca = loopback.peer_ca
     try:
         neighbour.start_etcd()
         eventually(lambda: neighbour.put("formed", "yes"))
@@ -1282,10 +1287,10 @@ def test_other_clusters_do_not_count(lab: Lab, tmp_path: Path) -> None:
 # --- whole clusters -------------------------------------------------------------------------
 
 
-def test_first_boot_of_a_cluster(lab: Lab) -> None:
+def test_first_boot_of_a_cluster(loopback: Loopback) -> None:
     """Wait for the third machine, and report all members of the new cluster as healthy."""
-    *early, late = lab.members
-    for member in lab.members:
+    *early, late = loopback.members
+    for member in loopback.members:
         member.bring("etcd", etcd_program())
         member.unit(UnitFileState="disabled", ActiveState="activating")
         (member.folder / "boot").write_text(member.boot_script)
@@ -1293,10 +1298,10 @@ def test_first_boot_of_a_cluster(lab: Lab) -> None:
     eventually(lambda: all(m.result.get("step") == "start-check" for m in early))
     runs.append(late.run())
     assert [run.wait(60) for run in runs] == [0, 0, 0]
-    for member in lab.members:
+    for member in loopback.members:
         result = member.result
         assert result["state"] == "healthy"
-        assert f"of cluster {lab.cluster_id:x}, which has 3 members" in result["reason"]
+        assert f"of cluster {loopback.cluster_id:x}, which has 3 members" in result["reason"]
         assert result["uptime_seconds"] > 0
         steps = {"address", "clock", "install", "data_disk", "keys", "hand_over", "start", "follow"}
         assert steps <= result["seconds"].keys()
@@ -1310,35 +1315,36 @@ def test_first_boot_of_a_cluster(lab: Lab) -> None:
         assert (member.calls, member.result) == (calls, result)
 
 
+@pytest.mark.programs
 def test_any_order(tmp_path: Path) -> None:
     """Form a cluster of five members that start in random order."""
-    lab = Lab(tmp_path, size=5)
+    loopback = Loopback(tmp_path, size=5)
     try:
         seed = random.randrange(1000)
         print(f"order from seed {seed}")
         order = random.Random(seed)
-        for member in order.sample(lab.members, 5):
+        for member in order.sample(loopback.members, 5):
             member.boot()
             time.sleep(order.uniform(0, 1))
-        for member in lab.members:
+        for member in loopback.members:
             eventually(lambda member=member: member.put("formed", "yes"), seconds=60)
             assert {m["id"] for m in member.ask(f"{member.peer_url}/members")[0]} == {
-                m.member_id for m in lab.members
+                m.member_id for m in loopback.members
             }
     finally:
-        lab.close()
+        loopback.close()
 
 
-def test_acknowledged_write_is_not_lost(lab: Lab) -> None:
+def test_acknowledged_write_is_not_lost(loopback: Loopback) -> None:
     """Refuse a wiped member while its peers are down and the lagging one returns first.
 
     Without the check, these two would form a quorum without the acknowledged write.
     """
-    acknowledging, lagging, wiped = lab.members
-    running = lab.form(*lab.members)
-    lab.end(running[lagging.name])
+    acknowledging, lagging, wiped = loopback.members
+    running = loopback.form(*loopback.members)
+    loopback.end(running[lagging.name])
     eventually(lambda: acknowledging.put("promise", "kept"))
-    lab.end(running[acknowledging.name], running[wiped.name])
+    loopback.end(running[acknowledging.name], running[wiped.name])
     wiped.wipe()
     boot = wiped.boot()
     eventually(lambda: wiped.state == "waiting")
@@ -1357,16 +1363,16 @@ def waits_for(member: Member, other: Member) -> bool:
 
 
 @pytest.mark.parametrize("etcd", ["3.4", "3.5", "3.7"])
-def test_a_member_without_data_is_not_enough(lab: Lab, etcd: str) -> None:
+def test_a_member_without_data_is_not_enough(loopback: Loopback, etcd: str) -> None:
     """Wait for the member with the data if the others are wiped or have never started.
 
     The two could form a quorum, but it would lack the acknowledged write.
     """
-    lab.etcd = etcd
-    keeps, wiped, away = lab.members
-    running = lab.form(keeps, wiped)
+    loopback.etcd = etcd
+    keeps, wiped, away = loopback.members
+    running = loopback.form(keeps, wiped)
     assert keeps.put("promise", "kept")
-    lab.end(*running.values())
+    loopback.end(*running.values())
     wiped.wipe()
     boots = [wiped.boot(), away.boot()]
     for member in (wiped, away):
@@ -1382,10 +1388,10 @@ def test_a_member_without_data_is_not_enough(lab: Lab, etcd: str) -> None:
     assert eventually(lambda: away.put("later", "x") and away.get("promise")) == "kept"
 
 
-def test_two_wiped_at_once(lab: Lab) -> None:
+def test_two_wiped_at_once(loopback: Loopback) -> None:
     """Let two wiped members wait until the one with data has both refused."""
-    keeps, *wiped = lab.members
-    lab.end(*lab.form(*lab.members).values())
+    keeps, *wiped = loopback.members
+    loopback.end(*loopback.form(*loopback.members).values())
     boots = []
     for member in wiped:
         member.wipe()
@@ -1397,9 +1403,9 @@ def test_two_wiped_at_once(lab: Lab) -> None:
     assert [member.state for member in wiped] == ["refused", "refused"]
 
 
-def test_the_operator_can_skip_a_machine_that_will_never_start(lab: Lab) -> None:
+def test_the_operator_can_skip_a_machine_that_will_never_start(loopback: Loopback) -> None:
     """Accept `without NAME` only for a member that has never started, and only for this process."""
-    first, second, absent = lab.members
+    first, second, absent = loopback.members
 
     def without(member: Member, name: str) -> tuple[int, str]:
         done = subprocess.run(
@@ -1423,22 +1429,22 @@ def test_the_operator_can_skip_a_machine_that_will_never_start(lab: Lab) -> None
     assert without(second, absent.name)[0] == 0
     eventually(lambda: first.put("formed", "yes"))
     # Now the others list the first member as started.
-    lab.end(boots[0])
+    loopback.end(boots[0])
     second.wipe()
-    lab.end(boots[1])
+    loopback.end(boots[1])
     boots = [absent.boot()]
     first.start_etcd()
     eventually(lambda: f"{first.name}: running" in absent.result.get("reason", ""))
     status, output = without(absent, first.name)
     assert status == 1
     assert f"no: {first.name} reports" in output
-    lab.end(*boots)
+    loopback.end(*boots)
     assert without(absent, first.name)[0] == 1
 
 
-def test_idle_connections_do_not_block_members(lab: Lab) -> None:
+def test_idle_connections_do_not_block_members(loopback: Loopback) -> None:
     """Answer the next member at once, even with more idle connections than allowed open files."""
-    member, asker, _ = lab.members
+    member, asker, _ = loopback.members
     check = member.check()
     eventually(lambda: member.state == "waiting")
     idle = []
@@ -1453,11 +1459,11 @@ def test_idle_connections_do_not_block_members(lab: Lab) -> None:
 
 
 @pytest.fixture
-def replaced(lab: Lab) -> Member:
+def replaced(loopback: Loopback) -> Member:
     """Return a new machine for the third member, listed as a learner with a new ID."""
-    first, _, third = lab.members
-    running = lab.form(*lab.members)
-    lab.end(running[third.name])
+    first, _, third = loopback.members
+    running = loopback.form(*loopback.members)
+    loopback.end(running[third.name])
     third.wipe()
     # A proposal to a leader that has just stopped is not answered.
     eventually(lambda: first.put("led", "again"))
@@ -1475,7 +1481,7 @@ def replaced(lab: Lab) -> Member:
 
 def client_of(member: Member) -> Caller:
     pki = member.folder / "pki"
-    return Caller(member.lab.client_ca.path, pki / "server.pem", pki / "server-key.pem", 30)
+    return Caller(member.loopback.client_ca.path, pki / "server.pem", pki / "server-key.pem", 30)
 
 
 def refused(member: Member, change: Callable[[MemberClient], object]) -> bool:
@@ -1488,7 +1494,9 @@ def refused(member: Member, change: Callable[[MemberClient], object]) -> bool:
     return False
 
 
-def test_a_replaced_member_is_healthy_once_it_has_a_vote(lab: Lab, replaced: Member) -> None:
+def test_a_replaced_member_is_healthy_once_it_has_a_vote(
+    loopback: Loopback, replaced: Member
+) -> None:
     """Report a learner as starting, and refuse it later if it loses its disk."""
     replaced.bring("etcd", etcd_program())
     state = "--initial-cluster-state=existing"
@@ -1497,7 +1505,7 @@ def test_a_replaced_member_is_healthy_once_it_has_a_vote(lab: Lab, replaced: Mem
     eventually(lambda: "is a learner" in replaced.result.get("reason", ""))
     assert replaced.state == "starting"
     assert not replaced.finished.exists()
-    first = lab.members[0]
+    first = loopback.members[0]
     eventually(lambda: not refused(first, lambda etcd: etcd.promote_member(replaced.member_id)))
     assert run.wait(30) == 0
     assert replaced.state == "healthy"
@@ -1510,9 +1518,9 @@ def test_a_replaced_member_is_healthy_once_it_has_a_vote(lab: Lab, replaced: Mem
     assert "reports that this member has started" in replaced.result["reason"]
 
 
-def test_waiting_machines_do_not_count_for_a_replaced_member(lab: Lab) -> None:
+def test_waiting_machines_do_not_count_for_a_replaced_member(loopback: Loopback) -> None:
     """Ignore answers without data if the member was added to a running cluster."""
-    replaced, *waiting = lab.members
+    replaced, *waiting = loopback.members
     replaced.configure(initial_cluster_state="existing")
     for peer in waiting:
         peer.wait_at_start_check()
@@ -1546,7 +1554,7 @@ def test_a_snapshot_on_a_disk(alone: Member, tmp_path: Path) -> None:
     assert not alone.gate.exists()
     (disc / "snapshot.db").write_bytes(right)
     eventually(lambda: alone.gate.exists())
-    alone.lab.end(process)
+    alone.loopback.end(process)
     file = alone.folder / "state/snapshot.db"
     assert file.read_bytes() == right
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
@@ -1557,8 +1565,8 @@ def test_a_peer_that_replays_its_wal(alone: Member, tmp_path: Path) -> None:
 
     etcd 3.4 was observed to return one for some milliseconds; here it takes a second.
     """
-    peer = Lab(tmp_path / "peer", size=1).members[0]
-    alone.lab.peer_ca.issue(peer.folder / "pki/peer", peer.address)
+    peer = Loopback(tmp_path / "peer", size=1).members[0]
+    alone.loopback.peer_ca.issue(peer.folder / "pki/peer", peer.address)
     member_list: list[dict[str, Any]] = [{"id": alone.member_id, "peerURLs": [alone.peer_url]}]
     answer_as_etcd(peer, alone, member_list)
     alone.configure(others=[{"name": "peer", "member_id": "1", "peer_url": peer.peer_url}])
@@ -1572,7 +1580,7 @@ def test_a_peer_that_replays_its_wal(alone: Member, tmp_path: Path) -> None:
 def answer_as_etcd(peer: Member, cluster: Member, listed: list[dict[str, Any]]) -> None:
     """Answer GET /members like a running etcd, in a thread."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_verify_locations(cluster.lab.peer_ca.path)
+    context.load_verify_locations(cluster.loopback.peer_ca.path)
     context.load_cert_chain(peer.folder / "pki/peer.pem", peer.folder / "pki/peer-key.pem")
     context.verify_mode = ssl.CERT_REQUIRED
     listener = socket.create_server((peer.address, 2380))
@@ -1586,7 +1594,7 @@ def answer_as_etcd(peer: Member, cluster: Member, listed: list[dict[str, Any]]) 
                     body = json.dumps(listed).encode() if is_list else b""
                     head = (
                         f"HTTP/1.1 {200 if is_list else 500} -\r\nContent-Length: {len(body)}\r\n"
-                        f"X-Etcd-Cluster-ID: {cluster.lab.cluster_id:x}\r\n\r\n"
+                        f"X-Etcd-Cluster-ID: {cluster.loopback.cluster_id:x}\r\n\r\n"
                     )
                     tls.sendall(head.encode() + body)
 

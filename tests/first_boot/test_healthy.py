@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import require_program
-from tests.first_boot.lab import Lab, Member, etcd_program, eventually
+from tests.harness.loopback.members import Loopback, Member, etcd_program
+from tests.harness.waiting import eventually
 
 FAILED = 255
 
@@ -18,21 +19,21 @@ FAILED = 255
 def member(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Member]:
     """Return the only member of a cluster, with a name in its certificate as in a real seed."""
     etcd_program(request.param)
-    (member,) = Lab(tmp_path, size=1, etcd=request.param).members
-    member.lab.client_ca.issue(member.folder / "pki/server", member.address, name=member.name)
+    (member,) = Loopback(tmp_path, size=1, etcd=request.param).members
+    member.loopback.client_ca.issue(member.folder / "pki/server", member.address, name=member.name)
     member.stand_in("etcd", "echo 'etcd Version: 3.4.23'")
     member.unit(ActiveState="active")
     yield member
-    member.lab.close()
+    member.loopback.close()
 
 
 def etcdctl(member: Member, *arguments: str) -> str:
     """Run etcdctl with the member's certificate."""
     pki = member.folder / "pki"
-    program = require_program(f"etcdctl-{member.lab.etcd}")
+    program = require_program(f"etcdctl-{member.loopback.etcd}")
     flags = [
         f"--endpoints={member.client_url}",
-        f"--cacert={member.lab.client_ca.path}",
+        f"--cacert={member.loopback.client_ca.path}",
         f"--cert={pki / 'server.pem'}",
         f"--key={pki / 'server-key.pem'}",
     ]
@@ -44,7 +45,7 @@ def etcdctl(member: Member, *arguments: str) -> str:
 
 def starts(member: Member, *flags: str) -> None:
     """Start etcd with additional flags, and wait until it answers."""
-    member.lab.spawn([*member.etcd_command(), *flags], member)
+    member.loopback.spawn([*member.etcd_command(), *flags], member)
     eventually(lambda: "is healthy" in etcdctl(member, "endpoint", "health"))
 
 
@@ -53,14 +54,16 @@ def is_healthy(member: Member) -> bool:
     return member.run().wait(60) == 0 and member.state == "healthy" and member.finished.exists()
 
 
+@pytest.mark.programs
 def test_without_the_json_gateway(member: Member) -> None:
     starts(member, "--enable-grpc-gateway=false")
     assert is_healthy(member)
-    ids = f"member {member.member_id:x} of cluster {member.lab.cluster_id:x}"
+    ids = f"member {member.member_id:x} of cluster {member.loopback.cluster_id:x}"
     assert member.result["reason"] == f"this is {ids}, which has 1 member"
     assert "alarm" not in member.result
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("member", ["3.5", "3.7"], indirect=True)
 @pytest.mark.parametrize("scheme", ["http", "https"])
 def test_with_a_separate_http_listener(member: Member, scheme: str) -> None:
@@ -71,6 +74,7 @@ def test_with_a_separate_http_listener(member: Member, scheme: str) -> None:
     assert is_healthy(member)
 
 
+@pytest.mark.programs
 def test_with_authentication(member: Member) -> None:
     """Work although etcd rejects all JSON requests from a certificate with a name."""
     starts(member)
@@ -81,6 +85,7 @@ def test_with_authentication(member: Member) -> None:
     assert is_healthy(member)
 
 
+@pytest.mark.programs
 def test_with_an_alarm(member: Member) -> None:
     """Report an alarm in addition to the healthy state."""
     starts(member, "--quota-backend-bytes=1000")
@@ -90,9 +95,9 @@ def test_with_an_alarm(member: Member) -> None:
     assert f"alarm: {member.result['alarm']}" in member.console
 
 
-def test_without_a_quorum(lab: Lab) -> None:
+def test_without_a_quorum(loopback: Loopback) -> None:
     """Report the missing quorum; without one, the client port does not answer TLS handshakes."""
-    member = lab.members[0]
+    member = loopback.members[0]
     member.stand_in("etcd", "echo 'etcd Version: 3.4.23'")
     member.unit(ActiveState="activating")
     member.gate.parent.mkdir()
@@ -104,10 +109,10 @@ def test_without_a_quorum(lab: Lab) -> None:
     assert member.state == "starting"
 
 
-def test_etcd_runs_as_another_member(lab: Lab) -> None:
+def test_etcd_runs_as_another_member(loopback: Loopback) -> None:
     """Compare the ID that etcd reports, whatever its data directory."""
-    first, second, _ = lab.members
-    lab.form(*lab.members)
+    first, second, _ = loopback.members
+    loopback.form(*loopback.members)
     first.stand_in("etcd", "echo 'etcd Version: 3.4.23'")
     first.unit(ActiveState="active")
     first.configure(http_url=second.client_url)

@@ -17,7 +17,8 @@ import pytest
 
 from imagegen.documents.program import join_program
 from tests.conftest import require_program
-from tests.first_boot.lab import Authority, Lab, Member, run_until
+from tests.harness.loopback.members import Loopback, Member, run_until
+from tests.pki.authority import Authority
 
 AS_ROOT = pytest.mark.skipif(os.getuid() != 0, reason="only root can give files away")
 NOBODY = 65534
@@ -141,14 +142,16 @@ def test_only_regular_files_are_copied_from_a_disk(
     assert not list(place.iterdir())
 
 
-def test_an_intermediate_ca_as_trust_anchor(lab: Lab, tmp_path: Path) -> None:
+def test_an_intermediate_ca_as_trust_anchor(loopback: Loopback, tmp_path: Path) -> None:
     """Accept an intermediate CA as a trust anchor, as etcd does."""
     root = Authority(tmp_path / "root", "root")
-    lab.peer_ca = Authority(tmp_path / "intermediate", "peer", signer=root)
-    for member in lab.members:
-        lab.peer_ca.issue(member.folder / "pki/peer", member.address)
+    loopback.peer_ca = Authority(tmp_path / "intermediate", "peer", signer=root)
+    for member in loopback.members:
+        loopback.peer_ca.issue(member.folder / "pki/peer", member.address)
         member.configure()
-    checks = [lab.spawn(member.firstboot("start-check"), member) for member in lab.members]
+    checks = [
+        loopback.spawn(member.firstboot("start-check"), member) for member in loopback.members
+    ]
     assert [check.wait(30) for check in checks] == [0, 0, 0]
 
 

@@ -9,8 +9,9 @@ import yaml
 
 from imagegen.documents import guest
 from imagegen.media.encodings import get_file_text
-from tests.first_boot.lab import Lab, eventually
 from tests.fixtures.older import FIXTURES, VERSIONS
+from tests.harness.loopback.members import Loopback
+from tests.harness.waiting import eventually
 
 
 @pytest.fixture(params=VERSIONS)
@@ -24,11 +25,13 @@ def older(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("number", [1, 2])
-def test_seeds_of_two_versions_form_one_cluster(lab: Lab, older: Path, number: int) -> None:
+def test_seeds_of_two_versions_form_one_cluster(
+    loopback: Loopback, older: Path, number: int
+) -> None:
     """Form a cluster in which both versions of the program understand each other."""
-    for member in lab.members[:number]:
+    for member in loopback.members[:number]:
         member.program = older
-    for member in lab.members:
+    for member in loopback.members:
         member.boot()
-    for member in lab.members:
+    for member in loopback.members:
         eventually(lambda member=member: member.put("formed", "yes"), seconds=60)

@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from tests.first_boot.lab import Member, eventually, run_until, write
+from tests.harness.loopback.members import Member, run_until, write
+from tests.harness.waiting import eventually
 
 FAILED = 255
 SETTINGS = "/etc/default/etcd"
@@ -54,7 +55,7 @@ def test_later_boots_do_not_compare_files(seeded: Member) -> None:
     (seeded.root / SETTINGS.lstrip("/")).write_bytes(b"")
     process = seeded.run()
     eventually(lambda: seeded.gate.exists())
-    seeded.lab.end(process)
+    seeded.loopback.end(process)
 
 
 def test_files_are_synced_before_they_are_needed(

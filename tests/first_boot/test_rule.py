@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import pytest
 
+from imagegen.on_member.rule import list_missing
 from tests.first_boot.model import Data, Empty, LostError, Model, State
 
 #: Original members a, b and c have formed a cluster of five and acknowledged a write (bit 5).
@@ -99,3 +100,19 @@ def test_old_seeds_need_a_deadline():
     for conditions in ({"date": True}, {"date": False, "seeds_anew": True}):
         model, state = grown(**conditions)
         model.explore(state, events=6)
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_missing"),
+    [
+        ({"empty": True}, False),
+        ({"members": [{"id": 1}], "settled": True}, False),
+        ({"members": [{"id": 1}], "settled": False}, True),
+        ({"members": [{"id": 2}], "settled": True}, True),
+    ],
+    ids=["no data", "stable", "not stable", "without this member"],
+)
+def test_only_a_stable_list_with_this_member_is_an_answer(answer, is_missing):
+    """While etcd replays its WAL, it lists members that have started as not started."""
+    config = {"member_id": "1", "others": [{"name": "b"}]}
+    assert list_missing(config, {"b": answer}) == ["b"] * is_missing

@@ -15,7 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import require_namespace, require_program
-from tests.first_boot.lab import PYTHON, Lab, Member, eventually
+from tests.harness.loopback.members import PYTHON, Loopback, Member
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="only root makes network namespaces")
 REFUSED = 1
@@ -47,7 +48,7 @@ class Namespace:
         self.keeper.wait()
 
 
-class Wire(Lab):
+class Wire(Loopback):
     """A cluster with two members, and ``twin``, a second machine with the seed of the first."""
 
     def __init__(self, folder: Path) -> None:

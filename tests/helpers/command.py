@@ -12,13 +12,15 @@ import subprocess
 import sys
 import tempfile
 import traceback
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from functools import cache
 from importlib import import_module
 from pathlib import Path
 
 import imagegen
+from imagegen.cli.commands import COMMANDS
+from imagegen.cli.groups import Command, Group
 
 KEY = "PRIVATE KEY-----"
 TIME_LIMIT = 120
@@ -150,3 +152,16 @@ def spec_of(name: str) -> str:
     """Return the spec of a cluster with three members."""
     members = "".join(f"  - {{name: {name}-{n}, address: 10.0.0.{n}}}\n" for n in (1, 2, 3))
     return f"cluster: {name}\nmembers:\n{members}"
+
+
+def all_commands() -> Iterator[str]:
+    """Yield every command, as the user types it."""
+
+    def walk(commands: Mapping[str, Command | Group], *words: str) -> Iterator[str]:
+        for name, command in commands.items():
+            if isinstance(command, Group):
+                yield from walk(command.commands, *words, name)
+            else:
+                yield " ".join((*words, name))
+
+    return walk(COMMANDS)

@@ -21,6 +21,8 @@ LINUX_ONLY = {
     ),
     "namespaces or strace": (
         "tests/day2/test_ssh.py",
+        "tests/harness/test_base.py::test_namespaces",
+        "tests/harness/virtual/",
         "tests/kubernetes/",
         "tests/lab/",
         "tests/machines/",
@@ -31,6 +33,7 @@ LINUX_ONLY = {
         "tests/day2/test_old_cluster_check.py",
         "tests/day2/test_renew.py",
         "tests/day2/test_revoke.py",
+        "tests/harness/test_base.py::test_loopback",
         "tests/live/test_probe.py",
         "tests/store/test_history.py::test_history_commands",
         "tests/store/test_renamed.py",

@@ -11,28 +11,32 @@ import errno
 import os
 import socket
 import sys
+from collections.abc import Callable
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
 _NAMESPACE = Path("/proc/self/ns/net")
-_CONNECTING = ("socket.connect", "socket.sendto", "socket.sendmsg")
+_CONNECTING = ("connect", "connect_ex", "sendto", "sendmsg")
 
 
 def install_network_guard() -> None:
     """Refuse connections to other machines in this process and its forks, until it ends."""
     initial = _identify_namespace()
 
-    def refuse(event: str, arguments: tuple[Any, ...]) -> None:
-        if event not in _CONNECTING or arguments[0].family == socket.AF_UNIX:
-            return
-        address = arguments[1]
-        if not isinstance(address, tuple) or _is_local(str(address[0])):
-            return
-        if _identify_namespace() == initial:
-            raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
+    def guard(method: Callable[..., Any]) -> Callable[..., Any]:
+        def call(connection: socket.socket, *arguments: Any) -> Any:
+            address = arguments[-1]
+            is_remote = isinstance(address, tuple) and not _is_local(str(address[0]))
+            if is_remote and _identify_namespace() == initial:
+                raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
+            return method(connection, *arguments)
 
-    sys.addaudithook(refuse)
+        return call
+
+    # An audit hook could do this too, but would be called for every file and attribute.
+    for name in _CONNECTING:
+        setattr(socket.socket, name, guard(getattr(socket.socket, name)))
 
 
 def _identify_namespace() -> int | None:

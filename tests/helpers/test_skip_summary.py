@@ -1,24 +1,34 @@
-"""Skipped tests are listed by their reason, not one by one."""
+"""`make test` ends with one line for each missing program."""
 
-import os
 import subprocess
 import sys
 
-from tests.conftest import ROOT
-
-TESTS = """
 import pytest
-def test_one(): pytest.skip("curl is not installed")
-def test_two(): pytest.skip("curl is not installed")
-def test_three(): pytest.skip("go is not installed")
+
+from tests.conftest import ROOT
+from tests.helpers.skip_summary import HOW_TO_INSTALL
+
+SKIPPED_TESTS = """
+import pytest
+from hypothesis import example, given, strategies
+
+def test_plain():
+    pytest.skip("etcd is not installed")
+
+@given(strategies.text())
+@example("a")
+def test_property(text):
+    pytest.skip("etcd is not installed")
 """
 
 
-def test_each_missing_program_has_one_line(tmp_path):
-    (tmp_path / "test_some.py").write_text(TESTS)
+@pytest.mark.programs
+def test_each_reason_has_one_line(tmp_path):
+    (tmp_path / "test_skipped.py").write_text(SKIPPED_TESTS)
+    command = (sys.executable, "-m", "pytest", "-p", "tests.helpers.skip_summary")
+    environment = {"PYTHONPATH": str(ROOT), "PYTHONDONTWRITEBYTECODE": "1"}
     done = subprocess.run(
-        (sys.executable, "-m", "pytest", "-p", "tests.helpers.skip_summary"),
-        env={**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_ADDOPTS": ""},
-        cwd=tmp_path, capture_output=True, text=True, check=True,
-    )  # fmt: skip
-    assert "    2  curl is not installed\n    1  go is not installed\nTo run them" in done.stdout
+        command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
+    )
+    _, *summary = done.stdout.partition("skipped tests")[2].splitlines()
+    assert summary[:2] == ["    2  etcd is not installed", HOW_TO_INSTALL]

@@ -585,6 +585,7 @@ def trees(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     return directories
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_fault_is_found(name: str, trees: dict[str, Path], tmp_path: Path) -> None:
     """Each fault causes the expected problems, each with a hint, and no others."""
@@ -626,6 +627,7 @@ def replace_parts(value: object, *, depth: int = 3) -> Iterator[Any]:
             yield [odd, *value[1:]]
 
 
+@pytest.mark.programs
 def test_odd_values_cause_problems_instead_of_exceptions(
     trees: dict[str, Path], tmp_path: Path
 ) -> None:

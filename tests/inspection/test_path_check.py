@@ -31,6 +31,7 @@ CLEAN = {
 }
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("name", "secrets"),
     [

@@ -11,7 +11,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.conftest import require_program
-from tests.real_etcd.lab import PATH, Lab, Machine, eventually
+from tests.harness.namespaces.cluster import NamespaceCluster
+from tests.harness.namespaces.machine import PATH, Machine
+from tests.harness.waiting import eventually
 
 #: Seconds for a step that takes less than a minute on an idle machine.
 PATIENCE = 600
@@ -42,16 +44,18 @@ class ControlPlane(Machine):
         echo on
         sleep infinity & wait"""
 
-    def __init__(self, name: str, address: str, folder: Path, lab: Lab, closing: ExitStack) -> None:
+    def __init__(
+        self, name: str, address: str, folder: Path, cluster: NamespaceCluster, closing: ExitStack
+    ) -> None:
         super().__init__(folder, ("etc", "usr/local/sbin", "var/lib", "var/log"))
         closing.callback(self.close)
         self.name, self.address = name, address
         for file in ("group", "login.defs", "nsswitch.conf", "passwd", "shadow"):
             shutil.copy(f"/etc/{file}", folder / "etc")
-        shutil.copy(lab.operator.folder / "etc/hosts", folder / "etc")
+        shutil.copy(cluster.operator.folder / "etc/hosts", folder / "etc")
         self.install("kubeadm", _KUBEADM.format(program=find_kubernetes() / "kubeadm"))
         self.run("hostname", name)
-        lab.connect(self, [address], name)
+        cluster.connect(self, [address], name)
         # kubeadm uses the address of the interface with the default route.
         self.ip(f"route add default via {address.rpartition('.')[0]}.1")
         kubelet = (sys.executable, str(Path(__file__).with_name("kubelet.py")))

@@ -16,12 +16,12 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
+from tests.harness.namespaces.systemd import Booted
 from tests.helpers.releases import real_archive
-from tests.real_etcd.booted import Booted
-from tests.real_etcd.lab import Lab, require_lab
+from tests.kubernetes.installation import Installation, format_url, read_blocks
 
 from .control_plane import VERSION, find_kubernetes
-from .site import Site, format_url, read_blocks
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.xdist_group("kubernetes")]
 
@@ -54,142 +54,151 @@ def build_seeds(folder: Path) -> None:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    require_lab(ETCD)
+def kubernetes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Installation]:
+    require_namespaces(ETCD)
     find_kubernetes()
     folder = tmp_path_factory.mktemp("site")
     build_seeds(folder)
     with ExitStack() as closing:
         closing.callback(shutil.rmtree, folder / "lab", ignore_errors=True)
-        lab = Lab(folder / "out/kube", ETCD, folder / "lab", closing, machine=Booted)
-        site = Site(lab, folder, closing, ADDRESSES)
-        lab.form()
-        site.install("editor", EDITOR)
-        site.add_machine("cp-1")
+        cluster = NamespaceCluster(
+            folder / "out/kube", ETCD, folder / "lab", closing, machine=Booted
+        )
+        kubernetes = Installation(cluster, folder, closing, ADDRESSES)
+        cluster.form()
+        kubernetes.install("editor", EDITOR)
+        kubernetes.add_machine("cp-1")
         [block] = read_blocks("Start Kubernetes")
-        (folder / "kubeadm.log").write_text(site.play(block))
-        yield site
+        (folder / "kubeadm.log").write_text(kubernetes.play(block))
+        yield kubernetes
 
 
-def restart_api_server(site: Site) -> None:
-    site.play(*read_blocks("Restart the API server"))
-    site.machines["cp-1"].wait_until_ready()
+def restart_api_server(kubernetes: Installation) -> None:
+    kubernetes.play(*read_blocks("Restart the API server"))
+    kubernetes.machines["cp-1"].wait_until_ready()
 
 
-def test_kubeadm_accepts_the_cluster(site):
+def test_kubeadm_accepts_the_cluster(kubernetes):
     """Its other checks fail here, because the machine has no container runtime."""
     command = "kubeadm init phase preflight --config /etc/kubernetes/kubeadm.yaml --v=1"
-    report = site.machines["cp-1"].try_typing(command).stderr
+    report = kubernetes.machines["cp-1"].try_typing(command).stderr
     assert "validating the external etcd version" in report
     assert not re.search(r"ERROR ExternalEtcd|ERROR \w*Certificates", report), report
-    assert site.machines["cp-1"].type("kubectl get nodes --output=name") == "node/cp-1\n"
+    assert kubernetes.machines["cp-1"].type("kubectl get nodes --output=name") == "node/cp-1\n"
 
 
-def test_rolling_restart(site):
-    before = [member.etcd for member in site.lab.members]
-    with site.losing_nothing():
-        site.type("imagegen apply cluster.yaml --ssh --restart")
+def test_rolling_restart(kubernetes):
+    before = [member.etcd for member in kubernetes.cluster.members]
+    with kubernetes.losing_nothing():
+        kubernetes.type("imagegen apply cluster.yaml --ssh --restart")
     assert all(
-        member.etcd not in ([], old) for member, old in zip(site.lab.members, before, strict=True)
+        member.etcd not in ([], old)
+        for member, old in zip(kubernetes.cluster.members, before, strict=True)
     )
 
 
-def test_power_cut_and_replacement(site):
-    lost = site.lab.members[0]
-    with site.losing_nothing():
+def test_power_cut_and_replacement(kubernetes):
+    lost = kubernetes.cluster.members[0]
+    with kubernetes.losing_nothing():
         lost.cut_power()
-        site.boot_member(f"imagegen member replace cluster.yaml {lost.name} --wait 10m", lost.name)
+        kubernetes.boot_member(
+            f"imagegen member replace cluster.yaml {lost.name} --wait 10m", lost.name
+        )
 
 
-def test_replacement_of_the_ca(site):
+def test_replacement_of_the_ca(kubernetes):
     first, second, third = read_blocks("Replace the CA")
-    with site.losing_nothing(restarts=True):
-        assert "copy ca.crt, and restart the API server" in site.play(first)
-        restart_api_server(site)
-    with site.losing_nothing():
-        assert "copy apiserver-etcd-client.crt and its key" in site.play(second)
-        assert "client-ca: replaced" in site.play(third)
+    with kubernetes.losing_nothing(restarts=True):
+        assert "copy ca.crt, and restart the API server" in kubernetes.play(first)
+        restart_api_server(kubernetes)
+    with kubernetes.losing_nothing():
+        assert "copy apiserver-etcd-client.crt and its key" in kubernetes.play(second)
+        assert "client-ca: replaced" in kubernetes.play(third)
 
 
-def test_restored_snapshot(site):
+def test_restored_snapshot(kubernetes):
     """The watch drops the objects that the restore has removed, and reports all later ones."""
     [[save, restore]] = read_blocks("Restore a snapshot")
-    process = site.machines["cp-1"].api_server
-    with site.loaded() as load:
+    process = kubernetes.machines["cp-1"].api_server
+    with kubernetes.loaded() as load:
         saved = set(load.acknowledged)
-        site.play([save])
-        site.wait_for_writes(load, 50)
+        kubernetes.play([save])
+        kubernetes.wait_for_writes(load, 50)
         removed = load.acknowledged[-1]
-        site.play([restore])
+        kubernetes.play([restore])
         earlier = set(load.acknowledged)
-        site.wait_for_writes(load)
-        site.check_writes(load, saved | set(load.acknowledged) - earlier)
+        kubernetes.wait_for_writes(load)
+        kubernetes.check_writes(load, saved | set(load.acknowledged) - earlier)
         assert removed not in load.watched
-    assert site.machines["cp-1"].api_server == process
+    assert kubernetes.machines["cp-1"].api_server == process
 
 
 @pytest.mark.full
-def test_renewal_and_revocation(site):
+def test_renewal_and_revocation(kubernetes):
     """The API server uses its new certificate without a restart: the old one is revoked."""
     certificate = "out/kube/client/kubeadm/apiserver-etcd-client.crt"
-    site.type(f"cp {certificate} old.crt")
-    with site.losing_nothing():
-        site.play(*read_blocks("Renew certificates"))
-        site.type("imagegen certs revoke cluster.yaml --certificate old.crt --client stolen --ssh")
-    assert "old values" not in site.type("imagegen build cluster.yaml --force")
+    kubernetes.type(f"cp {certificate} old.crt")
+    with kubernetes.losing_nothing():
+        kubernetes.play(*read_blocks("Renew certificates"))
+        kubernetes.type(
+            "imagegen certs revoke cluster.yaml --certificate old.crt --client stolen --ssh"
+        )
+    assert "old values" not in kubernetes.type("imagegen build cluster.yaml --force")
 
 
 @pytest.mark.full
-def test_upgrades(site):
-    via, _ = real_archive(site.folder, "3.6")
-    archive, version = real_archive(site.folder, "3.7")
-    site.offer_release(archive)
-    with site.losing_nothing():
-        site.type(f"imagegen upgrade cluster.yaml --via {via.name} --ssh")
-    assert {member.ask("/version")["etcdserver"] for member in site.lab.members} == {version}
-    site.type("imagegen build cluster.yaml --force")
+def test_upgrades(kubernetes):
+    via, _ = real_archive(kubernetes.folder, "3.6")
+    archive, version = real_archive(kubernetes.folder, "3.7")
+    kubernetes.offer_release(archive)
+    with kubernetes.losing_nothing():
+        kubernetes.type(f"imagegen upgrade cluster.yaml --via {via.name} --ssh")
+    assert {member.ask("/version")["etcdserver"] for member in kubernetes.cluster.members} == {
+        version
+    }
+    kubernetes.type("imagegen build cluster.yaml --force")
 
 
 @pytest.mark.full
-def test_restore_without_a_raised_revision(site):
+def test_restore_without_a_raised_revision(kubernetes):
     """The page says that the API server then needs a restart; so the checks above can fail."""
-    with site.loaded() as load:
-        site.type("imagegen snapshot save cluster.yaml plain.db")
-        site.wait_for_writes(load, 200)
-        site.type("imagegen snapshot restore cluster.yaml plain.db --bump-revision 0 --ssh")
+    with kubernetes.loaded() as load:
+        kubernetes.type("imagegen snapshot save cluster.yaml plain.db")
+        kubernetes.wait_for_writes(load, 200)
+        kubernetes.type("imagegen snapshot restore cluster.yaml plain.db --bump-revision 0 --ssh")
         earlier = set(load.acknowledged)
-        site.wait_for_writes(load)
+        kubernetes.wait_for_writes(load)
         later = set(load.acknowledged) - earlier
-        site.wait_for_writes(load)
+        kubernetes.wait_for_writes(load)
         assert later - load.watched
-    restart_api_server(site)
-    with site.loaded() as load:
-        site.check_writes(load, later)
+    restart_api_server(kubernetes)
+    with kubernetes.loaded() as load:
+        kubernetes.check_writes(load, later)
 
 
 @pytest.mark.full
-def test_authentication(site):
+def test_authentication(kubernetes):
     """Follow docs/authentication.md."""
     clients = [{"name": "kube-apiserver", "for": "kube-apiserver"}, {"name": "stolen"}]
-    site.edit_spec(authentication=True, clients=clients)
-    with site.losing_nothing():
-        site.type("imagegen build cluster.yaml --force")
-        site.type("imagegen apply cluster.yaml --ssh")
-        site.type("imagegen auth apply cluster.yaml --yes")
-    assert "Authentication Status: true" in site.lab.etcdctl("auth", "status")
+    kubernetes.edit_spec(authentication=True, clients=clients)
+    with kubernetes.losing_nothing():
+        kubernetes.type("imagegen build cluster.yaml --force")
+        kubernetes.type("imagegen apply cluster.yaml --ssh")
+        kubernetes.type("imagegen auth apply cluster.yaml --yes")
+    assert "Authentication Status: true" in kubernetes.cluster.etcdctl("auth", "status")
 
 
 @pytest.mark.full
-def test_second_control_plane_machine(site):
+def test_second_control_plane_machine(kubernetes):
     """Upload the certificates again, because the CA has changed since `kubeadm init`."""
-    first, second = site.machines["cp-1"], site.add_machine("cp-2")
-    printed = (site.folder / "kubeadm.log").read_text()
+    first, second = kubernetes.machines["cp-1"], kubernetes.add_machine("cp-2")
+    printed = (kubernetes.folder / "kubeadm.log").read_text()
     names = {"TOKEN": "token", "HASH": "discovery-token-ca-cert-hash", "KEY": "certificate-key"}
     values = {word: re.findall(rf"--{name} (\S+)", printed)[0] for word, name in names.items()}
     upload = "kubeadm init phase upload-certs --upload-certs --config /etc/kubernetes/kubeadm.yaml"
     values |= {"KEY": first.type(upload).split()[-1], "ENDPOINT": "cp-1:6443"}
-    with site.losing_nothing():
-        site.play(*read_blocks("Add a control-plane machine"), values)
+    with kubernetes.losing_nothing():
+        kubernetes.play(*read_blocks("Add a control-plane machine"), values)
         second.wait_until_ready()
     second.type(f"kubectl --server=https://{second.address}:6443 create configmap from-cp-2")
-    assert "from-cp-2" in site.list_stored_objects()
+    assert "from-cp-2" in kubernetes.list_stored_objects()

@@ -14,13 +14,14 @@ import pytest
 import yaml
 
 from tests.conftest import require_program
+from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
+from tests.harness.namespaces.systemd import Booted
+from tests.harness.waiting import eventually
 from tests.helpers.releases import real_archive
-from tests.real_etcd.booted import Booted
-from tests.real_etcd.lab import eventually, require_lab
-from tests.real_etcd.old_cluster import OLD_ADDRESSES, SECTIONS, MixedLab, get_block, list_commands
+from tests.kubernetes.installation import Installation
+from tests.real_etcd.old_cluster import OLD_ADDRESSES, SECTIONS, get_block, list_commands
 
 from .control_plane import PATIENCE, VERSION, ControlPlane, find_kubernetes
-from .site import Site
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.full]
 
@@ -30,21 +31,23 @@ MANIFESTS = "/etc/kubernetes/manifests"
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+def kubernetes(tmp_path: Path) -> Iterator[Installation]:
     """Start one control-plane machine with stacked etcd."""
-    require_lab(ETCD)
+    require_namespaces(ETCD)
     find_kubernetes()
-    (tmp_path / "manifest.json").write_text('{"members": []}')
+    empty = tmp_path / "out/empty"
+    empty.mkdir(parents=True)
+    (empty / "manifest.json").write_text('{"members": []}')
     with ExitStack() as closing:
         closing.callback(shutil.rmtree, tmp_path / "lab", ignore_errors=True)
-        lab = MixedLab(tmp_path, ETCD, tmp_path / "lab", closing, machine=Booted)
-        lab.use_output(tmp_path / "out/prod")
-        lab.client = tmp_path / "out/prod/client"
-        site = Site(lab, tmp_path, closing, {"cp-1": OLD_ADDRESSES[0]})
-        machine = site.add_machine("cp-1")
+        cluster = NamespaceCluster(empty, ETCD, tmp_path / "lab", closing, machine=Booted)
+        cluster.use_output(tmp_path / "out/prod")
+        cluster.client = tmp_path / "out/prod/client"
+        kubernetes = Installation(cluster, tmp_path, closing, {"cp-1": OLD_ADDRESSES[0]})
+        machine = kubernetes.add_machine("cp-1")
         machine.install("etcd", f'#!/bin/sh\nexec {require_program(f"etcd-{ETCD}")} "$@"\n')
         machine.type(f"kubeadm init --kubernetes-version {VERSION}")
-        yield site
+        yield kubernetes
 
 
 def point_kubernetes_at_the_new_members(machine: ControlPlane) -> None:
@@ -75,24 +78,24 @@ def list_managed_certificates(machine: ControlPlane) -> str:
     )
 
 
-def test_stacked_etcd_becomes_external(site):
-    machine = site.machines["cp-1"]
+def test_stacked_etcd_becomes_external(kubernetes):
+    machine = kubernetes.machines["cp-1"]
     [adopt] = list_commands("From kubeadm")
     *additions, removal, _, _ = list_commands("To new addresses")
-    archive, _ = real_archive(site.folder, ETCD)
+    archive, _ = real_archive(kubernetes.folder, ETCD)
     assert "etcd-server" in list_managed_certificates(machine)
-    with site.losing_nothing(restarts=True):
-        site.type(f"scp -r root@cp-1:/etc/kubernetes . && {adopt}")
-        site.edit_spec(**yaml.safe_load(get_block("To new addresses", "yaml")))
-        site.offer_release(archive)
+    with kubernetes.losing_nothing(restarts=True):
+        kubernetes.type(f"scp -r root@cp-1:/etc/kubernetes . && {adopt}")
+        kubernetes.edit_spec(**yaml.safe_load(get_block("To new addresses", "yaml")))
+        kubernetes.offer_release(archive)
         for command in list_commands("Move the members"):
-            site.type(command)
+            kubernetes.type(command)
         for command in additions:
-            site.boot_member(command, command.split()[4])
+            kubernetes.boot_member(command, command.split()[4])
         point_kubernetes_at_the_new_members(machine)
-        site.type(removal)
+        kubernetes.type(removal)
         machine.type(f"mv {MANIFESTS}/etcd.yaml /etc/kubernetes/")
         eventually(lambda: not machine.run("pgrep", "etcd").stdout, "the old member has stopped")
-    assert "cp-1" not in site.lab.etcdctl("member", "list")
+    assert "cp-1" not in kubernetes.cluster.etcdctl("member", "list")
     assert "etcd-server" not in list_managed_certificates(machine)
-    assert "certs rotate-ca" in site.type("imagegen status cluster.yaml --wait 5m")
+    assert "certs rotate-ca" in kubernetes.type("imagegen status cluster.yaml --wait 5m")

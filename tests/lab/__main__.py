@@ -17,9 +17,9 @@ import yaml
 from imagegen.lab.debian_image import make_image
 from imagegen.lab.drills import DRILLS
 from imagegen.lab.programs import PACKAGES
+from tests.harness.virtual.host import BootError, install_packages, run
+from tests.harness.virtual.testbed import example
 from tests.helpers.releases import real_archive
-from tests.machines.host import BootError, install_packages, run
-from tests.machines.site import example
 
 from .reboot import reboot
 

@@ -18,7 +18,7 @@ from imagegen.lab.lab import open_running_lab
 from imagegen.lab.programs import PACKAGES
 from tests.conftest import ROOT
 from tests.docs.pages import list_shell_lines, read
-from tests.machines.host import BootError, install_packages, run
+from tests.harness.virtual.host import BootError, install_packages, run
 
 PAGE = Path("docs/getting-started.md")
 #: The commands that use the package index or the mirror, or that enter the lab by themselves.

@@ -14,8 +14,8 @@ import time
 from pathlib import Path
 
 from imagegen.lab.lab import Lab, open_running_lab
-from tests.machines.host import BootError, run
-from tests.machines.writer import Writer
+from tests.harness.virtual.host import BootError, run
+from tests.harness.writer import Writer
 
 
 def reboot(home: Path, *options: str) -> None:
@@ -38,7 +38,7 @@ def reboot(home: Path, *options: str) -> None:
     urls = [f"https://{address}:2379" for address in addresses]
     writer = subprocess.Popen(
         lab.lan.enter_command(
-            *(sys.executable, "-m", "tests.machines.writer", str(client), str(log), *urls)
+            *(sys.executable, "-m", "tests.harness.writer", str(client), str(log), *urls)
         )
     )
     try:

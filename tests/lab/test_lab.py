@@ -32,7 +32,7 @@ from imagegen.lab.machine import VirtualMachine
 from imagegen.lab.network import LabNetwork
 from imagegen.specification.read import parse_spec
 from tests.conftest import require_program
-from tests.first_boot.lab import eventually
+from tests.harness.waiting import eventually
 from tests.helpers.command import Run
 from tests.lab.requirements import require_lab_network
 

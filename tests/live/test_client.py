@@ -19,62 +19,65 @@ from imagegen.base.problems import ImagegenError
 from imagegen.day2.member.executor import MembershipExecutor
 from imagegen.live.client import Caller, caller_as, create_caller
 from imagegen.live.errors import Cause, DeniedError, RefusedError, UnreachableError
-from tests.first_boot.lab import Authority, eventually
-from tests.live.site import Site
-from tests.pki.test_imported_certificates import CLIENT, SERVER, Maker
+from tests.harness.loopback.cluster import LoopbackCluster
+from tests.harness.waiting import eventually
+from tests.pki.authority import Authority
+from tests.pki.maker import CLIENT, SERVER, Maker
 
 
 @pytest.fixture(params=["3.4", "3.7"])
-def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Site]:
+def cluster(
+    starts_servers: None, request: pytest.FixtureRequest, tmp_path: Path
+) -> Iterator[LoopbackCluster]:
     """A running cluster of three members."""
-    site = Site(tmp_path, etcd=request.param)
+    cluster = LoopbackCluster(tmp_path, etcd=request.param)
     try:
-        site.form()
-        yield site
+        cluster.form()
+        yield cluster
     finally:
-        site.lab.close()
+        cluster.close()
 
 
 @pytest.fixture
-def small_site(tmp_path: Path) -> Iterator[Site]:
+def single_member(starts_servers: None, tmp_path: Path) -> Iterator[LoopbackCluster]:
     """A cluster of one member, which is not running."""
-    site = Site(tmp_path, etcd="3.7", size=1)
-    yield site
-    site.lab.close()
+    cluster = LoopbackCluster(tmp_path, etcd="3.7", size=1)
+    yield cluster
+    cluster.close()
 
 
-def test_status_and_member_list(site: Site) -> None:
+def test_status_and_member_list(cluster: LoopbackCluster) -> None:
     """The IDs are those that imagegen computed."""
-    first = site.members[0]
+    first = cluster.members[0]
     statuses = []
-    for member in site.members:
-        with site.caller.connect(member.client_url) as etcd:
+    for member in cluster.members:
+        with cluster.caller.connect(member.client_url) as etcd:
             statuses.append(etcd.fetch_status())
     assert [status.member_id for status in statuses] == [
-        member.member_id for member in site.members
+        member.member_id for member in cluster.members
     ]
-    assert {status.cluster_id for status in statuses} == {site.lab.cluster_id}
+    assert {status.cluster_id for status in statuses} == {cluster.loopback.cluster_id}
     assert len({status.leader for status in statuses}) == 1
     assert statuses[0].leader in {status.member_id for status in statuses}
-    assert statuses[0].version.startswith(site.etcd)
+    assert statuses[0].version.startswith(cluster.etcd)
     assert all(0 < status.db_size_in_use <= status.db_size for status in statuses)
     assert not any(status.is_learner or status.errors for status in statuses)
-    with site.caller.connect(first.client_url) as etcd:
+    with cluster.caller.connect(first.client_url) as etcd:
         member_list = etcd.list_members()
-        assert member_list.header.cluster_id == site.lab.cluster_id
+        assert member_list.header.cluster_id == cluster.loopback.cluster_id
         assert {m.name: m.client_urls for m in member_list.members} == {
-            member.name: (member.client_url,) for member in site.members
+            member.name: (member.client_url,) for member in cluster.members
         }
         before = etcd.fetch_status().revision
-        assert site.put(first, "a", "1")
+        assert cluster.put(first, "a", "1")
         etcd.read_with_quorum()
         assert etcd.fetch_status().revision == before + 1
-    response = site.caller.fetch(first.client_url, "/version")
+    response = cluster.caller.fetch(first.client_url, "/version")
     assert response.server_time
-    assert response.parsed_json["etcdserver"].startswith(site.etcd)
+    assert response.parsed_json["etcdserver"].startswith(cluster.etcd)
 
 
-def test_membership_changes(site: Site) -> None:
+def test_membership_changes(cluster: LoopbackCluster) -> None:
     """Add a learner, which cannot be promoted until it has started, and remove it."""
     # A new cluster rejects changes at first.
     responses = []
@@ -86,7 +89,7 @@ def test_membership_changes(site: Site) -> None:
             return "unhealthy" not in error.message
         return True
 
-    with site.caller.connect(site.members[0].client_url) as etcd:
+    with cluster.caller.connect(cluster.members[0].client_url) as etcd:
         eventually(add)
         learner = responses[0].member
         assert (learner.name, learner.is_learner, len(responses[0].members)) == ("", True, 4)
@@ -100,11 +103,11 @@ def test_membership_changes(site: Site) -> None:
             etcd.remove_member(learner.member_id)
 
 
-def test_a_snapshot_ends_with_its_digest(site: Site) -> None:
+def test_a_snapshot_ends_with_its_digest(cluster: LoopbackCluster) -> None:
     """The last 32 bytes are the SHA-256 of the others (etcdserver, api/v3rpc/maintenance.go)."""
     for number in range(20):  # more than HTTP/2's initial window
-        assert site.put(site.members[0], f"large-{number}", "x" * 15_000)
-    with site.caller.connect(site.members[0].client_url) as etcd:
+        assert cluster.put(cluster.members[0], f"large-{number}", "x" * 15_000)
+    with cluster.caller.connect(cluster.members[0].client_url) as etcd:
         data = b"".join(etcd.stream_snapshot())
         assert len(data) > 300_000
         assert len(data) % 512 == 32
@@ -112,23 +115,25 @@ def test_a_snapshot_ends_with_its_digest(site: Site) -> None:
         assert etcd.fetch_status()  # the connection still works
 
 
-def test_moving_the_leader(site: Site) -> None:
+def test_moving_the_leader(cluster: LoopbackCluster) -> None:
     def get_leader() -> int:
-        with site.caller.connect(site.members[0].client_url) as etcd:
+        with cluster.caller.connect(cluster.members[0].client_url) as etcd:
             return etcd.fetch_status().leader
 
-    url = next(m.client_url for m in site.members if m.member_id == get_leader())
-    successor = next(m for m in site.members if m.member_id != get_leader())
-    with site.caller.connect(url) as etcd:
+    url = next(m.client_url for m in cluster.members if m.member_id == get_leader())
+    successor = next(m for m in cluster.members if m.member_id != get_leader())
+    with cluster.caller.connect(url) as etcd:
         etcd.move_leader(successor.member_id)
     eventually(lambda: get_leader() == successor.member_id)
 
 
-def test_changes_have_a_longer_timeout_than_status_checks(small_site: Site) -> None:
+def test_changes_have_a_longer_timeout_than_status_checks(single_member: LoopbackCluster) -> None:
     """A busy member may take several seconds to answer."""
-    [member] = small_site.members
-    process = small_site.form()[member.name]
-    executor = MembershipExecutor(small_site.root / small_site.cluster.name, create_caller, print)
+    [member] = single_member.members
+    process = single_member.form()[member.name]
+    executor = MembershipExecutor(
+        single_member.root / single_member.model.name, create_caller, print
+    )
     process.send_signal(signal.SIGSTOP)
     timer = Timer(6, process.send_signal, [signal.SIGCONT])
     timer.start()
@@ -136,9 +141,9 @@ def test_changes_have_a_longer_timeout_than_status_checks(small_site: Site) -> N
     timer.join()
 
 
-def test_causes_of_failed_connections(site: Site, tmp_path: Path) -> None:
+def test_causes_of_failed_connections(cluster: LoopbackCluster, tmp_path: Path) -> None:
     """A closed port, a server that does not answer, and another CA on either side."""
-    url, caller = site.members[0].client_url, site.caller
+    url, caller = cluster.members[0].client_url, cluster.caller
 
     def get_cause(caller: Caller, url: str = url) -> Cause:
         with pytest.raises(UnreachableError) as error, caller.connect(url) as etcd:
@@ -171,11 +176,13 @@ def test_causes_of_failed_connections(site: Site, tmp_path: Path) -> None:
     ],
     ids=["no gateway", "HTTP elsewhere"],
 )
-def test_a_client_port_that_supports_only_grpc(small_site: Site, flags: list[str]) -> None:
+def test_a_client_port_that_supports_only_grpc(
+    single_member: LoopbackCluster, flags: list[str]
+) -> None:
     """Status checks must not depend on HTTP at the client port."""
-    address = small_site.members[0].address
-    small_site.form(flags=tuple(flag.format(address=address) for flag in flags))
-    with small_site.caller.connect(small_site.members[0].client_url) as etcd:
+    address = single_member.members[0].address
+    single_member.form(flags=tuple(flag.format(address=address) for flag in flags))
+    with single_member.caller.connect(single_member.members[0].client_url) as etcd:
         etcd.read_with_quorum()
         assert etcd.list_members().members
 
@@ -186,12 +193,12 @@ def test_a_client_port_that_supports_only_grpc(small_site: Site, flags: list[str
 )
 def test_key_algorithms(algorithm: str, tmp_path: Path) -> None:
     """The CA, the server and the client use the same algorithm."""
-    site = Site(tmp_path, etcd="3.7", size=1, spec=f"pki: {{algorithm: {algorithm}}}")
+    cluster = LoopbackCluster(tmp_path, etcd="3.7", size=1, spec=f"pki: {{algorithm: {algorithm}}}")
     try:
-        site.form()
-        assert site.report().healthy
+        cluster.form()
+        assert cluster.report().healthy
     finally:
-        site.lab.close()
+        cluster.close()
 
 
 @pytest.mark.parametrize(
@@ -203,18 +210,18 @@ def test_key_algorithms(algorithm: str, tmp_path: Path) -> None:
     ids=["P-521", "Ed25519"],
 )
 def test_an_intermediate_ca_is_trusted_without_its_root(
-    small_site: Site, new_key: Callable[[], Any]
+    single_member: LoopbackCluster, new_key: Callable[[], Any]
 ) -> None:
     """imagegen accepts the same chains as etcd."""
-    [member], folder = small_site.members, small_site.members[0].folder / "pki"
+    [member], folder = single_member.members, single_member.members[0].folder / "pki"
     issue = partial(Maker(folder).certificate, days=36_500)
     issue("root", key=new_key(), ca=True)
     issue("middle", signer="root", key=new_key(), ca=True)
     usages = (SERVER, CLIENT)
     issue("server", signer="middle", key=new_key(), usages=usages, sans=(member.address,))
     issue("caller", signer="middle", key=new_key(), usages=(CLIENT,))
-    small_site.lab.client_ca.path.write_bytes((folder / "middle.pem").read_bytes())
-    small_site.start(member)
+    single_member.loopback.client_ca.path.write_bytes((folder / "middle.pem").read_bytes())
+    single_member.start_etcd(member)
     caller = Caller(folder / "middle.pem", folder / "caller.pem", folder / "caller-key.pem")
 
     def is_serving() -> bool:
@@ -234,30 +241,36 @@ def test_an_intermediate_ca_is_trusted_without_its_root(
 # --- authentication -------------------------------------------------------------------
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("etcd", ["3.4", "3.5", "3.7"])
 def test_users_log_in_with_a_certificate_or_a_password(etcd: str, tmp_path: Path) -> None:
     """Errors name the user and the missing permission."""
-    site = Site(tmp_path, etcd=etcd, size=1, spec="clients: [{name: admin, common_name: root}]")
+    cluster = LoopbackCluster(
+        tmp_path, etcd=etcd, size=1, spec="clients: [{name: admin, common_name: root}]"
+    )
     try:
-        site.form()
-        site.etcdctl("user", "add", "app:secret")
-        site.enable_authentication()
-        _check_users(site)
+        cluster.form()
+        cluster.etcdctl("user", "add", "app:secret")
+        cluster.enable_authentication()
+        _check_users(cluster)
     finally:
-        site.lab.close()
+        cluster.close()
 
 
+@pytest.mark.programs
 def test_a_password_without_quorum(tmp_path: Path) -> None:
     """etcd cannot check it. Status requests still work, and others with a certificate."""
-    site = Site(tmp_path, etcd="3.7", spec="clients: [{name: admin, common_name: root}]")
+    cluster = LoopbackCluster(
+        tmp_path, etcd="3.7", spec="clients: [{name: admin, common_name: root}]"
+    )
     try:
-        running = site.form()
-        site.etcdctl("user", "add", "app:secret")
-        site.enable_authentication()
-        first, *others = site.members
-        site.lab.end(*(running[member.name] for member in others))
-        eventually(lambda: not site.status(first).leader)
-        caller = replace(caller_as("app", b"secret")(site.root / "icc-etcd"), timeout=1)
+        running = cluster.form()
+        cluster.etcdctl("user", "add", "app:secret")
+        cluster.enable_authentication()
+        first, *others = cluster.members
+        cluster.loopback.end(*(running[member.name] for member in others))
+        eventually(lambda: not cluster.status(first).leader)
+        caller = replace(caller_as("app", b"secret")(cluster.root / "icc-etcd"), timeout=1)
         with caller.connect(first.client_url) as etcd:
             assert etcd.fetch_status().member_id == first.member_id
             assert not etcd.fetch_status().leader
@@ -265,14 +278,14 @@ def test_a_password_without_quorum(tmp_path: Path) -> None:
                 list(etcd.stream_snapshot())
         assert "cannot check the password of app" in str(denied.value)
         assert "user add" not in str(denied.value)
-        with caller_as("root", None)(site.root / "icc-etcd").connect(first.client_url) as etcd:
+        with caller_as("root", None)(cluster.root / "icc-etcd").connect(first.client_url) as etcd:
             assert list(etcd.stream_snapshot())
     finally:
-        site.lab.close()
+        cluster.close()
 
 
-def _check_users(site: Site) -> None:
-    store, [member] = site.root / "icc-etcd", site.members
+def _check_users(cluster: LoopbackCluster) -> None:
+    store, [member] = cluster.root / "icc-etcd", cluster.members
 
     def has_root_role(caller: Caller) -> bool:
         """Tell whether all requests are permitted, and check the errors if they are not."""
@@ -297,7 +310,7 @@ def _check_users(site: Site) -> None:
         assert ["the root role" in text for text in denied] in ([], [False, True, True])
         return not denied
 
-    assert not has_root_role(site.caller)
+    assert not has_root_role(cluster.caller)
     assert has_root_role(caller_as("root", None)(store))
     assert not has_root_role(caller_as("app", b"secret")(store))
     with pytest.raises(DeniedError, match="user app") as denied:
@@ -312,7 +325,7 @@ def _check_users(site: Site) -> None:
     assert not has_root_role(expired)
     assert expired.login.token != "expired.1"
     assert "secret" not in repr(expired)
-    site.etcdctl("user", "grant-role", "app", "root", user="root")
+    cluster.etcdctl("user", "grant-role", "app", "root", user="root")
     assert has_root_role(caller_as("app", b"secret")(store))
-    site.etcdctl("auth", "disable", user="root")
+    cluster.etcdctl("auth", "disable", user="root")
     assert has_root_role(caller_as("nobody", b"nothing")(store))

@@ -20,7 +20,7 @@ from hypothesis import strategies as some
 
 from imagegen.live.client import Caller
 from imagegen.live.errors import Cause, RefusedError, UnreachableError
-from tests.first_boot.lab import Authority
+from tests.pki.authority import Authority
 
 OK = [(":status", "200"), ("content-type", "application/grpc")]
 #: What a server does after the TLS handshake.

@@ -12,8 +12,9 @@ from imagegen.live.cluster_state import ClusterState
 from imagegen.live.hash_check import HASHED_SIZE, hash_members
 from imagegen.live.probe import probe_members
 from tests.conftest import ROOT, make_cluster
+from tests.harness.simulation.client import SimulatedEtcd, caller_for
+from tests.harness.simulation.etcd import Simulated
 from tests.live.builders import SPEC, build_cluster
-from tests.live.simulated import Simulated, SimulatedEtcd, caller_for
 
 
 @pytest.fixture

@@ -6,39 +6,24 @@ No hint may remove a healthy member, or lose a write that a readable disk has.
 
 from __future__ import annotations
 
-import copy
-import hashlib
 import re
-import shutil
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import redirect_stderr, redirect_stdout, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
-from functools import partial
-from io import StringIO
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from imagegen.base.problems import ImagegenError
-from imagegen.cli.entry import app
-from imagegen.cli.output import print_problems
-from imagegen.cluster.cluster import Cluster
-from imagegen.day2.member_update import MemberUpdate
-from imagegen.day2.scripts import write_scripts
-from imagegen.day2.upgrade import render_upgrade_script
 from imagegen.etcd.quota import DEFAULT_QUOTA
-from imagegen.etcd.versions import Version
-from imagegen.specification.read import parse_spec
-from imagegen.store.identity import determine_identity
-from imagegen.store.store import Store
-from tests.conftest import ROOT, make_cluster
-from tests.live.scripts import install_seed, restart, run_script
-from tests.live.simulated import Server, Simulated, SimulatedEtcd, caller_for
+from tests.conftest import ROOT
+from tests.harness.simulation.client import SNAPSHOT
+from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.etcd import Server, Simulated
 
 MAX_COMMANDS = 5
-SNAPSHOT = bytes(2048) + hashlib.sha256(bytes(2048)).digest()
 #: What docs/recovery.md says to do with the saved data of a survivor.
 ONE_SURVIVOR = (
     " Stop etcd on all members: imagegen build SPEC --from-snapshot FILE --new-cluster --force"
@@ -53,8 +38,6 @@ STEP = re.compile(
 #: What follows is an alternative, or explains the step before it.
 ALTERNATIVE = re.compile(r"(?:To undo it|To continue without|Otherwise|Until)\b")
 PROCEDURE = re.compile(r'"([^"]+)" in `imagegen docs recovery`')
-#: The version in the simulated package source.
-NEWEST = Version(3, 5, 36)
 
 
 def format_spec(names: str, more: str = "", **changes: str) -> str:
@@ -67,34 +50,36 @@ def format_spec(names: str, more: str = "", **changes: str) -> str:
 class Operator:
     """An operator who knows only what imagegen prints."""
 
-    monkeypatch: pytest.MonkeyPatch
-    folder: Path
+    cluster: SimulatedCluster
     #: The spec with which the cluster was built, to restore what a hint names.
     original: str
-    cluster: Simulated
     #: Members whose machines or disks are lost.
     lost: set[str] = field(default_factory=set)
     #: The writes in each snapshot file.
     saved: dict[str, frozenset[object]] = field(default_factory=dict)
     log: list[str] = field(default_factory=list)
-    #: The scripts of the last command, by member.
-    scripts: dict[str, MemberUpdate | Version] = field(default_factory=dict)
+
+    @property
+    def etcd(self) -> Simulated:
+        return self.cluster.etcd
+
+    @property
+    def folder(self) -> Path:
+        return self.cluster.folder
 
     @property
     def spec(self) -> Path:
-        return self.folder / "cluster.yaml"
+        return self.cluster.path
 
     def copy_to(self, folder: Path) -> Operator:
         """Return an operator in the same situation, with files and a cluster of its own."""
-        shutil.copytree(self.folder, folder, symlinks=True)
-        cluster = copy.deepcopy(self.cluster)
-        copied = {"lost": {*self.lost}, "saved": {**self.saved}, "log": [], "scripts": {}}
-        return replace(self, folder=folder, cluster=cluster, **copied)
+        copied = {"lost": {*self.lost}, "saved": {**self.saved}, "log": []}
+        return replace(self, cluster=self.cluster.copy_to(folder), **copied)
 
     @property
     def disks(self) -> list[Server]:
         """Return the machines whose disks are readable."""
-        return [server for server in self.cluster.servers if server.name not in self.lost]
+        return [server for server in self.etcd.servers if server.name not in self.lost]
 
     def list_writes(self) -> frozenset[object]:
         """Return the acknowledged writes on all readable disks and in all snapshots."""
@@ -123,86 +108,40 @@ class Operator:
         newest = max(self.saved, key=lambda file: count_revisions(self.saved[file]), default="")
         command = command.replace("FILE", newest)
         self.log.append(f"$ imagegen {command}")
-        self.redirect()
         if "--wait" in command:
-            self.cluster.pass_time(30)
-        before = [server for server in self.cluster.voting if server not in self.cluster.different]
-        output, succeeded = StringIO(), False
-        with redirect_stdout(output), redirect_stderr(output):
-            try:
-                succeeded = not app(command.split(), standalone_mode=False)
-            except ImagegenError as error:
-                print_problems(error.problems)
-            if succeeded and with_scripts:
-                succeeded = self.run_scripts()
-        self.log.append(output.getvalue())
+            self.etcd.pass_time(30)
+        before = [server for server in self.etcd.voting if server not in self.etcd.different]
+        done = self.cluster.try_imagegen(*command.split())
+        succeeded, output = not done.returncode, done.stdout + done.stderr
+        if succeeded and with_scripts and " rescue " not in command:
+            succeeded, failure = self.run_scripts(output)
+            output += failure
+        self.log.append(output)
         for server in before:
-            assert self.cluster.state.lists(server.member_id), f"removed {server.name}: {self}"
+            assert self.etcd.state.lists(server.member_id), f"removed {server.name}: {self}"
         if "--new-cluster" in command and succeeded:
             self.start_new_cluster()
-            self.cluster.put(count_revisions(self.saved.get(newest, ())))
-            self.install_seeds()
-        if match := re.search(r"^wrote .*/members/(\w+) ", output.getvalue(), re.MULTILINE):
-            for rescue in re.findall(r"hint: If the disk is .* `imagegen (.*)`", output.getvalue()):
+            self.etcd.put(count_revisions(self.saved.get(newest, ())))
+            self.cluster.install_seeds()
+        if match := re.search(r"^wrote .*/members/(\w+) ", output, re.MULTILINE):
+            for rescue in re.findall(r"hint: If the disk is .* `imagegen (.*)`", output):
                 assert self.save(fill_in(rescue))[0], self
             self.boot(match[1])
-        return succeeded, output.getvalue()
+        return succeeded, output
 
-    def redirect(self) -> None:
-        """Let commands ask the simulated cluster, and remember the scripts that they write."""
-        self.scripts.clear()
-
-        def write(updates: Any, *arguments: Any) -> Any:
-            self.scripts |= {update.sources.member.name: update for update in updates}
-            return write_scripts(self.scripts.values(), *arguments)
-
-        def render(cluster: Cluster, member: Any, *arguments: Any) -> Any:
-            self.scripts[member.name] = cluster.spec.etcd_release or NEWEST
-            return render_upgrade_script(cluster, member, *arguments)
-
-        def fetch_all_certificates(urls: Any) -> dict[str, Any]:
-            running = {
-                url: (server.read_certificate("ETCD_CERT_FILE"),)
-                for server in self.cluster.servers
-                if server.running
-                for url in (server.client_url, server.peer_url)
-            }
-            return {url: running.get(url) for url in urls}
-
-        # `status --wait` then checks only once: this machine's clock does not matter here.
-        self.monkeypatch.setattr("imagegen.cli.status.CHECK_INTERVAL", 3600)
-        caller = caller_for(self.cluster)
-        for module in ("member", "reclaim", "snapshot", "status", "upgrade"):
-            self.monkeypatch.setattr(f"imagegen.cli.{module}.choose_caller", lambda *_: caller)
-        self.monkeypatch.setattr("imagegen.day2.scripts.write_scripts", write)
-        self.monkeypatch.setattr("imagegen.day2.upgrade.render_upgrade_script", render)
-        old_cluster = "imagegen.day2.old_cluster_check.fetch_all_certificates"
-        self.monkeypatch.setattr(old_cluster, fetch_all_certificates)
-        self.monkeypatch.chdir(self.folder)
-
-    def run_scripts(self) -> bool:
-        """Run each member's script, and tell whether all succeeded."""
-        for name in sorted(self.scripts.keys() - self.lost):
-            server = self.cluster.server(name)
-            if reason := run_script(self.cluster, server, self.scripts[name]):
-                print(f"apply.sh: {name}: {reason}")
-                return False
-        return True
-
-    def load_cluster(self) -> Cluster:
-        """Return the cluster of the present spec and store."""
-        spec, _ = parse_spec(self.spec.read_text(), source="spec")
-        record = Store(self.folder / "pki", "life").load_existing().record
-        return Cluster(spec=spec, identity=determine_identity(spec, record, now=record.created))
-
-    def install_seeds(self) -> None:
-        """Give the machines the certificates of their seeds. Until then, none has expired."""
-        for server in self.cluster.servers:
-            install_seed(server, self.folder / "out/life/members" / server.name)
+    def run_scripts(self, output: str) -> tuple[bool, str]:
+        """Run the scripts that a command names. Return whether all succeeded, and the failure."""
+        for kind, name in dict.fromkeys(re.findall(r"out/life/([\w-]+)/(\w+)/apply\.sh", output)):
+            if name not in self.lost:
+                done = self.cluster.run_script(name, kind)
+                self.log.append(f"{name}# sh {kind}/apply.sh\n{done.stdout}")
+                if done.returncode:
+                    return False, f"apply.sh: {done.stderr}"
+        return True, ""
 
     def start_new_cluster(self) -> None:
         """Boot new machines for all members."""
-        self.cluster = Simulated(self.load_cluster())
+        self.cluster.etcd = Simulated(self.cluster.load_model())
         self.lost.clear()
 
     def boot(self, name: str) -> None:
@@ -210,13 +149,13 @@ class Operator:
 
         It starts if the others have a quorum, or if it is the second of two.
         """
-        [member] = (m for m in self.load_cluster().members if m.name == name)
-        may_start = self.cluster.leader or len(self.cluster.state.members) == 2
-        if may_start and name not in {server.name for server in self.cluster.voting}:
-            self.cluster.boot(member)
-            install_seed(self.cluster.server(name), self.folder / "out/life/members" / name)
+        [member] = (m for m in self.cluster.load_model().members if m.name == name)
+        may_start = self.etcd.leader or len(self.etcd.state.members) == 2
+        if may_start and name not in {server.name for server in self.etcd.voting}:
+            self.etcd.boot(member)
+            self.cluster.install_seeds(name)
             self.lost.discard(name)
-        self.cluster.pass_time(30)
+        self.etcd.pass_time(30)
 
     def follow(self, hint: str) -> None:
         """Follow a hint, and those that come after it, until the cluster is healthy."""
@@ -225,7 +164,7 @@ class Operator:
         self.recover(hint)
         lost_writes = writes - self.list_writes()
         assert not lost_writes, f"{len(lost_writes)} of {len(writes)} writes are lost: {self}"
-        assert self.cluster.state.revision >= revision, f"continues with older data: {self}"
+        assert self.etcd.state.revision >= revision, f"continues with older data: {self}"
 
     def recover(self, hint: str) -> None:
         commands = 0
@@ -267,10 +206,10 @@ class Operator:
                     return False, output, commands
         else:
             self.log.append("(starts the members that are down)")
-            for server in self.cluster.servers:
+            for server in self.etcd.servers:
                 if server.name not in self.lost:
-                    self.cluster.start(server.name)
-            self.cluster.pass_time(30)
+                    self.etcd.start(server.name)
+            self.etcd.pass_time(30)
         return True, "", commands
 
     def take(self, step: re.Match[str], hint: str) -> tuple[bool, str, int]:
@@ -288,28 +227,28 @@ class Operator:
             return True, "", 1
         self.log.append(f"({step[0]})")
         named = re.findall(r"(?:--from|replace SPEC) (\w+)", hint)
-        for server in self.cluster.servers:
+        for server in self.etcd.servers:
             if step[6] or server.name in named or (step[5] == "Free" and server.foreign):
-                self.cluster.stop(server.name)
-        self.cluster.pass_time(30)
+                self.etcd.stop(server.name)
+        self.etcd.pass_time(30)
         return True, "", 0
 
     def run_etcdctl(self, words: list[str]) -> None:
         self.log.append(f"$ etcdctl {' '.join(words)}")
         options = dict(word.split("=") for word in words if "=" in word)
-        assert options["--endpoints"] in self.cluster.client_urls
+        assert options["--endpoints"] in self.etcd.client_urls
         assert all(
             (self.folder / options[name]).exists() for name in ("--cacert", "--cert", "--key")
         )
         match words:
             case ["member", "promote", number, *_]:
                 with suppress(Exception):  # it has not started
-                    self.cluster.promote(int(number, 16))
+                    self.etcd.promote(int(number, 16))
             case ["alarm", "disarm", *_]:
-                self.cluster.disarm_alarms()
+                self.etcd.disarm_alarms()
             case _:
                 raise AssertionError(f"not simulated: {self}")
-        self.cluster.pass_time(30)
+        self.etcd.pass_time(30)
 
     def __str__(self) -> str:
         return "\n".join(self.log)
@@ -346,76 +285,76 @@ def count_revisions(writes: Iterable[object]) -> int:
 
 def lose(operator: Operator, *names: str) -> None:
     for name in names:
-        operator.cluster.stop(name)
+        operator.etcd.stop(name)
         operator.lost.add(name)
-    operator.cluster.pass_time(30)
+    operator.etcd.pass_time(30)
 
 
 def add_by_hand(operator: Operator, name: str, *, votes: bool = False) -> None:
     """Add a member as `etcdctl member add` does, without a machine."""
-    cluster = operator.cluster
-    cluster.add(cluster.servers[0], (f"https://{MEMBERS[name]}:2380",))
+    etcd = operator.etcd
+    etcd.add(etcd.servers[0], (f"https://{MEMBERS[name]}:2380",))
     if votes:
-        members = (replace(m, is_learner=False) for m in cluster.state.members)
-        cluster.state = replace(cluster.state, members=tuple(members))
-        for server in cluster.servers:
-            server.state = cluster.state
-    cluster.settle()
+        members = (replace(m, is_learner=False) for m in etcd.state.members)
+        etcd.state = replace(etcd.state, members=tuple(members))
+        for server in etcd.servers:
+            server.state = etcd.state
+    etcd.settle()
 
 
 def remove_by_hand(operator: Operator, name: str) -> None:
-    server = operator.cluster.server(name)
-    operator.cluster.remove(operator.cluster.servers[0], server.member_id)
+    server = operator.etcd.server(name)
+    operator.etcd.remove(operator.etcd.servers[0], server.member_id)
     operator.lost.add(name)
-    operator.cluster.pass_time(30)
+    operator.etcd.pass_time(30)
 
 
 def fill_database(operator: Operator) -> None:
-    operator.cluster.db_size = DEFAULT_QUOTA
-    operator.cluster.raise_alarm(operator.cluster.server("b").member_id, "NOSPACE")
+    operator.etcd.db_size = DEFAULT_QUOTA
+    operator.etcd.raise_alarm(operator.etcd.server("b").member_id, "NOSPACE")
 
 
 def change_data(operator: Operator, alarm: str | None = None, **missing: int) -> None:
     """Let members lack writes; ``alarm`` names the member for which etcd raises an alarm."""
     for name, count in missing.items():
-        operator.cluster.server(name).missing = count
+        operator.etcd.server(name).missing = count
         add_own_writes(operator, name)
     if alarm is not None:
-        member_id = operator.cluster.server(alarm).member_id if alarm else 0
-        operator.cluster.raise_alarm(member_id, "CORRUPT")
+        member_id = operator.etcd.server(alarm).member_id if alarm else 0
+        operator.etcd.raise_alarm(member_id, "CORRUPT")
 
 
 def add_own_writes(operator: Operator, name: str) -> None:
-    operator.cluster.server(name).own_writes = frozenset(f"{name} {n}" for n in range(20))
+    operator.etcd.server(name).own_writes = frozenset(f"{name} {n}" for n in range(20))
 
 
 def restore_older_backups(operator: Operator, *, is_running: bool) -> None:
     """Restore a and b from older backups than c, which therefore cannot join them."""
     add_own_writes(operator, "c")
-    server = operator.cluster.server("c")
+    server = operator.etcd.server("c")
     server.is_stuck, server.running = True, is_running
-    operator.cluster.pass_time(30)
+    operator.etcd.pass_time(30)
 
 
 def reboot_survivor(operator: Operator) -> None:
     lose(operator, "a", "b")
-    operator.cluster.server("c").is_waiting = True
+    operator.etcd.server("c").is_waiting = True
 
 
 def leave_two_survivors(operator: Operator) -> None:
     """Of five members, d answers with older data. Only e has the newest, and does not answer."""
-    cluster = operator.cluster
-    cluster.stop("d")
-    cluster.put(20)
+    etcd = operator.etcd
+    etcd.stop("d")
+    etcd.put(20)
     lose(operator, "a", "b", "c")
-    cluster.start("d")
-    cluster.server("e").is_waiting = True
+    etcd.start("d")
+    etcd.server("e").is_waiting = True
 
 
 def wipe(operator: Operator, name: str, *, answers: bool = True) -> None:
     """Create a member's machine again from its seed. It refuses to start."""
     lose(operator, name)
-    operator.cluster.server(name).refusal = "its data directory is empty" if answers else ""
+    operator.etcd.server(name).refusal = "its data directory is empty" if answers else ""
 
 
 def wipe_two_and_reboot(operator: Operator) -> None:
@@ -436,29 +375,29 @@ def lose_during_addition(operator: Operator) -> None:
 
 def disconnect_all(operator: Operator) -> None:
     """Give the machines new addresses, from which the others do not accept them."""
-    for server in operator.cluster.servers:
+    for server in operator.etcd.servers:
         server.connected = False
-    operator.cluster.pass_time(30)
+    operator.etcd.pass_time(30)
 
 
 def start_other_cluster(operator: Operator) -> None:
     add_own_writes(operator, "c")
-    operator.cluster.server("c").foreign = 1
+    operator.etcd.server("c").foreign = 1
 
 
 def split(operator: Operator) -> None:
     add_own_writes(operator, "c")
-    operator.cluster.server("c").force_new_cluster(operator.cluster.state)
-    operator.cluster.pass_time(30)
+    operator.etcd.server("c").force_new_cluster(operator.etcd.state)
+    operator.etcd.pass_time(30)
 
 
 def lose_data(operator: Operator) -> None:
     """Restore all disks to an older state."""
     assert operator.save("snapshot save cluster.yaml FILE")[0]
-    cluster = operator.cluster
-    cluster.state = replace(cluster.state, revision=2, index=12)
-    for server in cluster.servers:
-        server.state = cluster.state
+    etcd = operator.etcd
+    etcd.state = replace(etcd.state, revision=2, index=12)
+    for server in etcd.servers:
+        server.state = etcd.state
 
 
 def renew(operator: Operator, *names: str) -> None:
@@ -468,14 +407,15 @@ def renew(operator: Operator, *names: str) -> None:
 
 
 def restart_all(operator: Operator) -> None:
-    for server in operator.cluster.servers:
-        restart(operator.cluster, server)
+    for server in operator.etcd.servers:
+        operator.cluster[server.name].restart()
 
 
 def mix_versions(operator: Operator) -> None:
-    operator.cluster.version = "3.4"
+    operator.etcd.version = "3.4"
     for name in "bc":
-        operator.cluster.server(name).version = "3.4.44"
+        operator.etcd.server(name).version = "3.4.44"
+        operator.cluster.install_seeds(name)
 
 
 @dataclass(frozen=True)
@@ -498,7 +438,7 @@ SITUATIONS = {
     "planned": Situation("abc", format_spec("abcde")),
     "planned-and-lost": Situation("abc", format_spec("abcd"), lambda o: lose(o, "c")),
     "lost": Situation("abc", happen=lambda o: lose(o, "b")),
-    "stopped": Situation("abc", happen=lambda o: o.cluster.stop("b")),
+    "stopped": Situation("abc", happen=lambda o: o.etcd.stop("b")),
     "two-of-five-lost": Situation("abcde", format_spec("abcde"), lambda o: lose(o, "b", "c")),
     "one-survivor": Situation("abc", happen=lambda o: lose(o, "a", "b")),
     "rebooted-survivor": Situation("abc", happen=reboot_survivor),
@@ -548,45 +488,26 @@ SITUATIONS = {
 
 
 @pytest.fixture(scope="module")
-def built(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., Path]:
-    """Return a function that builds a cluster of these members once, some days ago."""
-    folders: dict[tuple[str, int], Path] = {}
+def built(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., SimulatedCluster]:
+    """Return a function that forms a cluster of these members once, some days ago."""
 
-    def build(names: str, age: int = 0) -> Path:
-        if (names, age) not in folders:
-            folders[names, age] = folder = tmp_path_factory.mktemp(names) / "built"
-            folder.mkdir()
-            (folder / "cluster.yaml").write_text(format_spec(names))
-            now = (datetime.now(UTC) - timedelta(days=age)).isoformat()
-            options = ["--output", str(folder / "out"), "--pki", str(folder / "pki"), "--now", now]
-            with redirect_stdout(StringIO()), redirect_stderr(StringIO()):
-                app(["build", str(folder / "cluster.yaml"), *options], standalone_mode=False)
-        return folders[names, age]
+    @cache
+    def build(names: str, age: int = 0) -> SimulatedCluster:
+        now = datetime.now(UTC) - timedelta(days=age)
+        return SimulatedCluster(tmp_path_factory.mktemp(names), format_spec(names), now=now)
 
     return build
 
 
-@pytest.fixture(autouse=True)
-def snapshots(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let simulated members send a complete snapshot."""
-
-    def stream(_: SimulatedEtcd) -> Iterator[bytes]:
-        yield SNAPSHOT
-
-    monkeypatch.setattr(SimulatedEtcd, "stream_snapshot", stream)
-
-
+@pytest.mark.sampled(10)
 @pytest.mark.parametrize("name", SITUATIONS)
-def test_every_hint_works(built, name: str, tmp_path: Path, monkeypatch) -> None:
+def test_every_hint_works(built, name: str, tmp_path: Path) -> None:
     situation = SITUATIONS[name]
-    folder = tmp_path / "start"
-    shutil.copytree(built(situation.members, situation.age), folder, symlinks=True)
-    original = format_spec(situation.members)
-    operator = Operator(monkeypatch, folder, original, Simulated(make_cluster(original)))
-    operator.start_new_cluster()
-    operator.cluster.put(100)
+    cluster = built(situation.members, situation.age).copy_to(tmp_path / "start")
+    operator = Operator(cluster, format_spec(situation.members))
+    operator.etcd.put(100)
     operator.run("status cluster.yaml")  # so that the store knows that it has run
-    operator.install_seeds()
+    cluster.install_seeds()
     operator.spec.write_text(situation.spec)
     situation.happen(operator)
     first = operator.copy_to(tmp_path / "first")
@@ -613,12 +534,10 @@ def test_every_hint_works(built, name: str, tmp_path: Path, monkeypatch) -> None
         follower.follow(hint)
 
 
-def test_an_address_corrected_before_the_first_boot(built, tmp_path: Path, monkeypatch) -> None:
+def test_an_address_corrected_before_the_first_boot(built, tmp_path: Path) -> None:
     """The first command in the first hint is complete, and works."""
-    shutil.copytree(built("abc"), tmp_path / "new", symlinks=True)
-    cluster = Simulated(make_cluster(format_spec("abc")))
-    cluster.servers.clear()  # no machine has booted
-    operator = Operator(monkeypatch, tmp_path / "new", format_spec("abc"), cluster)
+    operator = Operator(built("abc").copy_to(tmp_path), format_spec("abc"))
+    operator.etcd.servers.clear()  # no machine has booted
     operator.spec.write_text(format_spec("ab", a="192.0.2.21"))
     refused, output = operator.run("build cluster.yaml")
     assert not refused

@@ -18,8 +18,9 @@ from imagegen.live import probe as probe_module
 from imagegen.live.probe import probe_members
 from imagegen.live.report import StatusReport, create_report
 from tests.conftest import NOW, make_cluster
+from tests.harness.simulation.client import caller_for
+from tests.harness.simulation.etcd import Simulated
 from tests.live.builders import FOREIGN_ID, SPEC, build_cluster
-from tests.live.simulated import Simulated, caller_for
 
 COUNT = int(os.environ.get("IMAGEGEN_SCHEDULES", "600"))
 
@@ -82,6 +83,7 @@ def check(cluster: Simulated, report: StatusReport) -> str:
     return str(facts.quorum.known)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("start", range(0, COUNT, 200))
 def test_reports_are_true(start: int) -> None:
     """Good, bad and unknown quorums must all occur, so that each is tested."""

@@ -4,32 +4,31 @@ Drills share one cluster with the example's members. Each scenario has its own.
 """
 
 import argparse
-import datetime
 import random
 import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from imagegen.lab.debian_image import find_mirror
+from tests.harness.virtual.architecture import AMD64, ARCHITECTURES
+from tests.harness.virtual.cluster import VirtualCluster
+from tests.harness.virtual.host import PACKAGES, BootError, install_packages
+from tests.harness.virtual.image import RELEASES, build_image, get_cache_directory
+from tests.harness.virtual.machine import GuestCrashedError
+from tests.harness.virtual.network import Network, WebServer
+from tests.harness.virtual.testbed import Testbed, example
 
 from . import drill
-from .architecture import AMD64, ARCHITECTURES
-from .cluster import Cluster
 from .drill import DRILLS as INCIDENTS
-from .host import PACKAGES, BootError, install_packages
-from .image import RELEASES, build_image, get_cache_directory
 from .life import LIFE, restored
-from .machine import GuestCrashedError
-from .network import Network, WebServer
 from .report import Report, Trial
 from .scenario import SCENARIOS as ARRIVALS
-from .site import Site, example
 
 DRILLS = INCIDENTS | LIFE
 SCENARIOS = ARRIVALS | {"restored": restored}
@@ -54,7 +53,7 @@ def main() -> int:
             # A kernel crash is a fault of the host or of QEMU, so later boots would not show more.
             suppress(GuestCrashedError),
         ):
-            try_all(Site(image, network, source, work), arguments, report)
+            try_all(Testbed(image, network, source, work), arguments, report)
     tried = {trial.name for trial in report.trials}
     report.trials += [Trial(n, False, 0, "not run") for n in arguments.names if n not in tried]
     report.seconds = round(time.monotonic() - begun, 1)
@@ -79,48 +78,35 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--members", type=int, default=5, help="of the drills' cluster")
     parser.add_argument("--seed", type=int, default=random.randrange(10_000), help="of the order")
     parser.add_argument("--stagger", type=float, default=5, help="seconds between power-ons")
-    parser.add_argument(
-        "--rotate", type=int, default=0, metavar="N", help="and N others, which the day decides"
-    )
     parser.add_argument("--report", type=Path, help="JSON file for the figures")
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - set(names):
         parser.error(f"no drill or scenario: {', '.join(sorted(unknown))}")
     if not arguments.names:
         arguments.names = list(names)
-    # These scenarios take the longest, and have their own make targets.
-    long = ("golden", "golden-one", "golden-release", "next-debian")
-    remaining = [name for name in names if name not in (*arguments.names, *long)]
-    today = datetime.datetime.now(datetime.UTC).date().toordinal()
-    arguments.names += select_scheduled(remaining, arguments.rotate, today)
     return arguments
 
 
-def select_scheduled(names: Sequence[str], count: int, day: int) -> list[str]:
-    """Return the names scheduled for this day; each one runs before any other repeats."""
-    return [names[(day * count + turn) % len(names)] for turn in range(min(count, len(names)))]
-
-
-def try_all(site: Site, arguments: argparse.Namespace, report: Report) -> None:
+def try_all(testbed: Testbed, arguments: argparse.Namespace, report: Report) -> None:
     """Form the cluster and run the drills, then run the scenarios."""
     names: list[str] = arguments.names
     drills = [name for name in names if name in DRILLS]
     if drills or "form" in names:
         # With the distribution's name, as an operator would set it. Other boots do not set it.
-        spec = example(arguments.members, distribution=site.image.release.distribution)
-        with site.cluster(site.build("cluster", spec)) as cluster:
-            is_healthy = attempt("form", lambda: form(cluster, arguments, report), report, site)
+        spec = example(arguments.members, distribution=testbed.image.release.distribution)
+        with testbed.cluster(testbed.build("cluster", spec)) as cluster:
+            is_healthy = attempt("form", lambda: form(cluster, arguments, report), report, testbed)
             for name in drills:
                 # After a failure, further results for this cluster would be meaningless.
                 is_healthy = is_healthy and attempt(
-                    name, partial(DRILLS[name], cluster, site), report, site
+                    name, partial(DRILLS[name], cluster, testbed), report, testbed
                 )
     for name in names:
         if name in SCENARIOS:
-            attempt(name, partial(SCENARIOS[name], site), report, site)
+            attempt(name, partial(SCENARIOS[name], testbed), report, testbed)
 
 
-def form(cluster: Cluster, arguments: argparse.Namespace, report: Report) -> str:
+def form(cluster: VirtualCluster, arguments: argparse.Namespace, report: Report) -> str:
     """Form the cluster, and report the time and memory of each first boot."""
     report.members = drill.form(cluster, seed=arguments.seed, stagger=arguments.stagger)
     starts = {member.name: member.machine.powered_on for member in cluster.members}
@@ -129,19 +115,19 @@ def form(cluster: Cluster, arguments: argparse.Namespace, report: Report) -> str
     return f"{len(cluster.members)} members, power-on in order {arguments.seed}"
 
 
-def attempt(name: str, trial: Callable[[], str], report: Report, site: Site) -> bool:
+def attempt(name: str, trial: Callable[[], str], report: Report, testbed: Testbed) -> bool:
     """Run one trial, print its result at once, and return whether it passed."""
     begun = time.monotonic()
-    site.found.clear()
+    testbed.found.clear()
     try:
         passed, saw = True, trial()
     except GuestCrashedError as crash:
         report.trials.append(Trial(name, False, round(time.monotonic() - begun, 1), str(crash)))
         raise
-    except BootError as error:
+    except (AssertionError, BootError) as error:
         passed, saw = False, str(error)
     took = round(time.monotonic() - begun, 1)
-    result = Trial(name, passed, took, saw, tuple(sorted(site.found)))
+    result = Trial(name, passed, took, saw, tuple(sorted(testbed.found)))
     report.trials.append(result)
     print(
         f"{name}: {'passed' if passed else 'FAILED'} in {result.seconds:.0f} s: {saw}", flush=True

@@ -12,10 +12,15 @@ from pathlib import Path
 import yaml
 
 from imagegen.documents.env_file import parse_env
-
-from .cluster import CLOUD_INIT_DONE, FIRST_BOOT, LATER_BOOT, Cluster, Member
-from .host import BootError
-from .site import Site, example
+from tests.harness.virtual.cluster import (
+    CLOUD_INIT_DONE,
+    FIRST_BOOT,
+    LATER_BOOT,
+    Member,
+    VirtualCluster,
+)
+from tests.harness.virtual.host import BootError
+from tests.harness.virtual.testbed import Testbed, example
 
 
 @dataclass(frozen=True)
@@ -36,7 +41,7 @@ def require(holds: object, what: str) -> None:
         raise BootError(what)
 
 
-def form(cluster: Cluster, *, seed: int, stagger: float) -> list[Figures]:
+def form(cluster: VirtualCluster, *, seed: int, stagger: float) -> list[Figures]:
     """Power on the members in any order, and wait until all are healthy in the expected cluster."""
     cluster.power_on(seed=seed, stagger=stagger)
     cluster.wait_for_state("healthy")
@@ -89,7 +94,7 @@ def check_cloud_init(member: Member) -> None:
     require(not deprecated, f"{member.name}: {deprecated}")
 
 
-def check_membership(cluster: Cluster) -> None:
+def check_membership(cluster: VirtualCluster) -> None:
     """Check with etcdctl and the built client files that exactly the expected members exist."""
     result = cluster.etcdctl("member", "list", "-w", "json")
     require(result.returncode == 0, f"member list: {result.stderr}")
@@ -108,7 +113,7 @@ def check_membership(cluster: Cluster) -> None:
     cluster.found.add(cluster.members[0].software())
 
 
-def check_reads(cluster: Cluster, value: str) -> None:
+def check_reads(cluster: VirtualCluster, value: str) -> None:
     """Check that each single member returns a written value, at its advertised address."""
     put(cluster, value)
     for member in cluster.members:
@@ -155,18 +160,18 @@ def check_not_started(member: Member) -> None:
 KEY = "/proof"
 
 
-def put(cluster: Cluster, value: str, members: Sequence[Member] | None = None) -> None:
+def put(cluster: VirtualCluster, value: str, members: Sequence[Member] | None = None) -> None:
     """Write a value that must be acknowledged."""
     result = cluster.etcdctl("put", KEY, value, members=members)
     require(result.returncode == 0, f"put: {result.stderr}")
 
 
-def _accepts_write(cluster: Cluster, value: str, members: Sequence[Member]) -> bool:
+def _accepts_write(cluster: VirtualCluster, value: str, members: Sequence[Member]) -> bool:
     """Tell whether a write is acknowledged; the cluster may be electing a leader."""
     return cluster.etcdctl("put", KEY, value, members=members).returncode == 0
 
 
-def wait_for_copy(cluster: Cluster, member: Member, value: str) -> None:
+def wait_for_copy(cluster: VirtualCluster, member: Member, value: str) -> None:
     """Wait until a member's own copy of the data has a value, without asking other members."""
     local = ("get", KEY, "--consistency=s", "--print-value-only")
     cluster.wait(
@@ -179,10 +184,10 @@ def wait_for_copy(cluster: Cluster, member: Member, value: str) -> None:
 # --- drills ---------------------------------------------------------------------------
 
 
-def refusals(cluster: Cluster, site: Site) -> str:
+def refusals(cluster: VirtualCluster, testbed: Testbed) -> str:
     """Check that clients and peers need the right certificate."""
     # Only the CA of these certificates is wrong; names and addresses are the same.
-    stranger = site.build("stranger", example(len(cluster.members)))
+    stranger = testbed.build("stranger", example(len(cluster.members)))
     tries = 0
     for member in cluster.members:
         for client, welcome in (
@@ -219,7 +224,7 @@ def refusals(cluster: Cluster, site: Site) -> str:
 
 
 def _connect_as_client(
-    cluster: Cluster, member: Member, client: Path | None, *, welcome: bool
+    cluster: VirtualCluster, member: Member, client: Path | None, *, welcome: bool
 ) -> None:
     files = {"--cacert": cluster.client / "ca.pem"}
     if client:
@@ -282,7 +287,7 @@ def _read_peer_files(output: Path, member: Member, tls: dict[str, str]) -> tuple
     return files[tls["peer_cert"]], files[tls["peer_key"]]
 
 
-def minority(cluster: Cluster, _site: Site) -> str:
+def minority(cluster: VirtualCluster, _testbed: Testbed) -> str:
     """Cut the power of the leader and of as many members as the cluster tolerates, under writes."""
     leader = cluster.leader()
     followers = [member for member in cluster.members if member is not leader]
@@ -307,7 +312,7 @@ def minority(cluster: Cluster, _site: Site) -> str:
     )
 
 
-def majority(cluster: Cluster, _site: Site) -> str:
+def majority(cluster: VirtualCluster, _testbed: Testbed) -> str:
     """Cut the power of a majority; writes fail until these members are back."""
     check_reads(cluster, "before")
     count = len(cluster.members) // 2 + 1
@@ -333,7 +338,7 @@ def majority(cluster: Cluster, _site: Site) -> str:
     )
 
 
-def reboot(cluster: Cluster, _site: Site) -> str:
+def reboot(cluster: VirtualCluster, _testbed: Testbed) -> str:
     """Reboot a member: it rejoins, and first boot does not run again."""
     member = cluster.members[-1]
     files = "find /etc/default/etcd /etc/imagegen /etc/etcd -type f -printf '%p %i %t\\n' || true"
@@ -362,7 +367,7 @@ def identity(member: Member) -> str:
     )
 
 
-def detached(cluster: Cluster, _site: Site) -> str:
+def detached(cluster: VirtualCluster, _testbed: Testbed) -> str:
     """Reboot a member without its seed: machine and member keep their identity."""
     member = cluster.members[0]
     seed, before = member.machine.seed, (member.result(), identity(member))
@@ -382,7 +387,7 @@ def detached(cluster: Cluster, _site: Site) -> str:
     return f"serves {took:.0f} s after power-on"
 
 
-def wiped(cluster: Cluster, _site: Site) -> str:
+def wiped(cluster: VirtualCluster, _testbed: Testbed) -> str:
     """Replace a member's disk and use its seed again: the member is refused."""
     member, *healthy = cluster.members
     put(cluster, "not to be forgotten")
@@ -399,7 +404,7 @@ def wiped(cluster: Cluster, _site: Site) -> str:
     return f"refused {took:.0f} s after power-on"
 
 
-def wiped_alone(cluster: Cluster, _site: Site) -> str:
+def wiped_alone(cluster: VirtualCluster, _testbed: Testbed) -> str:
     """Do the same while all others are down, and start the one first that lacks the last write."""
     member, lagging, *advanced = cluster.members
     lagging.machine.power_off()
@@ -430,7 +435,7 @@ def wiped_alone(cluster: Cluster, _site: Site) -> str:
     return "refused because of the first member's answer; no acknowledged write was lost"
 
 
-def exchanged(cluster: Cluster, _site: Site) -> str:
+def exchanged(cluster: VirtualCluster, _testbed: Testbed) -> str:
     """Attach another member's disk, as after a wrong restore: nothing starts."""
     first, second, *_ = cluster.members
     for member in (first, second):
@@ -452,7 +457,7 @@ def exchanged(cluster: Cluster, _site: Site) -> str:
     return f"refused {took:.0f} s after power-on"
 
 
-def _bring_back(cluster: Cluster, member: Member, value: str) -> None:
+def _bring_back(cluster: VirtualCluster, member: Member, value: str) -> None:
     """Attach the right disk again: the member is healthy."""
     member.machine.power_on()
     cluster.wait_until_serving([member])
@@ -461,7 +466,7 @@ def _bring_back(cluster: Cluster, member: Member, value: str) -> None:
 
 
 #: By their names on the command line, in the order that disturbs the cluster least.
-DRILLS: dict[str, Callable[[Cluster, Site], str]] = {
+DRILLS: dict[str, Callable[[VirtualCluster, Testbed], str]] = {
     "refusals": refusals,
     "reboot": reboot,
     "detached": detached,

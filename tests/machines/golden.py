@@ -16,16 +16,16 @@ from pathlib import Path
 
 from imagegen.lab.debian_image import find_mirror
 from imagegen.media.nocloud import build_seed
+from tests.harness.virtual.cloud_image import add_packages, build_cloud_image, run_on_disk
+from tests.harness.virtual.host import BootError, TimedOutError, install_packages, run, wait_for
+from tests.harness.virtual.image import Image, get_cache_directory
+from tests.harness.virtual.machine import CRASH
+from tests.harness.virtual.network import WebServer
+from tests.harness.virtual.testbed import Testbed, example, imagegen
 
 from . import drill
-from .cloud_image import add_packages, build_cloud_image, run_on_disk
 from .drill import require
-from .host import BootError, TimedOutError, install_packages, run, wait_for
-from .image import Image, get_cache_directory
 from .install import release_archive
-from .machine import CRASH
-from .network import WebServer
-from .site import Site, example, imagegen
 
 PACKAGES = ("openssh-client", "xorriso")
 OLDEST_PACKER = (1, 9, 5)
@@ -49,21 +49,21 @@ echo 'Defaults logfile=/var/log/sudo.log' >/etc/sudoers.d/log
 """
 
 
-def golden(site: Site, count: int = 3) -> str:
+def golden(testbed: Testbed, count: int = 3) -> str:
     """Form a cluster from a golden image, without a package source.
 
     The base image has rsyslog, a private key and settings that override a seed.
     """
     version = _require_packer()
-    base = add_packages(_build_base_image(site), ("rsyslog", "ssl-cert"))
-    prepare, extra = site.work / "prepare.sh", site.work / "extra.sh"
+    base = add_packages(_build_base_image(testbed), ("rsyslog", "ssl-cert"))
+    prepare, extra = testbed.work / "prepare.sh", testbed.work / "extra.sh"
     prepare.write_text(PREPARE_SCRIPT)
     extra.write_text(EXTRA_SCRIPT)
     started = time.monotonic()
-    image = bake(site, base, prepare_scripts=[str(prepare)], extra_scripts=[str(extra)])
+    image = bake(testbed, base, prepare_scripts=[str(prepare)], extra_scripts=[str(extra)])
     build_seconds = time.monotonic() - started
-    output = site.build("golden", example(count, install=PREINSTALLED))
-    with _without_package_source(site), replace(site, image=image).cluster(output) as cluster:
+    output = testbed.build("golden", example(count, install=PREINSTALLED))
+    with _without_package_source(testbed), replace(testbed, image=image).cluster(output) as cluster:
         figures = drill.form(cluster, seed=0, stagger=0)
         machines = {member.sh("cat /etc/machine-id") for member in cluster.members}
         keys = {member.sh("cat /etc/ssh/ssh_host_*.pub") for member in cluster.members}
@@ -78,24 +78,24 @@ def golden(site: Site, count: int = 3) -> str:
     )
 
 
-def golden_release(site: Site) -> str:
+def golden_release(testbed: Testbed) -> str:
     """Start one member from an image with an upstream release instead of packages.
 
     On Debian 12, the image accepts only seeds with its own label, and ignores another one in the
     machine. Debian 13's cloud-init does the same, but reports this setting as deprecated.
     """
     _require_packer()
-    tarball = release_archive(site)
+    tarball = release_archive(testbed)
     digest = hashlib.sha256(tarball.read_bytes()).hexdigest()
-    label = {"seed_label": "etcd-seed"} if site.image.release.codename == "bookworm" else {}
+    label = {"seed_label": "etcd-seed"} if testbed.image.release.codename == "bookworm" else {}
     image = bake(
-        site, _build_base_image(site), etcd_tarball=str(tarball), etcd_sha256=digest, **label
+        testbed, _build_base_image(testbed), etcd_tarball=str(tarball), etcd_sha256=digest, **label
     )
     spec = example(1, install=PREINSTALLED | label)
-    foreign = site.work / "foreign.iso"
+    foreign = testbed.work / "foreign.iso"
     documents = {"user-data": b"#cloud-config\n", "meta-data": b"local-hostname: foreign\n"}
     foreign.write_bytes(build_seed(documents, when=datetime.now(UTC)))
-    with replace(site, image=image).cluster(site.build("golden-release", spec)) as cluster:
+    with replace(testbed, image=image).cluster(testbed.build("golden-release", spec)) as cluster:
         (member,) = cluster.members
         if label:
             member.machine.extra = foreign
@@ -120,22 +120,22 @@ def _require_packer() -> str:
     return version
 
 
-def _build_base_image(site: Site) -> Image:
-    return build_cloud_image(site.image.release, find_mirror(), get_cache_directory())
+def _build_base_image(testbed: Testbed) -> Image:
+    return build_cloud_image(testbed.image.release, find_mirror(), get_cache_directory())
 
 
 @contextmanager
-def _without_package_source(site: Site) -> Iterator[None]:
-    site.source.switch_off()
+def _without_package_source(testbed: Testbed) -> Iterator[None]:
+    testbed.source.switch_off()
     try:
         yield
     finally:
-        site.source.switch_on()
+        testbed.source.switch_on()
 
 
-def bake(site: Site, base: Image, **variables: object) -> Image:
+def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
     """Build an image as in packer/README.md, and check its content."""
-    work = site.work / f"bake-{len(list(site.work.glob('bake-*')))}"
+    work = testbed.work / f"bake-{len(list(testbed.work.glob('bake-*')))}"
     imagegen("packer", "export", str(work / "packer"))
     folder = work / "packer/qemu"
     imagegen("packer", "seed", str(folder / "seed"))
@@ -153,8 +153,11 @@ def bake(site: Site, base: Image, **variables: object) -> Image:
         "qemuargs": [["-cpu", architecture.cpu], ["-serial", f"file:{console}"]],
     }
     (folder / "test.pkrvars.json").write_text(json.dumps(variables))
-    with _without_package_source(site), WebServer(site.network, base.packages, work / "apt.log"):
-        _run_packer(site, folder, console)
+    with (
+        _without_package_source(testbed),
+        WebServer(testbed.network, base.packages, work / "apt.log"),
+    ):
+        _run_packer(testbed, folder, console)
     output = folder / "output"
     run("env", f"--chdir={output}", "sha256sum", "--check", "golden.sha256")
     manifest = json.loads((output / "manifest.json").read_text())
@@ -171,10 +174,10 @@ def bake(site: Site, base: Image, **variables: object) -> Image:
     return image
 
 
-def _run_packer(site: Site, folder: Path, console: Path) -> None:
+def _run_packer(testbed: Testbed, folder: Path, console: Path) -> None:
     """Run `packer build` on the LAN, and stop it after a crash."""
     log = folder / "packer.log"
-    packer = site.network.spawn(
+    packer = testbed.network.spawn(
         *("env", f"--chdir={folder}", "CHECKPOINT_DISABLE=1", f"PACKER_CACHE_DIR={folder}/cache"),
         *("packer", "build", "-color=false", "-timestamp-ui", "-var-file=test.pkrvars.json", "."),
         log=log,

@@ -19,29 +19,34 @@ import yaml
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.iso_writer import build_image
 from imagegen.output.pinned_files import format_install_section, pin_file
+from tests.harness.virtual.architecture import AMD64, ARCHITECTURES
+from tests.harness.virtual.cluster import (
+    CLOUD_INIT_DONE,
+    FIRST_BOOT,
+    LATER_BOOT,
+    Member,
+    VirtualCluster,
+)
+from tests.harness.virtual.host import run
+from tests.harness.virtual.network import WebServer
+from tests.harness.virtual.testbed import Testbed, example
 from tests.helpers.releases import archive, elf, real_archive
+from tests.machines.writes import check_nothing_lost, writing
 
 from . import drill
-from .architecture import AMD64, ARCHITECTURES
-from .cluster import CLOUD_INIT_DONE, FIRST_BOOT, LATER_BOOT, Cluster, Member
 from .drill import require
-from .host import run
-from .life import apply_all, imagegen
-from .network import WebServer
-from .site import Site, example
-from .writer import check_nothing_lost, writing
 
 ARCHIVE = "etcd-v{version}-linux-{architecture}.tar.gz"
 #: The minor version with the longest upstream support.
 NEWEST = "3.7"
 
 
-def release_archive(site: Site) -> Path:
+def release_archive(testbed: Testbed) -> Path:
     """Create an archive of the newest etcd for the site's machines, in upstream's layout."""
-    folder = site.work / "release"
+    folder = testbed.work / "release"
     folder.mkdir(exist_ok=True)
     path, version = _create_archive(folder, NEWEST)
-    architecture = site.image.release.architecture.name
+    architecture = testbed.image.release.architecture.name
     if architecture == AMD64.name:
         return path
     programs = {
@@ -65,21 +70,23 @@ def _find_program(name: str) -> Path:
 
 
 @contextmanager
-def _stop_package_source(site: Site) -> Iterator[None]:
-    site.source.switch_off()
+def _stop_package_source(testbed: Testbed) -> Iterator[None]:
+    testbed.source.switch_off()
     try:
         yield
     finally:
-        site.source.switch_on()
+        testbed.source.switch_on()
 
 
 @contextmanager
-def _serve_folder(site: Site, name: str, *, pair: Path | None = None) -> Iterator[tuple[Path, str]]:
+def _serve_folder(
+    testbed: Testbed, name: str, *, pair: Path | None = None
+) -> Iterator[tuple[Path, str]]:
     """Serve an empty folder over HTTP, and yield it with its URL."""
-    folder = site.work / f"{name}-web"
+    folder = testbed.work / f"{name}-web"
     folder.mkdir()
-    log = site.work / f"{name}-web.log"
-    with WebServer(site.network, folder, log, port=8080, pair=pair) as server:
+    log = testbed.work / f"{name}-web.log"
+    with WebServer(testbed.network, folder, log, port=8080, pair=pair) as server:
         yield folder, server.url
 
 
@@ -94,34 +101,34 @@ def pin_files(*files: Path, bundle: bool = False, url: str | None = None) -> dic
 
 
 @contextmanager
-def serve_release(site: Site, name: str) -> Iterator[dict[str, Any]]:
+def serve_release(testbed: Testbed, name: str) -> Iterator[dict[str, Any]]:
     """Return the ``install`` section for a release on a web server, also for IPv6-only guests."""
-    path = release_archive(site)
-    with _serve_folder(site, name) as (folder, _):
+    path = release_archive(testbed)
+    with _serve_folder(testbed, name) as (folder, _):
         (folder / path.name).write_bytes(path.read_bytes())
         yield pin_files(path, url="http://[fd00:240::1]:8080")
 
 
-def release(site: Site, members: int = 3) -> str:
+def release(testbed: Testbed, members: int = 3) -> str:
     """Form a cluster from a release on a web server, with etcd in a restricted unit.
 
     The server's certificate is from the operator's own CA, which the machines trust.
     """
-    path = release_archive(site)
+    path = release_archive(testbed)
     name = f"release-of-{members}"
-    certificate, pair = _create_certificate(site.work / name)
+    certificate, pair = _create_certificate(testbed.work / name)
     trust = {"ca_certs": {"trusted": [certificate]}}
-    with _stop_package_source(site), _serve_folder(site, name, pair=pair) as (folder, url):
+    with _stop_package_source(testbed), _serve_folder(testbed, name, pair=pair) as (folder, url):
         (folder / path.name).write_bytes(path.read_bytes())
         spec = example(members, install=pin_files(path, url=url), extra_user_data=trust)
-        output = site.build(name, spec)
-        with site.cluster(output) as cluster:
+        output = testbed.build(name, spec)
+        with testbed.cluster(output) as cluster:
             figures = drill.form(cluster, seed=0, stagger=0)
             (folder / path.name).unlink()
             for member in cluster.members:
                 _check_release(member, path)
             exposure = _check_hardening(cluster.members[0])
-            drill.reboot(cluster, site)
+            drill.reboot(cluster, testbed)
     return f"last of {members} healthy after {max(f.healthy for f in figures):.0f} s; {exposure}"
 
 
@@ -179,20 +186,20 @@ def _check_hardening(member: Member) -> str:
     return f"{exposure}; the log says {refused.splitlines()[0]!r}" if refused else exposure
 
 
-def release_faults(site: Site) -> str:
+def release_faults(testbed: Testbed) -> str:
     """Start only the pinned release, and start it as soon as it is available."""
-    right = release_archive(site)
+    right = release_archive(testbed)
     version = right.name.split("-")[1].removeprefix("v")
-    kind = site.image.release.architecture
+    kind = testbed.image.release.architecture
     [foreign_kind] = [
         architecture for architecture in ARCHITECTURES.values() if architecture.name != kind.name
     ]
     stub = {"etcd": elf(foreign_kind.elf), "etcdctl": elf(foreign_kind.elf)}
-    with _stop_package_source(site), _serve_folder(site, "release-faults") as (folder, url):
+    with _stop_package_source(testbed), _serve_folder(testbed, "release-faults") as (folder, url):
         # Built for another architecture than that of these machines.
         foreign = archive(folder, version, stub, foreign_kind.name)
         spec = example(3, install=pin_files(foreign, url=url))
-        with site.cluster(site.build("release-faults", spec)) as cluster:
+        with testbed.cluster(testbed.build("release-faults", spec)) as cluster:
             cluster.power_on(seed=0, stagger=0)
             _check_stopped(cluster, f" {kind.name}; .*{foreign.name}")
             for member in cluster.members:
@@ -201,7 +208,7 @@ def release_faults(site: Site) -> str:
             spec["install"] = pin_files(right, url=url)
             for plan in spec["members"]:
                 plan["generation"] = 2
-            site.build("release-faults", spec)
+            testbed.build("release-faults", spec)
             cluster.power_on(seed=0, stagger=0)
             served = folder / right.name
             for member in cluster.members:
@@ -227,29 +234,29 @@ def release_faults(site: Site) -> str:
     return "archives for another CPU, missing, incomplete and wrong were reported; then healthy"
 
 
-def upgraded(site: Site) -> str:
+def upgraded(testbed: Testbed) -> str:
     """Upgrade each member to another minor version during writes, and return one in between."""
-    folder = site.work / "releases"
+    folder = testbed.work / "releases"
     folder.mkdir()
     old, new = (_create_archive(folder, minor)[0] for minor in ("3.4", "3.5"))
-    with _stop_package_source(site), _serve_folder(site, "upgraded") as (served, url):
+    with _stop_package_source(testbed), _serve_folder(testbed, "upgraded") as (served, url):
         for path in (old, new):
             (served / path.name).write_bytes(path.read_bytes())
         spec = example(3, install=pin_files(old, url=url))
-        with site.cluster(site.build("upgraded", spec)) as cluster:
+        with testbed.cluster(testbed.build("upgraded", spec)) as cluster:
             drill.form(cluster, seed=0, stagger=0)
             spec["install"] = pin_files(new, url=url)
-            (site.work / "upgraded/spec.yaml").write_text(json.dumps(spec))
-            with writing(cluster, site.work / "upgraded.log") as writer:
-                plan = imagegen(cluster, site, "upgrade", "spec.yaml", "--json", folder="upgraded")
+            (testbed.work / "upgraded/spec.yaml").write_text(json.dumps(spec))
+            with writing(cluster, testbed.work / "upgraded.log") as writer:
+                plan = cluster.try_imagegen("upgrade", "spec.yaml", "--json").stdout
                 order = json.loads(plan)["order"]
                 require(len(order) == 3, plan)
-                apply_all(cluster, "upgrade", order[:1])
+                cluster.run_scripts("upgrade", order=order[:1])
                 first = next(member for member in cluster.members if member.name == order[0])
                 done = first.machine.agent.run("sh", "/root/apply.sh", "back", timeout=LATER_BOOT)
                 require(done.returncode == 0, f"back: {done.stdout}{done.stderr}")
                 _check_release(first, old)
-                apply_all(cluster, "upgrade", order)
+                cluster.run_scripts("upgrade", order=order)
                 cluster.pause(5)
             writes = writer.writes()
             for member in cluster.members:
@@ -259,25 +266,25 @@ def upgraded(site: Site) -> str:
             _wait_until_risen(cluster)
             done = first.machine.agent.run("sh", "/root/apply.sh", "back", timeout=LATER_BOOT)
             require(done.returncode and "would not start" in done.stderr, f"back: {done.stdout}")
-            drill.reboot(cluster, site)
+            drill.reboot(cluster, testbed)
     return f"{old.name} to {new.name}: {writes}"
 
 
-def upgrade_cut(site: Site) -> str:
+def upgrade_cut(testbed: Testbed) -> str:
     """Cut the power after each line of an upgrade, and run its script again each time."""
-    folder = site.work / "upgrade-cut-releases"
+    folder = testbed.work / "upgrade-cut-releases"
     folder.mkdir()
     old, new = (_create_archive(folder, version)[0] for version in ("3.5.35", "3.6"))
-    with _stop_package_source(site), _serve_folder(site, "upgrade-cut") as (served, url):
+    with _stop_package_source(testbed), _serve_folder(testbed, "upgrade-cut") as (served, url):
         for path in (old, new):
             (served / path.name).write_bytes(path.read_bytes())
         spec = example(1, install=pin_files(old, url=url))
-        with site.cluster(site.build("upgrade-cut", spec)) as cluster:
+        with testbed.cluster(testbed.build("upgrade-cut", spec)) as cluster:
             drill.form(cluster, seed=0, stagger=0)
             drill.put(cluster, "acknowledged")
             spec["install"] = pin_files(new, url=url)
-            (site.work / "upgrade-cut/spec.yaml").write_text(json.dumps(spec))
-            imagegen(cluster, site, "upgrade", "spec.yaml", folder="upgrade-cut")
+            (testbed.work / "upgrade-cut/spec.yaml").write_text(json.dumps(spec))
+            cluster.imagegen("upgrade", "spec.yaml")
             (member,) = cluster.members
             script = cluster.client.parent / "upgrade" / member.name / "apply.sh"
             member.machine.agent.write("/root/apply.sh", script.read_text())
@@ -305,7 +312,7 @@ def _find_new_line(member: Member, printed: set[str]) -> str | None:
     return next((text for text in new if f" {member.name}: " not in text), None)
 
 
-def _wait_until_risen(cluster: Cluster) -> None:
+def _wait_until_risen(cluster: VirtualCluster) -> None:
     """Wait until the members have agreed on the new minor version."""
     client = cluster.client
     ask = ("curl", "--silent", "--cacert", f"{client}/ca.pem", "--cert", f"{client}/client.pem")
@@ -327,7 +334,9 @@ def _publish(path: Path, content: bytes) -> None:
     new.replace(path)
 
 
-def _check_stopped(cluster: Cluster, words: str, members: list[Member] | None = None) -> None:
+def _check_stopped(
+    cluster: VirtualCluster, words: str, members: list[Member] | None = None
+) -> None:
     """Check that first boot has ended before etcd could start, with the reason on the console."""
     for member in members or cluster.members:
         pattern = rf"{member.state_line('failed')} .*{words}"
@@ -338,7 +347,7 @@ def _check_stopped(cluster: Cluster, words: str, members: list[Member] | None = 
         drill.check_given_up(member)
 
 
-def _continue_first_boot(cluster: Cluster) -> None:
+def _continue_first_boot(cluster: VirtualCluster) -> None:
     """Follow the hint: first boot continues without a reboot."""
     for member in cluster.members:
         member.machine.wait(partial(_has_ended, member), "has ended its first boot", LATER_BOOT)
@@ -350,20 +359,20 @@ def _has_ended(member: Member) -> bool:
     return state.strip() != "active"
 
 
-def bundle(site: Site) -> str:
+def bundle(testbed: Testbed) -> str:
     """Form clusters from archives and from packages on the seeds, without a package source."""
-    path = release_archive(site)
-    packages = sorted(site.image.packages.rglob("*.deb"))
-    with _stop_package_source(site):
-        output = site.build("bundle", example(3, install=pin_files(path, bundle=True)))
+    path = release_archive(testbed)
+    packages = sorted(testbed.image.packages.rglob("*.deb"))
+    with _stop_package_source(testbed):
+        output = testbed.build("bundle", example(3, install=pin_files(path, bundle=True)))
         size = (output / "members/icc-etcd-1/seed.iso").stat().st_size >> 20
-        with site.cluster(output) as cluster:
+        with testbed.cluster(output) as cluster:
             figures = drill.form(cluster, seed=0, stagger=0)
             for member in cluster.members:
                 _check_release(member, path)
-            drill.detached(cluster, site)
-        output = site.build("bundle-packages", example(1, install=pin_files(*packages)))
-        with site.cluster(output) as cluster:
+            drill.detached(cluster, testbed)
+        output = testbed.build("bundle-packages", example(1, install=pin_files(*packages)))
+        with testbed.cluster(output) as cluster:
             (alone,) = drill.form(cluster, seed=0, stagger=0)
             (member,) = cluster.members
             program = member.sh("readlink /proc/$(pidof etcd)/exe").strip()
@@ -375,20 +384,20 @@ def bundle(site: Site) -> str:
     )
 
 
-def bundle_faults(site: Site) -> str:
+def bundle_faults(testbed: Testbed) -> str:
     """Reject a wrong, incomplete or missing file on the seed, and accept the right one."""
-    path = release_archive(site)
+    path = release_archive(testbed)
     spec = example(3, install=pin_files(path, bundle=True))
     # This target does not use a seed ISO, so a separate disk has the bundle.
     targets = ("--target", "nocloud-iso", "--target", "vsphere")
-    with _stop_package_source(site):
-        output = site.build("bundle-faults", spec, *targets)
-        with site.cluster(output) as cluster:
+    with _stop_package_source(testbed):
+        output = testbed.build("bundle-faults", spec, *targets)
+        with testbed.cluster(output) as cluster:
             wrong, short, without = cluster.members
             right = {member.name: member.machine.seed for member in cluster.members}
-            _change_seed(site, wrong, path.name, elf() * 1000)
-            _change_seed(site, short, path.name, path.read_bytes()[:-4096])
-            _change_seed(site, without, path.name, None)
+            _change_seed(testbed, wrong, path.name, elf() * 1000)
+            _change_seed(testbed, short, path.name, path.read_bytes()[:-4096])
+            _change_seed(testbed, without, path.name, None)
             cluster.power_on(seed=0, stagger=0)
             _check_stopped(cluster, r"has SHA-256 .* \(\d+ bytes\)", [wrong, short])
             missing = rf"{without.state_line('installing')} .*{path.name}: no such file"
@@ -410,13 +419,13 @@ def bundle_faults(site: Site) -> str:
     return f"wrong, incomplete and missing files were reported; then healthy in {took:.0f} s"
 
 
-def _change_seed(site: Site, member: Member, name: str, content: bytes | None) -> None:
+def _change_seed(testbed: Testbed, member: Member, name: str, content: bytes | None) -> None:
     """Attach a seed on which one file is replaced or missing."""
     assert member.machine.seed
     seed = read_seed(member.machine.seed.read_bytes())
     files = {file.name: file.content for file in seed.files if file.name != name}
     if content is not None:
         files[name] = content
-    spoiled = site.work / f"spoiled-{member.name}.iso"
+    spoiled = testbed.work / f"spoiled-{member.name}.iso"
     spoiled.write_bytes(build_image(files, when=datetime.now(UTC), label=seed.label))
     member.machine.seed = spoiled

@@ -7,56 +7,42 @@ The commands run on the members' network, as on an operator's machine.
 import dataclasses
 import json
 import re
-import subprocess
-import sys
 from collections.abc import Callable
 
+from tests.harness.virtual.cluster import FIRST_BOOT, LATER_BOOT, Member, VirtualCluster
+from tests.harness.virtual.testbed import Testbed, example
+from tests.machines.writes import check_nothing_lost, writing
+
 from . import drill
-from .cluster import FIRST_BOOT, LATER_BOOT, Cluster, Member
 from .drill import require
-from .host import BootError
-from .site import Site, example
-from .writer import check_nothing_lost, writing
 
 
-def imagegen(cluster: Cluster, site: Site, *argv: str, folder: str = "") -> str:
-    """Run imagegen on the LAN in the cluster's build folder, and return its output."""
-    work = site.work / folder if folder else cluster.client.parents[2]
-    command = (sys.executable, "-m", "imagegen", *argv)
-    done: subprocess.CompletedProcess[str] = cluster.network.client(
-        "sh", "-c", 'cd "$0" && exec "$@"', str(work), *command, timeout=900
-    )
-    if done.returncode:
-        raise BootError(f"imagegen {' '.join(argv)}: exit {done.returncode}\n{done.stderr}")
-    return done.stdout
-
-
-def status(cluster: Cluster, site: Site) -> str:
+def status(cluster: VirtualCluster, testbed: Testbed) -> str:
     """Check that `imagegen status` reports no problems and the right members."""
-    report = json.loads(imagegen(cluster, site, "status", "spec.yaml", "--json"))
+    report = json.loads(cluster.try_imagegen("status", "spec.yaml", "--json").stdout)
     require(report["healthy"], f"not healthy: {report['problems']}")
     ids = {member["name"]: member["status"]["member_id"] for member in report["members"]}
     require(ids == {m.name: m.member_id for m in cluster.members}, f"members: {ids}")
     return f"revision {report['highest']['now']['revision']}, {len(ids)} members"
 
 
-def replaced(cluster: Cluster, site: Site) -> str:
+def replaced(cluster: VirtualCluster, testbed: Testbed) -> str:
     """Replace a member with a lost disk during writes, without losing an acknowledged write."""
     lost = cluster.members[-1]
     output = cluster.client.parent
-    with writing(cluster, site.work / "replaced.log") as writer:
+    with writing(cluster, testbed.work / "replaced.log") as writer:
         lost.machine.power_off()
         lost.machine.reset_disks()
         before = len(writer.writes().acknowledged)
         cluster.wait(
             lambda: len(writer.writes().acknowledged) > before + 3, "writes go on", LATER_BOOT
         )
-        plan = imagegen(cluster, site, "member", "replace", "spec.yaml", lost.name, "--dry-run")
+        plan = cluster.imagegen("member", "replace", "spec.yaml", lost.name, "--dry-run")
         require("remove" in plan, f"the plan: {plan}")
-        imagegen(cluster, site, "member", "replace", "spec.yaml", lost.name)
+        cluster.imagegen("member", "replace", "spec.yaml", lost.name)
         lost.machine.power_on()
         lost.machine.wait_for_line(rf"{lost.state_line('starting')} .*is a learner", FIRST_BOOT)
-        imagegen(cluster, site, "member", "replace", "spec.yaml", lost.name, "--wait", "5m")
+        cluster.imagegen("member", "replace", "spec.yaml", lost.name, "--wait", "5m")
         cluster.wait_for_state("healthy", [lost])
         cluster.pause(5)
     writes = writer.writes()
@@ -71,7 +57,7 @@ def replaced(cluster: Cluster, site: Site) -> str:
     return str(writes)
 
 
-def authenticated(cluster: Cluster, site: Site) -> str:
+def authenticated(cluster: VirtualCluster, testbed: Testbed) -> str:
     """Check status and replace a member while etcd's authentication is enabled."""
     for command in (
         *(("user", "add", user, "--no-password") for user in ("root", "client")),
@@ -80,20 +66,20 @@ def authenticated(cluster: Cluster, site: Site) -> str:
     ):
         done = cluster.etcdctl(*command)
         require(done.returncode == 0, f"{' '.join(command)}: {done.stderr}")
-    status(cluster, site)
-    saw = replaced(cluster, site)
+    status(cluster, testbed)
+    saw = replaced(cluster, testbed)
     done = cluster.etcdctl("auth", "disable")
     require(done.returncode == 0, f"auth disable: {done.stderr}")
     return saw
 
 
-def renewed(cluster: Cluster, site: Site) -> str:
+def renewed(cluster: VirtualCluster, testbed: Testbed) -> str:
     """Renew all certificates of members without a restart or a lost request."""
     before = _read_serials(cluster)
     started = [_read_start_time(member) for member in cluster.members]
-    with writing(cluster, site.work / "renewed.log") as writer:
-        imagegen(cluster, site, "certs", "renew", "spec.yaml")
-        apply_all(cluster, "renew")
+    with writing(cluster, testbed.work / "renewed.log") as writer:
+        cluster.imagegen("certs", "renew", "spec.yaml")
+        cluster.run_scripts("renew")
         cluster.pause(5)
     writes = writer.writes()
     after = _read_serials(cluster)
@@ -107,20 +93,18 @@ def renewed(cluster: Cluster, site: Site) -> str:
     return str(writes)
 
 
-def rotated(cluster: Cluster, site: Site) -> str:
+def rotated(cluster: VirtualCluster, testbed: Testbed) -> str:
     """Replace the CA with a rolling restart that always keeps a quorum."""
     old = (cluster.client / "ca.pem").read_text()
-    with writing(cluster, site.work / "rotated.log") as writer:
+    with writing(cluster, testbed.work / "rotated.log") as writer:
         for step in (1, 2, 3):
-            output = imagegen(
-                cluster, site, "certs", "rotate-ca", "spec.yaml", *(["--next"] * (step > 1))
-            )
+            output = cluster.imagegen("certs", "rotate-ca", "spec.yaml", *(["--next"] * (step > 1)))
             require(f"-> step {step} of 3" in output, output)
             order = re.findall(r"rotate-ca/([^/]+)/apply\.sh", output)
             # Clients first: the writer reads its files for each write.
-            imagegen(cluster, site, "build", "spec.yaml", "--force")
-            apply_all(cluster, "rotate-ca", order)
-        last_output = imagegen(cluster, site, "certs", "rotate-ca", "spec.yaml", "--next")
+            cluster.imagegen("build", "spec.yaml", "--force")
+            cluster.run_scripts("rotate-ca", order=order)
+        last_output = cluster.imagegen("certs", "rotate-ca", "spec.yaml", "--next")
         require("->" not in last_output, last_output)
         cluster.pause(5)
     writes = writer.writes()
@@ -133,21 +117,7 @@ def rotated(cluster: Cluster, site: Site) -> str:
     return str(writes)
 
 
-def apply_all(cluster: Cluster, kind: str, order: list[str] | None = None) -> None:
-    """Run each member's script on it, in the order of the command's output."""
-    members = {member.name: member for member in cluster.members}
-    for name in order or members:
-        member = members[name]
-        script = (cluster.client.parent / kind / name / "apply.sh").read_text()
-        member.machine.agent.write("/root/apply.sh", script)
-        done = member.machine.agent.run("/bin/sh", "/root/apply.sh", timeout=LATER_BOOT)
-        output = done.stdout + done.stderr
-        if done.returncode:
-            output += member.sh("journalctl --boot --unit etcd --lines 20 --no-pager --output cat")
-        require(done.returncode == 0 and ": done" in output, f"{name}: {output}")
-
-
-def _read_serials(cluster: Cluster) -> set[str]:
+def _read_serials(cluster: VirtualCluster) -> set[str]:
     """Return the serial numbers of the certificates that members use on both ports."""
     serials = set()
     for member in cluster.members:
@@ -166,19 +136,19 @@ def _read_start_time(member: Member) -> str:
     return member.sh("systemctl show --value -p ExecMainStartTimestampMonotonic etcd.service")
 
 
-def restored(site: Site) -> str:
+def restored(testbed: Testbed) -> str:
     """Restore a cluster's snapshot in a new cluster on new machines."""
     spec = example(3)
-    with site.cluster(site.build("restored", spec)) as cluster:
+    with testbed.cluster(testbed.build("restored", spec)) as cluster:
         drill.form(cluster, seed=0, stagger=0)
         for number in range(20):
             drill.put(cluster, f"kept {number}")
         old = cluster.cluster_id
-        imagegen(cluster, site, "snapshot", "save", "spec.yaml", "before.db", folder="restored")
+        cluster.imagegen("snapshot", "save", "spec.yaml", "before.db")
         drill.put(cluster, "after the snapshot")
     spec["token"] = "a-new-one"
-    output = site.build("restored", spec, "--new-cluster", "--from-snapshot", "before.db")
-    with site.cluster(output) as cluster:
+    output = testbed.build("restored", spec, "--new-cluster", "--from-snapshot", "before.db")
+    with testbed.cluster(output) as cluster:
         require(cluster.cluster_id != old, "the new cluster has the old one's ID")
         for member in cluster.members:
             member.machine.extra = output / "snapshot.iso"
@@ -191,7 +161,7 @@ def restored(site: Site) -> str:
     return f"cluster {old} lives on as {cluster.cluster_id}"
 
 
-LIFE: dict[str, Callable[[Cluster, Site], str]] = {
+LIFE: dict[str, Callable[[VirtualCluster, Testbed], str]] = {
     "status": status,
     "replaced": replaced,
     "authenticated": authenticated,

@@ -8,15 +8,14 @@ import shutil
 from pathlib import Path
 
 from imagegen.lab.debian_image import find_mirror
+from tests.harness.virtual.host import run
+from tests.harness.virtual.image import BOOKWORM, TRIXIE
+from tests.harness.virtual.network import WebServer
+from tests.harness.virtual.testbed import Testbed, example
+from tests.machines.writes import check_nothing_lost, writing
 
 from . import drill
 from .drill import require
-from .host import run
-from .image import BOOKWORM, TRIXIE
-from .life import apply_all, imagegen
-from .network import WebServer
-from .site import Site, example
-from .writer import check_nothing_lost, writing
 
 #: As in Debian's release notes, but while the machine is off: an emulated guest needs 30 minutes.
 _UPGRADE = """
@@ -34,21 +33,21 @@ _UPGRADE = """
 """
 
 
-def next_debian(site: Site) -> str:
+def next_debian(testbed: Testbed) -> str:
     """Upgrade the system of one of three members, with etcd on hold, and then its etcd."""
-    require(site.image.release.codename == BOOKWORM.codename, "this leads from Debian 12 to 13")
-    folder = site.work / "trixie"
-    _fetch_packages(site, folder)
+    require(testbed.image.release.codename == BOOKWORM.codename, "this leads from Debian 12 to 13")
+    folder = testbed.work / "trixie"
+    _fetch_packages(testbed, folder)
     spec = example(3, distribution=BOOKWORM.distribution)
-    server = WebServer(site.network, folder, site.work / "trixie.log", port=8080)
-    with server, site.cluster(site.build("next", spec)) as cluster:
+    server = WebServer(testbed.network, folder, testbed.work / "trixie.log", port=8080)
+    with server, testbed.cluster(testbed.build("next", spec)) as cluster:
         drill.form(cluster, seed=0, stagger=0)
         leader = cluster.leader()
         member = next(member for member in cluster.members if member is not leader)
         before = member.software()
-        with writing(cluster, site.work / "next.log") as writer:
+        with writing(cluster, testbed.work / "next.log") as writer:
             member.machine.shut_down()
-            architecture = site.image.release.architecture.name
+            architecture = testbed.image.release.architecture.name
             script = _UPGRADE.format(architecture=architecture, url=server.url)
             member.machine.run_on_disk(script, folder, timeout=900)
             member.machine.power_on()
@@ -58,9 +57,9 @@ def next_debian(site: Site) -> str:
             require(between.etcd == before.etcd, f"its etcd went along: {between}")
 
             spec["distribution"] = TRIXIE.distribution
-            (site.work / "next/spec.yaml").write_text(json.dumps(spec))
-            imagegen(cluster, site, "upgrade", "spec.yaml", folder="next")
-            apply_all(cluster, "upgrade", [member.name])
+            (testbed.work / "next/spec.yaml").write_text(json.dumps(spec))
+            cluster.imagegen("upgrade", "spec.yaml")
+            cluster.run_scripts("upgrade", order=[member.name])
             cluster.pause(5)
         after = member.software()
         require(after.etcd.startswith("3.5."), f"it still runs {after}")
@@ -70,12 +69,12 @@ def next_debian(site: Site) -> str:
     return f"{before}; then {after}; {writer.writes()}"
 
 
-def _fetch_packages(site: Site, folder: Path) -> None:
+def _fetch_packages(testbed: Testbed, folder: Path) -> None:
     """Serve the packages for the upgrade to the next release and its etcd."""
-    state = site.work / "apt"
+    state = testbed.work / "apt"
     for name in ("lists/partial", "archives/partial"):
         (state / name).mkdir(parents=True)
-    run("debugfs", "-R", f"dump /var/lib/dpkg/status {state}/status", str(site.image.disk))
+    run("debugfs", "-R", f"dump /var/lib/dpkg/status {state}/status", str(testbed.image.disk))
     (state / "sources").write_text("\n".join(find_mirror().list_sources(TRIXIE.codename)) + "\n")
     options = {
         "Dir::State::Status": state / "status",

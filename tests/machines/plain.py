@@ -2,46 +2,47 @@
 
 import time
 
+from tests.harness.virtual.cluster import CLOUD_INIT_DONE, FIRST_BOOT, Member, VirtualCluster
+from tests.harness.virtual.testbed import Testbed, example
+
 from . import drill
-from .cluster import CLOUD_INIT_DONE, FIRST_BOOT, Cluster, Member
 from .drill import require
 from .install import serve_release
 from .life import renewed, status
-from .site import Site, example
 
 #: Directories of the first-boot program, which these members must not have.
 _OF_PROGRAM = ("/etc/imagegen", "/usr/local/lib/imagegen", "/var/lib/imagegen")
 
 
-def plain(site: Site, members: int = 3) -> str:
+def plain(testbed: Testbed, members: int = 3) -> str:
     """Form a cluster from packages, then reboot a member and renew all certificates."""
-    output = site.build(f"plain-{members}", example(members, first_boot="plain"))
-    with site.cluster(output) as cluster:
+    output = testbed.build(f"plain-{members}", example(members, first_boot="plain"))
+    with testbed.cluster(output) as cluster:
         took = _form(cluster)
-        rebooted = drill.reboot(cluster, site)
-        renewed(cluster, site)
-        status(cluster, site)
+        rebooted = drill.reboot(cluster, testbed)
+        renewed(cluster, testbed)
+        status(cluster, testbed)
         for member in cluster.members:
             _check_nothing_remains(member)
     return f"{members} members healthy after {took:.0f} s; {rebooted}; certificates renewed"
 
 
-def plain_release(site: Site) -> str:
+def plain_release(testbed: Testbed) -> str:
     """Form a cluster from a release on a web server."""
-    with serve_release(site, "plain-release") as install:
+    with serve_release(testbed, "plain-release") as install:
         install["release"]["url"] = install["release"]["url"].replace("[fd00:240::1]", "10.240.0.1")
         spec = example(3, first_boot="plain", install=install)
-        with site.cluster(site.build("plain-release", spec)) as cluster:
+        with testbed.cluster(testbed.build("plain-release", spec)) as cluster:
             took = _form(cluster)
             program = f"/opt/etcd/{install['release']['version']}/etcd"
             for member in cluster.members:
                 actual = member.sh("readlink /proc/$(pidof etcd)/exe").strip()
                 require(actual == program, f"{member.name} runs {actual}")
-            rebooted = drill.reboot(cluster, site)
+            rebooted = drill.reboot(cluster, testbed)
     return f"3 members healthy after {took:.0f} s; {rebooted}"
 
 
-def _form(cluster: Cluster) -> float:
+def _form(cluster: VirtualCluster) -> float:
     """Power on all members, check the cluster, and return the seconds until it was healthy."""
     begun = time.monotonic()
     cluster.power_on(seed=0, stagger=5)

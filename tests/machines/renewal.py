@@ -2,24 +2,24 @@
 
 import json
 
+from tests.harness.virtual.network import WebServer
+from tests.harness.virtual.testbed import Testbed, example
+
 from . import drill
 from .drill import require
-from .life import imagegen
-from .network import WebServer
-from .site import Site, example
 
 _STATE = "/var/lib/imagegen-renewal/schedule.json"
 
 
-def fetched(site: Site) -> str:
+def fetched(testbed: Testbed) -> str:
     """Publish new certificates, and let the member's unit install them at the chosen time."""
-    folder = site.work / "published"
+    folder = testbed.work / "published"
     folder.mkdir()
     spec = example(1, renewal={"url": "http://10.240.0.1:8081"})
-    output = site.build("fetched", spec)
+    output = testbed.build("fetched", spec)
     with (
-        WebServer(site.network, folder, site.work / "published.log", port=8081),
-        site.cluster(output) as cluster,
+        WebServer(testbed.network, folder, testbed.work / "published.log", port=8081),
+        testbed.cluster(output) as cluster,
     ):
         (member,) = cluster.members
         member.machine.power_on()
@@ -27,9 +27,7 @@ def fetched(site: Site) -> str:
         timers = member.sh("systemctl list-timers")
         require("imagegen-renewal.timer" in timers, timers)
         started = member.sh("systemctl show --property=MainPID etcd")
-        imagegen(
-            cluster, site, "certs", "renew", "spec.yaml", "--before=2000", f"--publish={folder}"
-        )
+        cluster.imagegen("certs", "renew", "spec.yaml", "--before=2000", f"--publish={folder}")
         [published] = folder.glob(f"*/members/{member.name}/*.pem")
         member.sh("systemctl start imagegen-renewal")
         [(name, (digest, start, _))] = json.loads(member.sh(f"cat {_STATE}")).items()

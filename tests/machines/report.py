@@ -3,7 +3,8 @@
 import json
 from dataclasses import asdict, dataclass, field
 
-from .cluster import Software
+from tests.harness.virtual.cluster import Software
+
 from .drill import Figures
 
 

@@ -16,10 +16,19 @@ import yaml
 from imagegen.lab.machine import create_disk
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.iso_writer import build_image
+from tests.harness.virtual.cluster import (
+    CLOUD_INIT_DONE,
+    FIRST_BOOT,
+    LATER_BOOT,
+    Member,
+    VirtualCluster,
+)
+from tests.harness.virtual.machine import Machine
+from tests.harness.virtual.network import WebServer, router, serve_dhcp
+from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
 
 from . import drill
 from .backup import backed_up
-from .cluster import CLOUD_INIT_DONE, FIRST_BOOT, LATER_BOOT, Cluster, Member
 from .drill import require
 from .golden import golden, golden_release
 from .install import (
@@ -33,23 +42,20 @@ from .install import (
     upgrade_cut,
     upgraded,
 )
-from .machine import Machine
-from .network import WebServer, router, serve_dhcp
 from .next_debian import next_debian
 from .plain import plain, plain_release
 from .renewal import fetched
-from .site import EXAMPLE, Site, example
 
 NETWORKS = EXAMPLE.with_name("networks.yaml")
 
 
-def attachments(site: Site) -> str:
+def attachments(testbed: Testbed) -> str:
     """Provide seeds as SCSI CD, IDE CD and directory, without DNS, NTP or a default route."""
     spec = example(3, network={"prefix": 24})
-    with site.cluster(site.build("attachments", spec)) as cluster:
+    with testbed.cluster(testbed.build("attachments", spec)) as cluster:
         scsi, ide, directory = cluster.members
         scsi.machine.bus, ide.machine.bus = "scsi", "ide"
-        _write_seed_into_image(site, directory)
+        _write_seed_into_image(testbed, directory)
         figures = drill.form(cluster, seed=0, stagger=0)
         for member in cluster.members:
             routes = member.sh("ip route show default; ip -6 route show default")
@@ -60,11 +66,11 @@ def attachments(site: Site) -> str:
             require("no" in clock, f"{member.name} has a time server: {clock}")
         source = directory.sh("cat /var/lib/cloud/instance/datasource")
         require("/var/lib/cloud/seed/nocloud" in source, f"it took {source}")
-        drill.reboot(cluster, site)  # for the member whose seed is a directory
+        drill.reboot(cluster, testbed)  # for the member whose seed is a directory
     return "; ".join(f"{f.member} healthy after {f.healthy:.0f} s" for f in figures)
 
 
-def _write_seed_into_image(site: Site, member: Member) -> None:
+def _write_seed_into_image(testbed: Testbed, member: Member) -> None:
     """Write the seed into the member's image, as an image builder would."""
     assert member.machine.seed
     documents = member.machine.seed.parent
@@ -72,20 +78,20 @@ def _write_seed_into_image(site: Site, member: Member) -> None:
         f"/var/lib/cloud/seed/nocloud/{name}": (documents / name).read_bytes()
         for name in ("user-data", "meta-data", "network-config")
     }
-    member.machine.image = site.image.with_files(files, site.work / "baked")
+    member.machine.image = testbed.image.with_files(files, testbed.work / "baked")
     member.machine.seed = None
     member.machine.reset_disks()
 
 
-def advertised(site: Site) -> str:
+def advertised(testbed: Testbed) -> str:
     """Announce additional IPv6 addresses, which members must not use: no certificate has them."""
-    with serve_release(site, "advertised") as install:
+    with serve_release(testbed, "advertised") as install:
         spec = example(3, network={"prefix": 64}, install=install)
         for number, plan in enumerate(spec["members"], 11):
             plan["address"] = f"fd00:240::{number}"
         with (
-            site.cluster(site.build("advertised", spec)) as cluster,
-            router(site.network, site.work / "router.log"),
+            testbed.cluster(testbed.build("advertised", spec)) as cluster,
+            router(testbed.network, testbed.work / "router.log"),
         ):
             figures = drill.form(cluster, seed=0, stagger=0)
             for member in cluster.members:
@@ -97,13 +103,13 @@ def advertised(site: Site) -> str:
     return f"last of three healthy after {max(f.healthy for f in figures):.0f} s"
 
 
-def rented(site: Site) -> str:
+def rented(testbed: Testbed) -> str:
     """Use single addresses, a router outside every network, and a bond, as in the example."""
     spec = yaml.safe_load(NETWORKS.read_text())
     router, hosts = spec["network"]["gateway"], [plan["address"] for plan in spec["members"]]
     with (
-        site.network.gateway(router, hosts),
-        site.cluster(site.build("rented", spec)) as cluster,
+        testbed.network.gateway(router, hosts),
+        testbed.cluster(testbed.build("rented", spec)) as cluster,
     ):
         figures = drill.form(cluster, seed=0, stagger=0)
         for member in cluster.members:
@@ -115,12 +121,12 @@ def rented(site: Site) -> str:
     return f"last of three healthy after {max(f.healthy for f in figures):.0f} s"
 
 
-def late(site: Site) -> str:
+def late(testbed: Testbed) -> str:
     """Delay one machine, wipe another and slow down a third, without losing a write.
 
     With the rule "a majority has answered", these cases would create a second cluster.
     """
-    with site.cluster(site.build("late", example(3))) as cluster:
+    with testbed.cluster(testbed.build("late", example(3))) as cluster:
         lost, slow, behind = cluster.members
         for member in (lost, slow):
             member.machine.power_on()
@@ -154,18 +160,20 @@ def _waits_for(member: Member, other: Member) -> str:
     return rf"{member.state_line('waiting')} .*waiting for {other.name}; "
 
 
-def twins(site: Site) -> str:
+def twins(testbed: Testbed) -> str:
     """Start two machines with the same seed: both wait and report each other."""
     # On the seed, because with a shared address a download would be unreliable.
-    spec = example(1, install=pin_files(release_archive(site), bundle=True))
+    spec = example(1, install=pin_files(release_archive(testbed), bundle=True))
     # With a MAC address in the seed, the clone's NIC would not match.
     del spec["members"][0]["mac"]
     spec["members"][0]["interface"] = "ens3"
-    with site.cluster(site.build("twins", spec)) as cluster:
+    with testbed.cluster(testbed.build("twins", spec)) as cluster:
         (member,) = cluster.members
         mac = "52:54:00:00:00:02"
         seed = member.machine.seed
-        with Machine(site.work / "twin", site.image, site.network, mac=mac, seed=seed) as clone:
+        with Machine(
+            testbed.work / "twin", testbed.image, testbed.network, mac=mac, seed=seed
+        ) as clone:
             twin = replace(member, machine=clone)
             for machine in (member, twin):
                 machine.machine.power_on()
@@ -185,21 +193,21 @@ def twins(site: Site) -> str:
     return "both waited and reported each other; one started when the other was off"
 
 
-def source_down(site: Site) -> str:
+def source_down(testbed: Testbed) -> str:
     """Power on the members while the package source is down, and start it later."""
-    with site.cluster(site.build("source-down", example(1))) as cluster:
+    with testbed.cluster(testbed.build("source-down", example(1))) as cluster:
         (member,) = cluster.members
-        site.source.switch_off()
+        testbed.source.switch_off()
         try:
             member.machine.power_on()
             _wait_for_apt_error(member)
-            site.source.switch_on()
+            testbed.source.switch_on()
             begun = time.monotonic()
             cluster.wait_for_state("healthy")
             running = time.monotonic() - begun
             drill.check_first_boot(member)
 
-            site.source.switch_off()
+            testbed.source.switch_off()
             member.machine.power_off()
             member.machine.reset_disks()
             member.machine.power_on()
@@ -208,7 +216,7 @@ def source_down(site: Site) -> str:
             member.machine.reboot()
             _wait_for_apt_error(member)
         finally:
-            site.source.switch_on()
+            testbed.source.switch_on()
         begun = time.monotonic()
         cluster.wait_for_state("healthy")
         rebooted = time.monotonic() - begun
@@ -226,12 +234,12 @@ def _wait_for_apt_error(member: Member) -> None:
     require(result["hint"], f"{member.name}: {result}")
 
 
-def power_cuts(site: Site) -> str:
+def power_cuts(testbed: Testbed) -> str:
     """Cut the power at each step of first boot, and wait until the member becomes healthy.
 
     Each time, the guest loses what it has not yet written to its disk.
     """
-    with site.cluster(site.build("power-cuts", example(1))) as cluster:
+    with testbed.cluster(testbed.build("power-cuts", example(1))) as cluster:
         (member,) = cluster.members
         moments = ["Cloud-init v.* running 'init'", "Cloud-init v.* running 'modules:config'"]
         moments += map(member.state_line, ("waiting", "installing", "starting"))
@@ -253,13 +261,13 @@ def power_cuts(site: Site) -> str:
     return f"healthy after {len(moments)} power cuts; cloud-init started again {began_again} times"
 
 
-def data_disk(site: Site) -> str:
+def data_disk(testbed: Testbed) -> str:
     """Format a data disk once, reuse it on a new machine, and do not start etcd without it."""
-    disk = site.work / "data.qcow2"
+    disk = testbed.work / "data.qcow2"
     create_disk(disk)
     plan = {"device": "/dev/disk/by-id/virtio-data"}
     spec = example(1, data_disk=plan)
-    with site.cluster(site.build("data-disk", spec)) as cluster:
+    with testbed.cluster(testbed.build("data-disk", spec)) as cluster:
         (member,) = cluster.members
         member.machine.power_on()
         member.machine.wait_for_line(
@@ -286,7 +294,7 @@ def data_disk(site: Site) -> str:
 
         member.machine.shut_down()
         spec["members"][0]["generation"] = 2
-        site.build("data-disk", spec)
+        testbed.build("data-disk", spec)
         member.machine.power_on()
         cluster.wait_for_state("healthy")
         instance = member.result()["instance_id"]
@@ -319,9 +327,9 @@ def _check_file_system(member: Member) -> str:
     return uuid
 
 
-def scrub(site: Site) -> str:
+def scrub(testbed: Testbed) -> str:
     """Remove all other copies of the keys with ``after_boot: scrub``, and reboot."""
-    with site.cluster(site.build("scrub", example(1, after_boot="scrub"))) as cluster:
+    with testbed.cluster(testbed.build("scrub", example(1, after_boot="scrub"))) as cluster:
         (member,) = cluster.members
         member.machine.power_on()
         cluster.wait_for_state("healthy")
@@ -344,7 +352,7 @@ def scrub(site: Site) -> str:
     return f"the key is only in /etc/etcd, before and after a reboot; hint: {spared}"
 
 
-def _check_keys(cluster: Cluster, member: Member) -> None:
+def _check_keys(cluster: VirtualCluster, member: Member) -> None:
     """Check that only etcd's directory contains the key, in all files newer than the image."""
     (key,) = member.sh("ls /etc/etcd/*-key.pem").split()
     # The third line is unique to this key, and is not in the arguments of any other program.
@@ -356,11 +364,11 @@ def _check_keys(cluster: Cluster, member: Member) -> None:
     require(files.split() == [key], f"{member.name}: the key is also in {files}")
 
 
-def split(site: Site) -> str:
+def split(testbed: Testbed) -> str:
     """Provide private keys on a separate disk that is attached later."""
     spec = example(3, secrets="split")
-    output = site.build("split", spec)
-    with site.cluster(output) as cluster:
+    output = testbed.build("split", spec)
+    with testbed.cluster(output) as cluster:
         early, second, late = cluster.members
         label, right = _get_label(late), late.machine.keys
         assert right
@@ -375,7 +383,7 @@ def split(site: Site) -> str:
         )
         require(not files_with_keys, f"{late.name} has a key: {files_with_keys}")
 
-        wrong = site.work / "wrong-keys.iso"
+        wrong = testbed.work / "wrong-keys.iso"
         files = {file.name: file.content for file in read_seed(_read_keys(early)).files}
         wrong.write_bytes(build_image(files, when=datetime.now(UTC), label=label))
         late.machine.plug(wrong, "wrong")
@@ -394,7 +402,7 @@ def split(site: Site) -> str:
             member.machine.keys = None
         drill.check_membership(cluster)
         drill.check_reads(cluster, "split")
-        drill.reboot(cluster, site)
+        drill.reboot(cluster, testbed)
         require(second.result()["state"] == "healthy", f"{second.result()}")
     return f"keys copied from {label} and two other disks; a wrong key was rejected"
 
@@ -415,11 +423,11 @@ def _waits_for_keys(member: Member) -> bool:
     return states.split() == ["inactive", "active"]
 
 
-def external(site: Site) -> str:
+def external(testbed: Testbed) -> str:
     """Let the operator copy the private keys to the members, at first the wrong ones."""
     spec = example(3, secrets="external", pki={"layout": "separate"})
-    output = site.build("external", spec)
-    with site.cluster(output) as cluster:
+    output = testbed.build("external", spec)
+    with testbed.cluster(output) as cluster:
         first, *remaining = cluster.members
         cluster.power_on(seed=0, stagger=0)
         for member in cluster.members:
@@ -458,36 +466,36 @@ def _copy_key(output: Path, member: Member, owner: str, name: str) -> None:
     member.machine.agent.write(f"/etc/etcd/{name}", key.read_text())
 
 
-def http(site: Site) -> str:
+def http(testbed: Testbed) -> str:
     """Serve the documents over HTTP, and provide the private keys on a disk."""
     spec = example(3, network={"dhcp": True})
-    folder = site.work / "http"
+    folder = testbed.work / "http"
     flags = ("--target", "nocloud-dir", "--seed-url", "http://10.240.0.1:8080")
-    output = site.build("http", spec, *flags)
+    output = testbed.build("http", spec, *flags)
     served = output / "nocloud-dir"
     for document in served.glob("*/*-data"):
         require(b"PRIVATE KEY-----" not in document.read_bytes(), f"{document} has a key")
     leases = {member["mac"]: member["address"] for member in spec["members"]}
     with (
-        WebServer(site.network, served, folder / "http.log", port=8080),
-        serve_dhcp(site.network, leases, folder / "dhcp.log"),
-        site.cluster(output) as cluster,
+        WebServer(testbed.network, served, folder / "http.log", port=8080),
+        serve_dhcp(testbed.network, leases, folder / "dhcp.log"),
+        testbed.cluster(output) as cluster,
     ):
         for member in cluster.members:
             arguments = (served / member.name / "boot-arguments").read_text().splitlines()
             # This form works in Debian 12's cloud-init, but is deprecated in later versions.
             serials = [line.partition("serial=")[2] for line in arguments if "serial=" in line]
-            member.machine.serial = serials[site.image.release.codename == "bookworm"]
+            member.machine.serial = serials[testbed.image.release.codename == "bookworm"]
         figures = drill.form(cluster, seed=0, stagger=0)
         source = cluster.members[0].sh("cat /var/lib/cloud/instance/datasource")
         require("http://10.240.0.1:8080" in source, f"it took {source}")
         for member in cluster.members:
             member.machine.keys = None
-        drill.reboot(cluster, site)
+        drill.reboot(cluster, testbed)
     return "; ".join(f"{f.member} healthy after {f.healthy:.0f} s" for f in figures)
 
 
-SCENARIOS: dict[str, Callable[[Site], str]] = {
+SCENARIOS: dict[str, Callable[[Testbed], str]] = {
     "attachments": attachments,
     "advertised": advertised,
     "rented": rented,

@@ -1,13 +1,15 @@
 """Test the report, and the selection of trials."""
 
 import json
+import re
 from dataclasses import replace
 
-from .__main__ import select_scheduled
-from .cluster import Software
-from .drill import DRILLS, Figures
+from tests.conftest import ROOT
+from tests.harness.virtual.cluster import Software
+
+from .__main__ import DRILLS, SCENARIOS
+from .drill import Figures
 from .report import Report, Trial
-from .scenario import SCENARIOS
 
 
 def test_the_table_ends_with_the_count() -> None:
@@ -40,11 +42,6 @@ def test_the_report_names_what_ran() -> None:
     assert [ran["etcd"] for ran in upgraded["ran"]] == ["3.4.23", "3.5.16"]
 
 
-def test_every_trial_is_scheduled() -> None:
-    """Schedule every trial, and none twice in a run."""
-    names = [*DRILLS, *SCENARIOS]
-    days = [select_scheduled(names, 2, day) for day in range(739_000, 739_000 + len(names))]
-    assert all(len(set(day)) == 2 for day in days)
-    assert {name for day in days for name in day} == set(names)
-    assert sorted(select_scheduled(names, 99, 5)) == sorted(names)
-    assert select_scheduled(names, 0, 5) == []
+def test_a_target_of_make_runs_each_trial() -> None:
+    commands = re.findall(r"^\t\$\(BOOT\) (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    assert {*DRILLS, *SCENARIOS} <= set(" ".join(commands).split())

@@ -150,6 +150,7 @@ class TestDamaged:
         with pytest.raises(SeedError, match="truncated"):
             read_seed(self.IMAGE[:-2048])
 
+    @pytest.mark.programs
     @pytest.mark.parametrize("value", [0x00, 0xFF])
     def test_any_byte_overwritten(self, value: int) -> None:
         for position in range(32768, 32768 + 3 * 2048):

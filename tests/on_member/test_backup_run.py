@@ -186,6 +186,7 @@ def test_no_alert_fires_without_faults(world):
     assert len(world.saved) < 35
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_there_is_a_recent_proven_backup_or_an_alert(world, seed):
     chance = random.Random(seed)
@@ -259,3 +260,14 @@ def test_a_snapshot_does_not_stay_on_the_disk(world):
     assert world.run("a", "now") == ""
     assert len(world.made) == 2
     assert not list((world.folder / "a/work").iterdir())
+
+
+def test_retention_keeps_the_proven_backup_and_the_newest(world, monkeypatch):
+    """Even if `keep` would remove them."""
+    world.pass_hours(6)
+    proven, _ = world.read_listing().find_proven()
+    monkeypatch.setattr(world, "list_expired", lambda _: set(world.made))
+    assert world.run("a", "now") == ""
+    listing = world.read_listing()
+    assert [backup.id for backup in listing.backups] == [proven.id, list(world.made)[-1]]
+    assert listing.find_proven()[0] is proven

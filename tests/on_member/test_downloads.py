@@ -47,6 +47,7 @@ def test_published_files_need_no_trusted_server(url, monkeypatch):
     assert fetch_published(url) == b"content"
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("python", ["", "python-3.14"])
 def test_a_release_needs_a_server_that_curl_would_trust(url, tmp_path, python):
     def download(**settings):

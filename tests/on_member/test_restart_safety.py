@@ -41,7 +41,7 @@ def serve_etcd(version: str, alarm: str, *, authentication: bool) -> Iterator[st
 
     Handler.protocol_version = "HTTP/1.1"
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        Thread(target=server.serve_forever, daemon=True).start()
+        Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()
 

@@ -38,6 +38,7 @@ def test_members_get_the_variables_that_the_operator_means(tmp_path, text):
     assert not loaded.seed_errors
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "line", ["A=secret # the key", "A=$(pass secret)", "A: secret", "set A=secret"]
 )

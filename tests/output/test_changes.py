@@ -277,6 +277,7 @@ def test_adding_and_removing_a_client(built):
     assert "client backup" not in Run("build", SPEC, "--force", cwd=built).err
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "flags",
     [

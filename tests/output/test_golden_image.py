@@ -99,6 +99,7 @@ def test_the_packer_seed_command(tmp_path: Path) -> None:
     assert "Traceback" not in again.stderr
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", ["22.4", "25.1"])
 def test_cloud_init_accepts_the_seed(tmp_path: Path, version: str) -> None:
     write_build_seed(tmp_path / "seed")
@@ -158,6 +159,7 @@ def test_a_failed_export_leaves_no_files(tmp_path: Path) -> None:
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == [tmp_path / "scripts"]
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("folder", FOLDERS)
 @pytest.mark.parametrize("command", ["fmt -check -diff", "validate -syntax-only"])
 def test_a_recent_packer_accepts_format_and_syntax(folder: str, command: str) -> None:
@@ -166,6 +168,7 @@ def test_a_recent_packer_accepts_format_and_syntax(folder: str, command: str) ->
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("tcg", [False, True])
 @pytest.mark.parametrize("file", VARIABLE_FILES)
 def test_qemu_validates(exported: Path, file: str, tcg: bool) -> None:
@@ -220,6 +223,7 @@ def test_every_file_parses(path: Path) -> None:
     assert pygohcl.loads(path.read_text())
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("variable", ["prepare_scripts", "extra_scripts"])
 def test_packer_looks_for_the_scripts_of_the_user(exported: Path, tmp_path: Path, variable: str):
     script = tmp_path / "site.sh"

@@ -226,6 +226,7 @@ def test_the_manual_has_each_alert(monitoring):
     assert set(documented) == {alert["alert"] for alert in list_alerts(monitoring)}
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("case", CASES)
 def test_alerts_fire_only_with_a_cause(monitoring, tmp_path, case):
     series, expected = CASES[case]

@@ -115,6 +115,7 @@ def test_a_file_must_match_its_name(fault, tmp_path):
     assert caught.value.problems[0].where == str(path)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("etcd", ["3.5", "3.6", "3.7"])
 def test_a_real_archive(etcd, tmp_path):
     """`imagegen pin etcd-v*-linux-*.tar.gz` prints the section that the README shows."""
@@ -426,6 +427,7 @@ def test_an_extra_apt_source_has_its_own_key(tmp_path):
 # --- an upgrade -----------------------------------------------------------------------
 
 
+@pytest.mark.programs
 def test_an_upgrade_that_cannot_be_prepared(tmp_path):
     """Without a source for etcd or a response from the members, no script is written."""
     build(tmp_path, "install: {mode: preinstalled}\n")

@@ -13,10 +13,10 @@ import pytest
 from imagegen.base.problems import ImagegenError
 from imagegen.output.snapshot import read_snapshot, write_snapshot
 from tests.conftest import EXAMPLES
-from tests.first_boot.lab import eventually
+from tests.harness.loopback.cluster import LoopbackCluster
+from tests.harness.waiting import eventually
 from tests.helpers.command import Run, edit
 from tests.helpers.releases import install_section
-from tests.live.site import Site
 
 DATABASE = bytes(range(256)) * 8
 SNAPSHOT = DATABASE + hashlib.sha256(DATABASE).digest()
@@ -104,20 +104,21 @@ def test_the_snapshot_iso_is_part_of_the_output(tmp_path: Path) -> None:
     assert Run("check", "out", cwd=tmp_path).status == 0
 
 
+@pytest.mark.programs
 def test_a_snapshot_of_a_newer_etcd(tmp_path: Path) -> None:
     """etcd 3.6 exits with "version 3.7.0 is not supported", so a build refuses the snapshot."""
-    site = Site(tmp_path, etcd="3.7", size=1)
+    cluster = LoopbackCluster(tmp_path, etcd="3.7", size=1)
     try:
-        site.form()
-        [member] = site.members
+        cluster.form()
+        [member] = cluster.members
         version = f"{member.client_url}/version"
         eventually(lambda: member.ask(version)[0]["storage"] == "3.7.0")
-        save = ("snapshot", "save", site.path, "--pki", site.root)
+        save = ("snapshot", "save", cluster.path, "--pki", cluster.root)
         saved = Run(*save, "3.7.db", cwd=tmp_path)
         assert saved.status == 0, saved.err
         assert "etcd 3.7" in saved.out
     finally:
-        site.lab.close()
+        cluster.close()
     spec = tmp_path / "new.yaml"
     build = ("build", spec, "--new-cluster", "--from-snapshot", "3.7.db")
     text = (EXAMPLES / "smallest.yaml").read_text()

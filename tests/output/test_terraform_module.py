@@ -22,9 +22,10 @@ from imagegen.output.options import Options
 from imagegen.targets.terraform import LIFECYCLE_LINES
 from tests.conftest import EXAMPLES, ROOT
 from tests.fixtures import older
+from tests.harness.simulation.client import caller_for
+from tests.harness.simulation.etcd import Simulated
 from tests.helpers.command import Run, edit
 from tests.helpers.terraform import Terraform, read_user_data
-from tests.live.simulated import Simulated, caller_for
 
 NAMES = ("demo-1", "demo-2", "demo-3")
 #: A configuration without a lifecycle, as the hint of earlier versions described it.
@@ -105,6 +106,7 @@ def add_printed_lines(path: Path, output: str) -> None:
 # --- what Terraform does ------------------------------------------------------------
 
 
+@pytest.mark.programs
 def test_the_example_replaces_only_the_replaced_member(folder, terraform):
     assert apply_to_machines(terraform) == dict.fromkeys(NAMES, "create")
     for change in (renew, change_setting):
@@ -129,6 +131,7 @@ def test_without_the_lines_a_renewal_replaces_all_machines(folder, terraform):
     assert apply_to_machines(terraform) == dict.fromkeys(NAMES, "replace")
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("stream", ["out", "err"], ids=["next steps", "warning"])
 def test_the_printed_lines_protect_existing_machines(stream, folder, terraform):
     """The lines are added when the module has already changed."""
@@ -153,6 +156,7 @@ def test_lines_that_are_added_after_a_replacement_need_the_option_replace(folder
     assert apply_to_machines(terraform, option) == {"demo-3": "replace"}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", older.VERSIONS)
 def test_a_build_by_a_newer_version_changes_no_machine(version, terraform, tmp_path):
     previous = older.put_in_place(version, "lab", tmp_path)
@@ -174,6 +178,7 @@ def test_a_build_by_a_newer_version_changes_no_machine(version, terraform, tmp_p
     assert terraform.apply() == {}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("secrets", ["split", "external", "embed"])
 def test_only_embedded_keys_are_in_the_state(secrets, folder, terraform):
     build(folder, "--secrets", secrets, "--allow-secrets-over-network")

@@ -67,6 +67,7 @@ def test_the_shortest_spec_fits_every_provider(tmp_path):
     assert re.search(rf"user_data_base64: .*{AWS}.*{HETZNER}\s+and {OPENSTACK}", run.out)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("section", [RENEWAL, BACKUP], ids=["renewal", "backup"])
 def test_programs_on_the_members_exceed_limits(section, tmp_path):
     excesses = list_excesses(build(tmp_path, spec_of("c") + section))
@@ -102,6 +103,7 @@ def test_the_compressed_field_is_too_large(size, resources, tmp_path):
 # --- the network --------------------------------------------------------------------
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_the_module_has_the_macs_that_network_config_matches(program, tmp_path):
     """One member has a bond of two NICs in its own network_config."""

@@ -147,6 +147,7 @@ def run_command(command: str, root: Path, **env: str) -> str:
     return done.stdout
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("case", OVERRIDES)
 def test_only_the_override_is_removed(root: Path, case: str) -> None:
     name, before, after = OVERRIDES[case]
@@ -169,6 +170,7 @@ def test_cloud_init_uses_the_seed_only_after_the_removal(root: Path, case: str, 
     assert seed_applies(version, root)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("case", HARMLESS)
 def test_other_settings_are_kept(root: Path, case: str) -> None:
     name, text = HARMLESS[case]
@@ -209,6 +211,7 @@ def test_the_settings_of_grub_remain_valid(root: Path, assigned: str, remaining:
     assert [option for option in shlex.split(options) if option] == remaining
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("name", "text"),
     [

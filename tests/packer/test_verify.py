@@ -31,6 +31,7 @@ def test_verify_accepts_a_clean_image(image: Path) -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("leftover", LEFTOVERS)
 def test_verify_reports_a_leftover_file(image: Path, leftover: str) -> None:
     """Each file is reported with its path and kind."""

@@ -33,6 +33,7 @@ from tests.pki.clusters import (
 )
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 @pytest.mark.parametrize("layout", ["separate", "lab"])
 def test_every_credential_is_valid_for_its_role(layout, algorithm):
@@ -61,6 +62,7 @@ def test_every_credential_is_valid_for_its_role(layout, algorithm):
         assert len(keys) == 1 + len(cluster.members) * (2 if layout == "separate" else 1)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 @pytest.mark.parametrize("layout", ["separate", "lab"])
 def test_openssl_accepts_the_certificates(layout, algorithm, tmp_path):

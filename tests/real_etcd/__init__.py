@@ -1,8 +1,5 @@
 """Run real etcd with the output of `imagegen build`, as on its members.
 
-    brought       certificates of an operator's own CA
-    lab           machines from namespaces, on their own LAN
-    test_cluster  promises about the clusters that they form
-
-Needs root, and the programs from `.ci/tools` on PATH.
+The machines are those of :mod:`tests.harness.namespaces`. They need root, and the programs from
+`.ci/tools` on PATH.
 """

@@ -19,11 +19,14 @@ from imagegen.documents import guest
 from imagegen.documents.env_file import quote_env
 from imagegen.etcd.variables import get_variable_name
 from tests.conftest import ROOT, require_program
-from tests.machines.writer import PREFIX, Writer
+from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
+from tests.harness.namespaces.machine import Member
+from tests.harness.versions import PACKAGED, RELEASED
+from tests.harness.waiting import eventually
+from tests.harness.writer import PREFIX, Writer
+from tests.real_etcd.recovery import Recovery
 
-from .lab import Lab, Member, eventually, require_lab
-from .recovery import PATIENCE, Site
-from .versions import PACKAGED, RELEASED
+from .recovery import PATIENCE
 
 #: The text of each section of the page, by its title.
 SECTIONS = dict(
@@ -105,21 +108,11 @@ def list_member_settings(
     }
 
 
-class MixedLab(Lab):
-    """A LAN whose machines come from more than one directory."""
-
-    def use_output(self, built: Path) -> None:
-        """Create further machines from the manifest and the documents in this directory."""
-        self._built = built
-
-
-class Move(Site):
+class Move(Recovery):
     """The operator's directory, with the old and the new machines of one cluster."""
 
-    lab: MixedLab
-
-    def __init__(self, lab: MixedLab, folder: Path, etcd: str) -> None:
-        super().__init__(lab, folder, etcd)
+    def __init__(self, cluster: NamespaceCluster, folder: Path, etcd: str) -> None:
+        super().__init__(cluster, folder, etcd)
         self.old: list[Member] = []
         #: The files with which etcdctl and the writer connect: CA, certificate and key.
         self.credentials = ("ca.pem", "admin.pem", "admin-key.pem")
@@ -140,8 +133,8 @@ class Move(Site):
         urls = {"peer_url": f"https://{address}:2380", "client_url": f"https://{address}:2379"}
         entry = {"name": name, "member_id": "0", **urls}
         (self.folder / "old/manifest.json").write_text(json.dumps({"members": [entry]}))
-        self.lab.use_output(self.folder / "old")
-        self.old.append(machine := self.lab.new_machine(name))
+        self.cluster.use_output(self.folder / "old")
+        self.old.append(machine := self.cluster.new_machine(name))
         self.copy_certificates(machine)
         return machine
 
@@ -206,7 +199,9 @@ class Move(Site):
         ca, certificate, key = (self.folder / name for name in self.credentials)
         tls = [f"--cacert={ca}", f"--cert={certificate}", f"--key={key}"] * url.startswith("https")
         program = str(self.folder / "lab/bin/etcdctl")
-        return self.lab.operator.run(program, f"--endpoints={url}", *tls, *shlex.split(arguments))
+        return self.cluster.operator.run(
+            program, f"--endpoints={url}", *tls, *shlex.split(arguments)
+        )
 
     def get_id(self, name: str, url: str = f"https://{OLD_ADDRESSES[0]}:2379") -> str:
         [member_id] = re.findall(rf"(\w+), \w+, {name},", self.etcdctl(url, "member list").stdout)
@@ -220,8 +215,8 @@ class Move(Site):
         for link, name in zip(("ca", "client", "client-key"), self.credentials, strict=True):
             (client / f"{link}.pem").symlink_to(self.folder / name)
         urls = [f"https://{address}:{port}" for address in (*OLD_ADDRESSES, *NEW_ADDRESSES)]
-        command = (sys.executable, "-m", "tests.machines.writer", str(client), str(log), *urls)
-        with self.lab.operator.while_running("env", f"PYTHONPATH={ROOT}", *command):
+        command = (sys.executable, "-m", "tests.harness.writer", str(client), str(log), *urls)
+        with self.cluster.operator.while_running("env", f"PYTHONPATH={ROOT}", *command):
             eventually(log.exists, "a client writes")
             self.wait_for_writes(2)
             yield
@@ -232,7 +227,7 @@ class Move(Site):
 
     def check_keys(self, keys: set[str]) -> None:
         """Check that each new member has these keys, and that only new members are running."""
-        running = [machine for machine in self.lab.members if machine.running]
+        running = [machine for machine in self.cluster.members if machine.running]
         assert running
         assert not set(running) & set(self.old)
         for machine in running:
@@ -249,7 +244,7 @@ class Move(Site):
             assert f"imagegen pin etcd-v{RELEASED[self._etcd]}-linux-amd64.tar.gz >>" in output
             release = {"version": RELEASED[self._etcd], "sha256": {"amd64": "0" * 64}}
             self.edit_spec(install={"mode": "release", "release": release})
-        self.lab.use_output(self.folder / "out/prod")
+        self.cluster.use_output(self.folder / "out/prod")
         return output
 
     @property
@@ -266,7 +261,7 @@ class Move(Site):
     def read_hint(self, kind: str = "old-members", login: str = "") -> str:
         """Wait until the cluster is healthy, and return the hint of a note; "" without one."""
         options = (f"--wait={PATIENCE}s", "--json", *shlex.split(login))
-        done = self.lab.imagegen("status", "cluster.yaml", *options, cwd=self.folder)
+        done = self.cluster.try_imagegen("status", "cluster.yaml", *options, cwd=self.folder)
         assert done.returncode == 0, done.stdout + done.stderr
         notes = json.loads(done.stdout)["notes"]
         return next((note["hint"] for note in notes if note["kind"] == kind), "")
@@ -288,7 +283,7 @@ class Move(Site):
             return self.replace(command, name)
         output = self.run(command)
         assert "delete" not in output
-        eventually(lambda: not self[name].running, f"the etcd of {name} stops")
+        eventually(lambda: not self.cluster[name].running, f"the etcd of {name} stops")
         return output
 
     def boot(self, name: str) -> None:
@@ -315,12 +310,14 @@ def _read_files(machine: Member) -> dict[Path, bytes]:
 @contextmanager
 def open_move(etcd: str, folder: Path) -> Iterator[Move]:
     """Create the operator's machine, and delete all machines afterwards."""
-    require_lab(etcd)
+    require_namespaces(etcd)
     (folder / "old").mkdir()
     (folder / "old/manifest.json").write_text('{"members": []}')
     try:
         with ExitStack() as closing:
-            move = Move(MixedLab(folder / "old", etcd, folder / "lab", closing), folder, etcd)
+            move = Move(
+                NamespaceCluster(folder / "old", etcd, folder / "lab", closing), folder, etcd
+            )
             yield move
             move.check_old_machines()
     finally:

@@ -14,8 +14,9 @@ import yaml
 
 from imagegen.documents import guest
 from tests.conftest import require_program
-
-from .lab import Lab, Member, eventually
+from tests.harness.namespaces.cluster import NamespaceCluster
+from tests.harness.namespaces.machine import Member
+from tests.harness.waiting import eventually
 
 URL = "http://127.0.0.1:9090"
 #: The metrics of a removed job disappear after this time.
@@ -33,8 +34,8 @@ SHORTER = {
 class Prometheus:
     """A server on the operator's machine, with the files of a build."""
 
-    def __init__(self, lab: Lab, built: Path, folder: Path) -> None:
-        self._lab, self._config = lab, folder / "prometheus.yml"
+    def __init__(self, cluster: NamespaceCluster, built: Path, folder: Path) -> None:
+        self._cluster, self._config = cluster, folder / "prometheus.yml"
         rules = (built / "monitoring/alerts.yaml").read_text()
         for long, short in SHORTER.items():
             rules = re.sub(long, short, rules)
@@ -55,19 +56,21 @@ class Prometheus:
     def running(self) -> Iterator[Prometheus]:
         options = (f"--config.file={self._config}", "--web.enable-lifecycle", LOOKBACK)
         data = f"--storage.tsdb.path={self._config.parent}/data"
-        with self._lab.operator.while_running(require_program("prometheus"), *options, data):
+        with self._cluster.operator.while_running(require_program("prometheus"), *options, data):
             ready = ("curl", "--silent", "--fail", f"{URL}/-/ready")
             eventually(
-                lambda: self._lab.operator.run(*ready).returncode == 0, "Prometheus is ready"
+                lambda: self._cluster.operator.run(*ready).returncode == 0, "Prometheus is ready"
             )
             yield self
 
     def forget_targets(self) -> None:
         self._configure()
-        assert self._lab.operator.run("curl", "-fsX", "POST", f"{URL}/-/reload").returncode == 0
+        assert self._cluster.operator.run("curl", "-fsX", "POST", f"{URL}/-/reload").returncode == 0
 
     def query(self, expression: str) -> list[Any]:
-        done = self._lab.operator.run("curl", "-s", f"{URL}/api/v1/query?query={quote(expression)}")
+        done = self._cluster.operator.run(
+            "curl", "-s", f"{URL}/api/v1/query?query={quote(expression)}"
+        )
         answer = json.loads(done.stdout or "{}")
         assert answer.get("status") == "success", done.stdout
         return answer["data"]["result"]

@@ -15,10 +15,11 @@ import yaml
 
 from imagegen.documents import guest
 from tests.conftest import ROOT, require_program
-from tests.machines.writer import PREFIX, Writer
-
-from .lab import PATH, Lab, Member, eventually, formed
-from .versions import spec_for
+from tests.harness.namespaces.cluster import NamespaceCluster, formed
+from tests.harness.namespaces.machine import PATH
+from tests.harness.versions import spec_for
+from tests.harness.waiting import eventually
+from tests.harness.writer import PREFIX, Writer
 
 #: The text of each section of the page, by its title.
 SECTIONS = dict(
@@ -46,18 +47,15 @@ def read_old_settings(documents: Path) -> str:
     return str(settings)
 
 
-class Site:
-    """A cluster, and the operator's directory with cluster.yaml, out and pki."""
+class Recovery:
+    """An operator who follows the page with a running cluster."""
 
-    def __init__(self, lab: Lab, folder: Path, etcd: str) -> None:
-        self.lab, self.folder, self._etcd = lab, folder, etcd
-
-    def __getitem__(self, name: str) -> Member:
-        return next(machine for machine in self.lab.members if machine.name == name)
+    def __init__(self, cluster: NamespaceCluster, folder: Path, etcd: str) -> None:
+        self.cluster, self.folder, self._etcd = cluster, folder, etcd
 
     def get_data(self, name: str) -> Path:
         """Return a member's data directory."""
-        return self[name].folder / self[name].settings["ETCD_DATA_DIR"].lstrip("/")
+        return self.cluster[name].folder / self.cluster[name].settings["ETCD_DATA_DIR"].lstrip("/")
 
     def write_spec(self, spec: str) -> None:
         (self.folder / "cluster.yaml").write_text(spec_for(self._etcd, spec))
@@ -66,7 +64,7 @@ class Site:
         """Start a shell command on the operator's machine."""
         script = f'cd "$0"; imagegen() {{ exec {sys.executable} -u -m imagegen "$@"; }}; {command}'
         return subprocess.Popen(
-            self.lab.operator.inside("sh", "-ec", script, str(self.folder)),
+            self.cluster.operator.inside("sh", "-ec", script, str(self.folder)),
             env={"PATH": PATH, "PYTHONPATH": str(ROOT)},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         )  # fmt: skip
@@ -86,7 +84,7 @@ class Site:
             return [p["hint"] for p in problems if kind in p["kind"] and words in p["hint"]]
 
         def check() -> bool:
-            done = self.lab.imagegen("status", "cluster.yaml", "--json")
+            done = self.cluster.try_imagegen("status", "cluster.yaml", "--json")
             problems[:] = json.loads(done.stdout)["problems"]
             print(done.stdout.partition('"problems"')[2])  # pytest shows it after a failure
             return bool(select_hints())
@@ -110,7 +108,7 @@ class Site:
             content = (self.folder / snapshot).read_bytes().decode("latin-1")
             keys = re.findall(rf"({PREFIX}\d+)\x10", content)
         else:
-            keys = self.lab.etcdctl("get", "--prefix", PREFIX, "--keys-only").split()
+            keys = self.cluster.etcdctl("get", "--prefix", PREFIX, "--keys-only").split()
         acknowledged = {f"{PREFIX}{number}" for number in writer.writes().acknowledged}
         assert acknowledged
         return len(acknowledged - set(keys))
@@ -133,7 +131,7 @@ class Site:
 
     def boot(self, name: str) -> None:
         """Boot a new machine from a member's seed."""
-        self.lab.new_machine(name).boot()
+        self.cluster.new_machine(name).boot()
 
     def rescue(self, command: str) -> str:
         """Run `snapshot rescue` and the steps that it prints. Return the output of the script."""
@@ -142,17 +140,17 @@ class Site:
         programs = Path(require_program(f"etcd-{self._etcd}")).resolve().parent
         shell = f'hostname {name}; PATH={programs}:$PATH TMPDIR=/var/lib sh "$0"'
         arguments = ("unshare", "--uts", "sh", "-c", shell, str(self.folder / script))
-        done = self[name].run(*arguments, timeout=PATIENCE)
+        done = self.cluster[name].run(*arguments, timeout=PATIENCE)
         assert done.returncode == 0, done.stdout + done.stderr
         [path] = re.findall(r"wrote /(\S+) with revision", done.stdout)
-        shutil.move(self[name].folder / path, self.folder / file)
+        shutil.move(self.cluster[name].folder / path, self.folder / file)
         return done.stdout
 
     def rescue_all(self, command: str) -> str:
         """Run a command for demo-1 with each member. Return the file with the highest revision."""
         revisions = {
             f"{machine.name}.db": self.rescue(command.replace("demo-1", machine.name)).split()[-1]
-            for machine in self.lab.members
+            for machine in self.cluster.members
         }
         return max(revisions, key=lambda file: int(revisions[file]))
 
@@ -165,28 +163,32 @@ class Site:
     def boot_new_machines(self, file: str) -> None:
         """Boot a new machine for each member of the last build, with this snapshot."""
         manifest = json.loads((self.folder / "out/demo/manifest.json").read_text())
-        self.lab.members = [self.lab.new_machine(entry["name"]) for entry in manifest["members"]]
-        for machine in self.lab.members:
+        self.cluster.members = [
+            self.cluster.new_machine(entry["name"]) for entry in manifest["members"]
+        ]
+        for machine in self.cluster.members:
             snapshot = machine.folder / guest.SNAPSHOT.lstrip("/")
             snapshot.parent.mkdir(parents=True)
             shutil.copy(self.folder / file, snapshot)
             (machine.folder / "var/lib/etcd").mkdir(mode=0o700)
-        for machine, check in [(machine, machine.start_check()) for machine in self.lab.members]:
+        for machine, check in [
+            (machine, machine.start_check()) for machine in self.cluster.members
+        ]:
             assert check.wait(PATIENCE) == 0, machine.result
             machine.start()
         self.wait_until_healthy()
 
     def restore_backups(self) -> None:
         """Kill all members, and give each the data in the folder with its name."""
-        for machine in self.lab.members:
+        for machine in self.cluster.members:
             machine.kill()
-        for machine in self.lab.members:
+        for machine in self.cluster.members:
             shutil.rmtree(machine.folder / "var/lib/etcd")
             shutil.move(self.folder / machine.name, machine.folder / "var/lib/etcd")
 
 
 @contextmanager
-def site_of(etcd: str, folder: Path, spec: str = format_spec()) -> Iterator[Site]:
+def open_recovery(etcd: str, folder: Path, spec: str = format_spec()) -> Iterator[Recovery]:
     """Form the cluster of the page's examples."""
-    with formed(spec, etcd, folder) as lab:
-        yield Site(lab, folder, etcd)
+    with formed(spec, etcd, folder) as cluster:
+        yield Recovery(cluster, folder, etcd)

@@ -15,8 +15,9 @@ import pytest
 
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
+from tests.harness.versions import RELEASED
+from tests.harness.waiting import eventually
 
-from .lab import eventually
 from .old_cluster import (
     OLD_ADDRESSES,
     SECTIONS,
@@ -31,14 +32,13 @@ from .old_cluster import (
     open_move,
     sign,
 )
-from .versions import RELEASED
 
 pytestmark = pytest.mark.etcd
 
 #: Debian 13's package, and the release that kubeadm and kubespray install.
 PACKAGE, RELEASE = "3.5", "3.6"
 on_package = pytest.mark.parametrize("etcd", [PACKAGE])
-daily_on_package = pytest.mark.parametrize(
+on_package = pytest.mark.parametrize(
     "etcd", [PACKAGE, pytest.param(RELEASE, marks=pytest.mark.full)]
 )
 #: The ID in the page's examples.
@@ -74,7 +74,7 @@ def test_every_command_of_the_page_is_played():
     assert all(f'list_commands("{title}")' in source for title in SECTIONS if list_commands(title))
 
 
-@daily_on_package
+@on_package
 def test_kubeadm_to_new_machines(move):
     [adopt] = list_commands("From kubeadm")
     [rotate] = list_commands("After the last old member")
@@ -100,7 +100,7 @@ def rotate_peer_ca(move: Move, command: str) -> None:
         assert f"-> step {step} of 3" in move.run(command)
         move.run("imagegen build cluster.yaml --force")
         for name in (member["name"] for member in move.spec["members"]):
-            machine = move[name]
+            machine = move.cluster[name]
             machine.write_files((move.folder / f"out/prod/members/{name}/user-data").read_text())
             move.restart(machine, machine.client_url)
         command = "imagegen certs rotate-ca cluster.yaml --next"
@@ -111,8 +111,8 @@ def peer_ports_accept_clients(move: Move) -> set[bool]:
     """Return for the new members whether an old client certificate can read the member list."""
     _, certificate, key = (move.folder / name for name in move.credentials)
     ca = move.folder / "pki/prod/peer-ca.pem"
-    urls = (f"{move[member['name']].peer_url}/members" for member in move.spec["members"])
-    curl = partial(move.lab.operator.curl, ca=ca, credential=(certificate, key))
+    urls = (f"{move.cluster[member['name']].peer_url}/members" for member in move.spec["members"])
+    curl = partial(move.cluster.operator.curl, ca=ca, credential=(certificate, key))
     answers = [curl(url) for url in urls]
     # Only a TLS alert from the member counts as a rejection.
     assert all(done.returncode == 0 or "alert" in done.stderr for done in answers), answers
@@ -161,7 +161,7 @@ KUBESPRAY = {
 def check_script_refuses_old_machine(move: Move) -> None:
     """Run the script of the new etcd1 on a machine with the files of the old one."""
     assert "etcd2, etcd3: skipped" in move.run("imagegen apply cluster.yaml")
-    new, old = move["etcd1"], move.old[0]
+    new, old = move.cluster["etcd1"], move.old[0]
     shell = f'hostname etcd1; mount --bind {old.folder}/etc /etc; sh "$0"'
     script = str(move.folder / "out/prod/apply/etcd1/apply.sh")
     done = new.run("unshare", "--uts", "--mount", "sh", "-ec", shell, script)
@@ -170,13 +170,15 @@ def check_script_refuses_old_machine(move: Move) -> None:
     )
 
 
-@daily_on_package
+@on_package
 def test_kubespray(move):
     [adopt] = list_commands("From kubespray")
     add_machines(move, ("etcd1", "etcd2", "etcd3"), **KUBESPRAY)
     sign(move.folder, "admin-node1")
     (move.folder / "ssl").symlink_to(".")
-    shutil.copy(move["etcd1"].folder / guest.ETCD_DEFAULTS.lstrip("/"), move.folder / "etcd.env")
+    shutil.copy(
+        move.cluster["etcd1"].folder / guest.ETCD_DEFAULTS.lstrip("/"), move.folder / "etcd.env"
+    )
     move.form()
     with move.written_to():
         assert "left out" not in move.adopt(adopt)
@@ -189,8 +191,8 @@ def test_kubespray(move):
         move.change(f"{replace} --wait 5m")
         check_script_refuses_old_machine(move)
         assert move.follow_status() == ["replace"] * 2
-    assert move["etcd1"].settings["ETCD_ELECTION_TIMEOUT"] == "5000"
-    assert move["etcd1"].settings["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
+    assert move.cluster["etcd1"].settings["ETCD_ELECTION_TIMEOUT"] == "5000"
+    assert move.cluster["etcd1"].settings["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
 
 
 @pytest.mark.full
@@ -215,7 +217,7 @@ def test_members_changed_since_the_bootstrap(move):
     """The token is unknown, and the ID of the cluster does not follow from its members."""
     add_machines(move, NAMES, ETCD_INITIAL_CLUSTER_TOKEN="forgotten")
     move.form()
-    last, member_id = move["cp-3"], move.get_id("cp-3")
+    last, member_id = move.cluster["cp-3"], move.get_id("cp-3")
     for change in (f"remove {member_id}", f"add cp-3 --peer-urls={last.peer_url}"):
         eventually(lambda c=change: move.etcdctl(FIRST_URL, f"member {c}").returncode == 0, change)
     last.kill()
@@ -267,7 +269,7 @@ def test_host_names_in_peer_urls(move):
         for name, address in addresses.items():
             sign(move.folder, "peer", (hosts[name], address))
             for file in ("peer.pem", "peer-key.pem"):
-                shutil.copy(move.folder / file, move[name].folder / SSL.lstrip("/"))
+                shutil.copy(move.folder / file, move.cluster[name].folder / SSL.lstrip("/"))
             move.run(fill_in(update, move, name, address))
         move.adopt(BY_HAND)
         assert move.follow_status() == ["replace"] * 3
@@ -332,9 +334,9 @@ def test_plain_http(move):
         sign(move.folder, "admin")
         for name, address in hosts.items():
             sign(move.folder, "member", (address,))
-            move.copy_certificates(move[name])
+            move.copy_certificates(move.cluster[name])
             settings = parse_env(get_block("Plain HTTP", "sh").replace(OLD_ADDRESSES[0], address))
-            move.restart(move[name], f"https://{address}:2479", **settings)
+            move.restart(move.cluster[name], f"https://{address}:2479", **settings)
         assert move.run(adopt, status=1).count(":2380 is plain HTTP") == 3
         for name, address in hosts.items():
             move.run(fill_in(update, move, name, address, url))

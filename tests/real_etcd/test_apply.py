@@ -12,19 +12,19 @@ import yaml
 
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
+from tests.harness.namespaces.cluster import NamespaceCluster, booted
+from tests.harness.namespaces.machine import Member
+from tests.harness.waiting import eventually
 from tests.helpers.releases import real_archive
-
-from .booted import booted
-from .lab import Member, eventually
-from .test_renewal import CLIENTS, Cluster, running
-from .test_upgrade import spec_with
+from tests.real_etcd.clusters import running
+from tests.real_etcd.specs import CLIENTS, spec_with
 
 pytestmark = pytest.mark.etcd
 
 
-def quota(cluster: Cluster, member: Member) -> float:
+def quota(cluster: NamespaceCluster, member: Member) -> float:
     """Return a member's database quota in bytes, as etcd reports it."""
-    client = cluster.lab.client
+    client = cluster.client
     pair = ("--cacert", client / "ca.pem", "--cert", client / "client.pem")
     key = ("--key", client / "client-key.pem")
     metrics = member.run("curl", "--silent", *pair, *key, f"{member.client_url}/metrics").stdout
@@ -40,23 +40,23 @@ def test_a_setting_reaches_running_members(etcd: str, tmp_path: Path) -> None:
         spec.write_text(f"{before}\netcd: {{quota: 4GiB}}\n")
         assert "imagegen apply" in cluster.imagegen("diff", "cluster.yaml")
         cluster.imagegen("apply", "cluster.yaml")
-        with cluster.lab.written_to() as writer:
-            cluster.apply_all("apply")
+        with cluster.written_to() as writer:
+            cluster.run_scripts("apply")
         assert not writer.writes().failed
-        assert {quota(cluster, member) for member in cluster.lab.members} == {4 * 1024**3}
-        for output in cluster.apply_all("apply"):
+        assert {quota(cluster, member) for member in cluster.members} == {4 * 1024**3}
+        for output in cluster.run_scripts("apply"):
             assert "restarting" not in output
 
         cluster.imagegen("build", "cluster.yaml", "--force")
         spec.write_text(before)
         assert "ETCD_QUOTA_BACKEND_BYTES" in cluster.imagegen("diff", "cluster.yaml")
         cluster.imagegen("apply", "cluster.yaml")
-        for member in cluster.lab.members:
+        for member in cluster.members:
             with (member.folder / guest.ETCD_DEFAULTS.lstrip("/")).open("a") as settings:
                 settings.write("ETCD_MAX_WALS=7\n")  # set manually
-        for output in cluster.apply_all("apply"):
+        for output in cluster.run_scripts("apply"):
             assert "also sets ETCD_MAX_WALS" in output
-        for member in cluster.lab.members:
+        for member in cluster.members:
             assert member.settings["ETCD_MAX_WALS"] == "7"
             assert quota(cluster, member) == 2 * 1024**3
 
@@ -77,11 +77,11 @@ def taken_port(member: Member) -> Iterator[None]:
 def test_settings_are_restored_if_etcd_does_not_start(etcd: str, tmp_path: Path) -> None:
     """Restore the old settings if etcd cannot start with the new ones, such as a port in use."""
     archive, _ = real_archive(tmp_path, etcd)
-    with booted(spec_with(archive), etcd, tmp_path, archive.parent) as lab:
+    with booted(spec_with(archive), etcd, tmp_path, archive.parent) as cluster:
         spec = tmp_path / "cluster.yaml"
         spec.write_text(f"{spec.read_text()}\netcd: {json.dumps({'settings': TAKEN})}\n")
-        assert lab.imagegen("apply", "cluster.yaml").returncode == 0
-        first = lab.members[0]
+        assert cluster.try_imagegen("apply", "cluster.yaml").returncode == 0
+        first = cluster.members[0]
         script = str(tmp_path / "out/small/apply" / first.name / "apply.sh")
         defaults = first.folder / guest.ETCD_DEFAULTS.lstrip("/")
         with taken_port(first):
@@ -89,7 +89,7 @@ def test_settings_are_restored_if_etcd_does_not_start(etcd: str, tmp_path: Path)
         assert failed.returncode == 1, failed.stdout
         assert "with the previous settings" in failed.stdout
         assert TAKEN.keys().isdisjoint(parse_env(defaults.read_text()))
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
         again = first.run("sh", script, timeout=300)
         assert again.returncode == 0, again.stderr
         assert parse_env(defaults.read_text()).items() >= TAKEN.items()
@@ -105,12 +105,12 @@ def test_a_setting_gets_its_new_name(etcd: str, tmp_path: Path) -> None:
         spec_with(archive) + yaml.safe_dump({"etcd": {"settings": settings}})
         for settings in ({check: "true", time: "4h"}, new)
     )
-    with booted(before, etcd, tmp_path, archive.parent) as lab:
+    with booted(before, etcd, tmp_path, archive.parent) as cluster:
         (tmp_path / "cluster.yaml").write_text(after)
         # After this build, no document contains the old names.
-        assert lab.imagegen("build", "cluster.yaml", "--force").returncode == 0
-        assert lab.imagegen("apply", "cluster.yaml").returncode == 0
-        first = lab.members[0]
+        assert cluster.try_imagegen("build", "cluster.yaml", "--force").returncode == 0
+        assert cluster.try_imagegen("apply", "cluster.yaml").returncode == 0
+        first = cluster.members[0]
         script = tmp_path / "out/small/apply" / first.name / "apply.sh"
         leaves_it = script.with_name("leaves-it.sh")
         leaves_it.write_text(script.read_text().replace(f'"{check}": ""', '"ETCD_OTHER": ""'))
@@ -127,23 +127,26 @@ def test_a_setting_gets_its_new_name(etcd: str, tmp_path: Path) -> None:
 def test_a_revoked_client_remains_rejected(etcd: str, tmp_path: Path) -> None:
     """Do not restore settings without the CRL after an interrupted revocation."""
     archive, _ = real_archive(tmp_path, etcd)
-    with booted(spec_with(archive) + CLIENTS, etcd, tmp_path, archive.parent) as lab:
-        first = lab.members[0]
+    with booted(spec_with(archive) + CLIENTS, etcd, tmp_path, archive.parent) as cluster:
+        first = cluster.members[0]
 
         def apply(kind: str, restart: str) -> str:
             script = tmp_path / "out/small" / kind / first.name / "apply.sh"
             command = ("env", f"IMAGEGEN_RESTART={restart}", "sh", str(script))
             return first.run(*command, timeout=300).stdout
 
-        assert lab.imagegen("certs", "revoke", "cluster.yaml", "--client", "backup").returncode == 0
+        assert (
+            cluster.try_imagegen("certs", "revoke", "cluster.yaml", "--client", "backup").returncode
+            == 0
+        )
         assert "done" not in apply("revoke", "systemctl restart etcd; kill -9 $PPID")
         spec = tmp_path / "cluster.yaml"
         spec.write_text(f"{spec.read_text()}\netcd: {json.dumps({'settings': TAKEN})}\n")
-        assert lab.imagegen("apply", "cluster.yaml").returncode == 0
+        assert cluster.try_imagegen("apply", "cluster.yaml").returncode == 0
         with taken_port(first):
             output = apply("apply", "systemctl restart etcd")
         assert "with the previous settings" in output
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
         refused = {"CERT": "backup.pem", "KEY": "backup-key.pem", "ENDPOINTS": first.client_url}
-        assert lab.try_etcdctl("get", "x", "--command-timeout=3s").returncode == 0
-        assert lab.try_etcdctl("get", "x", "--command-timeout=3s", **refused).returncode != 0
+        assert cluster.try_etcdctl("get", "x", "--command-timeout=3s").returncode == 0
+        assert cluster.try_etcdctl("get", "x", "--command-timeout=3s", **refused).returncode != 0

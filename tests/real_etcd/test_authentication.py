@@ -16,11 +16,17 @@ import pytest
 import yaml
 
 from tests.conftest import require_program
-
-from .lab import Lab, build, eventually, formed, lab_of, require_lab
-from .test_membership import member, spec_of
-from .test_renewal import Cluster, running
-from .versions import RELEASED, VERSIONS, spec_for
+from tests.harness.namespaces.cluster import (
+    NamespaceCluster,
+    build,
+    formed,
+    formed_from,
+    require_namespaces,
+)
+from tests.harness.versions import RELEASED, VERSIONS, spec_for
+from tests.harness.waiting import eventually
+from tests.real_etcd.clusters import running
+from tests.real_etcd.specs import spec_of
 
 pytestmark = pytest.mark.etcd
 
@@ -40,13 +46,13 @@ ENABLE_AUTHENTICATION = (
 )
 
 
-def enable_authentication(lab: Lab) -> None:
+def enable_authentication(cluster: NamespaceCluster) -> None:
     for command in ENABLE_AUTHENTICATION:
-        lab.etcdctl(*("" if word == "ALL" else word for word in command.split()))
+        cluster.etcdctl(*("" if word == "ALL" else word for word in command.split()))
 
 
 @pytest.fixture
-def lab(etcd: str, tmp_path: Path) -> Iterator[Lab]:
+def cluster(etcd: str, tmp_path: Path) -> Iterator[NamespaceCluster]:
     """Form a cluster whose etcd users are root, operator (with a password) and client."""
     # If etcd supports it, the client port only accepts gRPC.
     settings = {"ETCD_ENABLE_GRPC_GATEWAY": "false"}
@@ -55,84 +61,84 @@ def lab(etcd: str, tmp_path: Path) -> Iterator[Lab]:
     more = {"clients": CLIENTS, "etcd": {"settings": settings}}
     spec = yaml.safe_load(spec_of("abc")) | more
     (tmp_path / "password").write_text("secret\n")
-    with formed(yaml.safe_dump(spec), etcd, tmp_path) as lab:
-        enable_authentication(lab)
-        yield lab
+    with formed(yaml.safe_dump(spec), etcd, tmp_path) as cluster:
+        enable_authentication(cluster)
+        yield cluster
 
 
-def run(lab: Lab, *arguments: str, refused: bool = False) -> str:
-    done = lab.imagegen(*arguments)
+def run(cluster: NamespaceCluster, *arguments: str, refused: bool = False) -> str:
+    done = cluster.try_imagegen(*arguments)
     assert "Traceback" not in done.stderr
     assert done.returncode == int(refused), done.stdout + done.stderr
     return done.stderr if refused else done.stdout
 
 
-def test_a_life_with_authentication(lab: Lab, tmp_path: Path) -> None:
+def test_a_life_with_authentication(cluster: NamespaceCluster, tmp_path: Path) -> None:
     """Allow every user to read the status; changes and snapshots need user root."""
     spec = "cluster.yaml"
-    assert "healthy" in run(lab, "status", spec)
-    output = run(lab, "snapshot", "save", spec, "saved.db", refused=True)
+    assert "healthy" in run(cluster, "status", spec)
+    output = run(cluster, "snapshot", "save", spec, "saved.db", refused=True)
     assert "permission denied for user client" in output
     assert "the root role" in output
     assert not (tmp_path / "saved.db").exists()
-    run(lab, "snapshot", "save", spec, "saved.db", "--user", "root")
-    run(lab, "snapshot", "save", spec, "by-password.db", *ROOT_BY_PASSWORD)
+    run(cluster, "snapshot", "save", spec, "saved.db", "--user", "root")
+    run(cluster, "snapshot", "save", spec, "by-password.db", *ROOT_BY_PASSWORD)
 
-    with lab.written_to():
-        member(lab, "c").kill()
-        ids = {one.name: one.member_id for one in lab.members}
-        output = run(lab, "member", "replace", spec, "c", refused=True)
+    with cluster.written_to():
+        cluster["c"].kill()
+        ids = {one.name: one.member_id for one in cluster.members}
+        output = run(cluster, "member", "replace", spec, "c", refused=True)
         assert "permission denied for user client" in output
-        run(lab, "member", "replace", spec, "c", *ROOT_BY_PASSWORD)
-        new = lab.new_machine("c")
+        run(cluster, "member", "replace", spec, "c", *ROOT_BY_PASSWORD)
+        new = cluster.new_machine("c")
         assert new.member_id != ids["c"]
         new.boot()
-        output = run(lab, "member", "replace", spec, "c", "--wait", "1m", *ROOT_BY_PASSWORD)
+        output = run(cluster, "member", "replace", spec, "c", "--wait", "1m", *ROOT_BY_PASSWORD)
         assert "promoted member" in output
-        run(lab, "member", "remove", spec, "b", "--user", "root")
+        run(cluster, "member", "remove", spec, "b", "--user", "root")
 
     # etcd reports a missing user, not a missing member.
     admin = {"CERT": "admin.pem", "KEY": "admin-key.pem"}
-    lab.etcdctl("user", "delete", "client", **admin)
-    output = run(lab, "member", "remove", spec, "c", refused=True)
+    cluster.etcdctl("user", "delete", "client", **admin)
+    output = run(cluster, "member", "remove", spec, "c", refused=True)
     assert "permission denied for user client, which does not exist" in output
-    assert ", c, " in lab.etcdctl("member", "list", **admin)
+    assert ", c, " in cluster.etcdctl("member", "list", **admin)
 
 
 def test_a_status_that_needs_the_root_role(tmp_path: Path) -> None:
     """etcd 3.6.8 denies its status to a client that may read every key. The hint helps."""
     spec = yaml.safe_load(spec_of("a")) | {"clients": CLIENTS}
     built = build(spec_for("3.6", yaml.safe_dump(spec)), tmp_path)
-    require_lab("3.6.8")
-    with lab_of(built, "3.6.8", tmp_path / "lab") as lab:
-        enable_authentication(lab)
-        done = lab.imagegen("status", "cluster.yaml", "--json")
+    require_namespaces("3.6.8")
+    with formed_from(built, "3.6.8", tmp_path / "lab") as cluster:
+        enable_authentication(cluster)
+        done = cluster.try_imagegen("status", "cluster.yaml", "--json")
         assert done.returncode == 1
         [problem] = json.loads(done.stdout)["problems"]
         assert problem["kind"] == "authentication"
         assert "status needs the root role" in problem["what"]
         [command] = re.findall(r"imagegen (status SPEC --user \w+)", problem["hint"])
-        assert "healthy" in run(lab, *command.replace("SPEC", "cluster.yaml").split())
+        assert "healthy" in run(cluster, *command.replace("SPEC", "cluster.yaml").split())
 
 
 def test_certificates_and_settings_with_authentication(etcd: str, tmp_path: Path) -> None:
     """Renew and revoke certificates, rotate the CA and apply settings, without losing a write."""
     with running(tmp_path, etcd) as cluster:
         for user in ("root", "client"):
-            cluster.lab.etcdctl("user", "add", user, "--no-password")
-            cluster.lab.etcdctl("user", "grant-role", user, "root")
-        cluster.lab.etcdctl("auth", "enable")
-        with cluster.lab.written_to():
+            cluster.etcdctl("user", "add", user, "--no-password")
+            cluster.etcdctl("user", "grant-role", user, "root")
+        cluster.etcdctl("auth", "enable")
+        with cluster.written_to():
             cluster.imagegen("certs", "renew", "cluster.yaml")
-            cluster.apply_all("renew")
+            cluster.run_scripts("renew")
             cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
-            cluster.apply_all("revoke")
-            cluster.rotate("--peer")
+            cluster.run_scripts("revoke")
+            cluster.imagegen("certs", "rotate-ca", "cluster.yaml", "--peer")
             for _ in range(3):
-                cluster.apply_all("rotate-ca")
-                output = cluster.rotate("--next")
+                cluster.run_scripts("rotate-ca")
+                output = cluster.imagegen("certs", "rotate-ca", "cluster.yaml", "--next")
             cluster.imagegen("apply", "cluster.yaml")
-            cluster.apply_all("apply")
+            cluster.run_scripts("apply")
         assert ": replaced" in output
 
 
@@ -174,41 +180,41 @@ print(login.token)
 def test_a_cluster_in_use_gets_users_and_permissions(etcd: str, tmp_path: Path) -> None:
     """Enable authentication while a client writes, interrupted after each change."""
     clients = "clients: [{name: app}, {name: old}]\n"
-    with formed(spec_of("abc") + clients, etcd, tmp_path) as lab:
-        spec, cluster = tmp_path / "cluster.yaml", Cluster(tmp_path, lab)
+    with formed(spec_of("abc") + clients, etcd, tmp_path) as cluster:
+        spec = tmp_path / "cluster.yaml"
         spec.write_text(spec_for(etcd, spec_of("abc") + USERS))
         app = tmp_path / "app"
         app.mkdir()
         for name in ("ca", "app", "app-key"):
             target = name.replace("app", "client")
-            shutil.copy(lab.client / f"{name}.pem", app / f"{target}.pem")
-        with lab.written_to(app) as writer:
-            run(lab, "build", "cluster.yaml", "--force")
-            run(lab, "apply", "cluster.yaml")
-            cluster.apply_all("apply")
-            output = run(lab, "auth", "apply", "cluster.yaml", refused=True)
+            shutil.copy(cluster.client / f"{name}.pem", app / f"{target}.pem")
+        with cluster.written_to(app) as writer:
+            run(cluster, "build", "cluster.yaml", "--force")
+            run(cluster, "apply", "cluster.yaml")
+            cluster.run_scripts("apply")
+            output = run(cluster, "auth", "apply", "cluster.yaml", refused=True)
             assert "{name: old}" in output
-            run(lab, "certs", "revoke", "cluster.yaml", "--client", "old")
+            run(cluster, "certs", "revoke", "cluster.yaml", "--client", "old")
 
-            lab.etcdctl("user", "add", "patroni:another-password")
+            cluster.etcdctl("user", "add", "patroni:another-password")
             changes = []
-            while (done := lab.imagegen(*changes, script=ONE_CHANGE)).returncode == 9:
+            while (done := cluster.try_imagegen(*changes, script=ONE_CHANGE)).returncode == 9:
                 changes.append(done.stdout.strip())
                 assert len(changes) == len(set(changes))
             assert done.returncode == 0, done.stderr
             assert changes[-2:] == ["set the password of user patroni", "enable authentication"]
 
             # A replaced member accepts the tokens of the others, and the other way round.
-            password = (lab.client / "patroni-password").read_text().strip()
-            first, _, last = lab.members
-            token = log_in(lab, first.client_url, password)
+            password = (cluster.client / "patroni-password").read_text().strip()
+            first, _, last = cluster.members
+            token = log_in(cluster, first.client_url, password)
             first.kill()
-            run(lab, "member", "replace", "cluster.yaml", first.name)
-            new = lab.new_machine(first.name)
+            run(cluster, "member", "replace", "cluster.yaml", first.name)
+            new = cluster.new_machine(first.name)
             new.boot()
-            run(lab, "member", "replace", "cluster.yaml", first.name, "--wait", "1m")
-            assert log_in(lab, new.client_url, "wrong", token) == token
-            assert log_in(lab, last.client_url, "wrong", token) == token
+            run(cluster, "member", "replace", "cluster.yaml", first.name, "--wait", "1m")
+            assert log_in(cluster, new.client_url, "wrong", token) == token
+            assert log_in(cluster, last.client_url, "wrong", token) == token
         assert not writer.writes().failed
 
         for name, key, permitted in (
@@ -217,25 +223,25 @@ def test_a_cluster_in_use_gets_users_and_permissions(etcd: str, tmp_path: Path) 
             ("prometheus", "/steady/x", False),
         ):
             pair = {"CERT": f"{name}.pem", "KEY": f"{name}-key.pem"}
-            done = lab.try_etcdctl("get", key, **pair)
+            done = cluster.try_etcdctl("get", key, **pair)
             assert (done.returncode == 0) == permitted, done.stderr
             assert permitted or "permission denied" in done.stderr
 
-        run(lab, "auth", "rotate", "cluster.yaml", "patroni")
-        new_password = (lab.client / "patroni-password").read_text().strip()
+        run(cluster, "auth", "rotate", "cluster.yaml", "patroni")
+        new_password = (cluster.client / "patroni-password").read_text().strip()
         assert new_password != password
-        assert (lab.client / "patroni-password").stat().st_mode & 0o777 == 0o600
-        assert log_in(lab, last.client_url, new_password)
-        assert "match the spec" in run(lab, "auth", "apply", "cluster.yaml")
-        run(lab, "build", "cluster.yaml", "--force")
-        assert (lab.client / "patroni-password").read_text().strip() == new_password
-        run(lab, "auth", "disable", "cluster.yaml")
-        assert "already disabled" in run(lab, "auth", "disable", "cluster.yaml")
+        assert (cluster.client / "patroni-password").stat().st_mode & 0o777 == 0o600
+        assert log_in(cluster, last.client_url, new_password)
+        assert "match the spec" in run(cluster, "auth", "apply", "cluster.yaml")
+        run(cluster, "build", "cluster.yaml", "--force")
+        assert (cluster.client / "patroni-password").read_text().strip() == new_password
+        run(cluster, "auth", "disable", "cluster.yaml")
+        assert "already disabled" in run(cluster, "auth", "disable", "cluster.yaml")
 
 
-def log_in(lab: Lab, url: str, password: str, token: str = "") -> str:
+def log_in(cluster: NamespaceCluster, url: str, password: str, token: str = "") -> str:
     """Write a key as user patroni, and return the token of the login."""
-    done = lab.imagegen(url, password, token, script=LOG_IN)
+    done = cluster.try_imagegen(url, password, token, script=LOG_IN)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 
@@ -243,38 +249,39 @@ def log_in(lab: Lab, url: str, password: str, token: str = "") -> str:
 def test_tokens_last_until_the_members_get_new_keys(tmp_path: Path) -> None:
     """Replace the key that signs tokens, and print how to remove a former client's user."""
     text = yaml.safe_dump(yaml.safe_load(spec_of("abc")) | yaml.safe_load(USERS))
-    with formed(text, VERSIONS[-1], tmp_path) as lab:
-        run(lab, "auth", "apply", "cluster.yaml", "--yes")
-        password = (lab.client / "patroni-password").read_text().strip()
-        token = log_in(lab, lab.members[0].client_url, password)
+    with formed(text, VERSIONS[-1], tmp_path) as cluster:
+        run(cluster, "auth", "apply", "cluster.yaml", "--yes")
+        password = (cluster.client / "patroni-password").read_text().strip()
+        token = log_in(cluster, cluster.members[0].client_url, password)
         claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
         assert claims["exp"] > time.time() + 364 * 86400
 
-        done = lab.imagegen(
+        done = cluster.try_imagegen(
             "certs", "renew", "cluster.yaml", "--new-keys", "--member", "a", "--dry-run"
         )
         assert "jwt-key.pem: is not replaced" in done.stderr
-        run(lab, "certs", "renew", "cluster.yaml", "--new-keys")
-        run(lab, "certs", "renew", "cluster.yaml", "--before", "0")  # as after an interruption
-        cluster = Cluster(tmp_path, lab)
-        for one in lab.members:
-            done = cluster.apply(one, "renew")
+        run(cluster, "certs", "renew", "cluster.yaml", "--new-keys")
+        run(cluster, "certs", "renew", "cluster.yaml", "--before", "0")  # as after an interruption
+        for one in cluster.members:
+            done = cluster.run_script(one.name, "renew")
             assert done.returncode == 0, done.stdout + done.stderr
-        new_token = log_in(lab, lab.members[0].client_url, password)
-        for one in lab.members:
-            assert lab.imagegen(one.client_url, "wrong", token, script=LOG_IN).returncode == 1
-            assert log_in(lab, one.client_url, "wrong", new_token) == new_token
+        new_token = log_in(cluster, cluster.members[0].client_url, password)
+        for one in cluster.members:
+            assert (
+                cluster.try_imagegen(one.client_url, "wrong", token, script=LOG_IN).returncode == 1
+            )
+            assert log_in(cluster, one.client_url, "wrong", new_token) == new_token
 
-        run(lab, "build", "cluster.yaml", "--force")
+        run(cluster, "build", "cluster.yaml", "--force")
         spec = tmp_path / "cluster.yaml"
         settings = yaml.safe_load(spec.read_text())
         spec.write_text(yaml.safe_dump(settings | {"clients": settings["clients"][1:]}))
         commands = re.findall(
-            r"^  (etcdctl .*)", run(lab, "auth", "plan", "cluster.yaml"), re.MULTILINE
+            r"^  (etcdctl .*)", run(cluster, "auth", "plan", "cluster.yaml"), re.MULTILINE
         )
-        done = lab.shell("\n".join((f"cd {tmp_path}", *commands)))
+        done = cluster.shell("\n".join((f"cd {tmp_path}", *commands)))
         assert done.returncode == 0, done.stderr
-        assert "app" not in lab.etcdctl("user", "list") + lab.etcdctl("role", "list")
+        assert "app" not in cluster.etcdctl("user", "list") + cluster.etcdctl("role", "list")
 
 
 def test_patroni_keeps_its_leader(tmp_path: Path) -> None:
@@ -284,12 +291,12 @@ def test_patroni_keeps_its_leader(tmp_path: Path) -> None:
     tokens = "jwt,priv-key=/etc/etcd/jwt-key.pem,sign-method=ES256,ttl=6s"
     short = {"etcd": {"settings": {"ETCD_AUTH_TOKEN": tokens}}}
     text = yaml.safe_dump(yaml.safe_load(spec_of("a")) | yaml.safe_load(USERS) | short)
-    with formed(text, VERSIONS[-1], tmp_path) as lab:
-        run(lab, "build", "cluster.yaml", "--for", "patroni")
+    with formed(text, VERSIONS[-1], tmp_path) as cluster:
+        run(cluster, "build", "cluster.yaml", "--for", "patroni")
         # PostgreSQL refuses to run as root, and the test's own directories belong to root.
-        home = lab.operator.folder / "var/lib/patroni"
-        shutil.copytree(lab.client / "patroni", home)
-        (lab.operator.folder / "etc/passwd").write_text(
+        home = cluster.operator.folder / "var/lib/patroni"
+        shutil.copytree(cluster.client / "patroni", home)
+        (cluster.operator.folder / "etc/passwd").write_text(
             "postgres:x:999:999::/var/lib/patroni:/bin/sh\n"
         )
         (home / "config.yaml").write_text(
@@ -303,20 +310,20 @@ def test_patroni_keeps_its_leader(tmp_path: Path) -> None:
         user += " --inh-caps +dac_read_search --ambient-caps +dac_read_search"
         # All programs end with the first one in their namespace.
         command = f"exec env -u PGHOST {sys.executable} -m patroni /var/lib/patroni/config.yaml"
-        with lab.operator.while_running(
+        with cluster.operator.while_running(
             *("unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c"),
             f"setpriv {user} sh -c '{command}'; :",
         ):
-            eventually(lambda: leads(lab), "Patroni leads", seconds=120)
+            eventually(lambda: leads(cluster), "Patroni leads", seconds=120)
             log = home / "patroni.log"
             before = len(log.read_text())
-            run(lab, "auth", "apply", "cluster.yaml", "--yes")
+            run(cluster, "auth", "apply", "cluster.yaml", "--yes")
             end = time.monotonic() + 25  # longer than the leader key's lifetime
             while time.monotonic() < end:
-                assert leads(lab), log.read_text()[before:]
+                assert leads(cluster), log.read_text()[before:]
                 time.sleep(0.5)
             assert "demot" not in log.read_text()[before:]
-            assert "/service/demo/leader" in lab.etcdctl("get", "--prefix", "/service/")
+            assert "/service/demo/leader" in cluster.etcdctl("get", "--prefix", "/service/")
 
 
 #: The part of Patroni's configuration that has nothing to do with etcd.
@@ -341,7 +348,7 @@ postgresql:
 """
 
 
-def leads(lab: Lab) -> bool:
+def leads(cluster: NamespaceCluster) -> bool:
     """Tell whether Patroni holds the leader key, and PostgreSQL accepts writes."""
-    done = lab.operator.run("curl", "-sf", "-m", "5", "http://127.0.0.1:8008/primary")
+    done = cluster.operator.run("curl", "-sf", "-m", "5", "http://127.0.0.1:8008/primary")
     return done.returncode == 0

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import json
-import re
 import shlex
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -18,72 +15,19 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from tests.conftest import require_program
-
-from .booted import Packaged, booted, offer, package
-from .lab import Lab, Member, eventually
-from .sshd import create_key
-from .test_snapshot import KEYS, held_by, new_cluster
-from .test_upgrade import spec_of_debian
+from tests.harness.namespaces.sshd import create_key
+from tests.harness.waiting import eventually
+from tests.real_etcd.backups import BACKUP, SERVER, back_up, imagegen, make_due, running
+from tests.real_etcd.snapshots import KEYS, held_by, new_cluster
 
 pytestmark = pytest.mark.etcd
 
-METRICS = "var/lib/prometheus/node-exporter"
-BACKUP = """
-backup:
-  repository: REPOSITORY
-  password_file: restic-password
-  every: 1h
-"""
-SERVER = "rest:http://192.0.2.1:8000/"
-
-
-@contextmanager
-def running(backup: str, folder: Path) -> Iterator[Lab]:
-    """Form a cluster with the packages of Debian 12, next to a REST server that only appends."""
-    (folder / "restic-password").write_text("correct horse\n")
-    served = folder / "served"
-    served.mkdir()
-    programs = Path(require_program("restic-0.14")).resolve().parents[2]
-    [restic] = programs.glob("packages/restic_*.deb")
-    offer(served, package("3.4"), package("3.4", "etcd-client"), restic)
-    options = ("--no-auth", "--append-only", "--listen=192.0.2.1:8000", f"--path={folder}/rest")
-    with booted(spec_of_debian(12) + backup, "3.4", folder, served, Packaged) as lab:
-        for member in lab.members:
-            (member.folder / METRICS).mkdir(parents=True)
-        with lab.operator.while_running(require_program("rest-server"), *options):
-            yield lab
-
-
-def back_up(member: Member) -> dict[str, str]:
-    """Run the unit, as its timer does, and return the metrics, with the reason for a failure."""
-    member.run("systemctl", "reset-failed", "imagegen-backup")  # systemd limits frequent starts
-    member.run("systemctl", "start", "imagegen-backup")
-    text = (member.folder / METRICS / "imagegen_backup.prom").read_text()
-    metrics = dict(re.findall(r"imagegen_backup_(\w+)\{.*\} (.*)", text))
-    return metrics | dict(re.findall('(reason)="(.*)"', text))
-
-
-def make_due(member: Member) -> None:
-    """Let each run make a backup."""
-    settings = member.folder / "etc/imagegen/backup.json"
-    settings.write_text(settings.read_text().replace('"every": 3600', '"every": 1'))
-
-
-def imagegen(lab: Lab, *arguments: str) -> str:
-    """Run imagegen with the restic of Debian 13."""
-    program = Path(require_program("restic-0.18")).resolve().parent
-    script = f"""import os, runpy; os.environ["PATH"] += ":{program}"
-runpy.run_module("imagegen", run_name="__main__")"""
-    done = lab.imagegen(*arguments, script=script)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
-
 
 def test_a_new_cluster_from_a_proven_backup(tmp_path: Path) -> None:
-    with running(BACKUP.replace("REPOSITORY", SERVER), tmp_path) as lab:
-        first, second, third = lab.members
+    with running(BACKUP.replace("REPOSITORY", SERVER), tmp_path) as cluster:
+        first, second, third = cluster.members
         for key, value in KEYS.items():
-            lab.etcdctl("put", key, value)
+            cluster.etcdctl("put", key, value)
         user_data = (tmp_path / "out/small/members/small-1/user-data").read_text()
         assert first.run(*yaml.safe_load(user_data)["runcmd"][-1]).returncode == 0
         assert "imagegen-backup.timer" in first.run("systemctl", "list-timers").stdout
@@ -93,37 +37,37 @@ def test_a_new_cluster_from_a_proven_backup(tmp_path: Path) -> None:
         # The others see this backup, as a new machine for a member does.
         seen = back_up(second)
         assert seen["last_success_timestamp_seconds"] == made["last_success_timestamp_seconds"]
-        assert imagegen(lab, "backup", "list", "cluster.yaml").count("small-") == 1
+        assert imagegen(cluster, "backup", "list", "cluster.yaml").count("small-") == 1
 
         # Backups of another cluster with this name do not count, and no member adds any to them.
         config = third.folder / "etc/imagegen/backup.json"
         config.write_text(config.read_text().replace('"cluster_id": "', '"cluster_id": "f'))
         assert back_up(third)["reason"] == "etcd"
-        assert imagegen(lab, "backup", "list", "cluster.yaml").count("small-") == 1
+        assert imagegen(cluster, "backup", "list", "cluster.yaml").count("small-") == 1
 
-        output = imagegen(lab, "backup", "restore", "cluster.yaml", "saved.db")
-        for member in lab.members:
+        output = imagegen(cluster, "backup", "restore", "cluster.yaml", "saved.db")
+        for member in cluster.members:
             member.close()
-        imagegen(lab, *shlex.split(output.splitlines()[-1])[1:])
+        imagegen(cluster, *shlex.split(output.splitlines()[-1])[1:])
     database = (tmp_path / "saved.db").read_bytes()
-    with new_cluster(tmp_path / "out/small", "3.4", tmp_path / "new", database) as lab:
-        for check in [member.start_check() for member in lab.members]:
+    with new_cluster(tmp_path / "out/small", "3.4", tmp_path / "new", database) as cluster:
+        for check in [member.start_check() for member in cluster.members]:
             assert check.wait(60) == 0
-        for member in lab.members:
+        for member in cluster.members:
             member.start()
-        lab.wait_until_healthy()
-        assert held_by(lab, url=lab.members[0].client_url) == KEYS
+        cluster.wait_until_healthy()
+        assert held_by(cluster, url=cluster.members[0].client_url) == KEYS
 
 
 def test_backups_with_authentication(tmp_path: Path) -> None:
     backup = BACKUP.replace("REPOSITORY", SERVER)
-    with running(f"clients: [{{name: backup}}]\n{backup}  client: backup\n", tmp_path) as lab:
-        lab.etcdctl("put", "a", "b")
+    with running(f"clients: [{{name: backup}}]\n{backup}  client: backup\n", tmp_path) as cluster:
+        cluster.etcdctl("put", "a", "b")
         for name in ("root", "backup"):
-            lab.etcdctl("user", "add", name, "--no-password")
-            lab.etcdctl("user", "grant-role", name, "root")
-        lab.etcdctl("auth", "enable")
-        made = back_up(lab.members[0])
+            cluster.etcdctl("user", "add", name, "--no-password")
+            cluster.etcdctl("user", "grant-role", name, "root")
+        cluster.etcdctl("auth", "enable")
+        made = back_up(cluster.members[0])
         assert (made["reason"], float(made["proven_keys"])) == ("", 1)
 
 
@@ -141,10 +85,10 @@ def test_backups_over_sftp(tmp_path: Path) -> None:
     backup = BACKUP.replace("REPOSITORY", f"sftp://root@192.0.2.1:2200/{served}/restic")
     backup += f"  ssh_key_file: backup-key\n  ssh_host_key: {' '.join(host_key.split()[:2])}\n"
     server = ("sh", "-c", f"mkdir -p /run/sshd; exec /usr/sbin/sshd -D -f {ssh}/config")
-    with running(backup, tmp_path) as lab:
-        shutil.copy("/etc/passwd", lab.operator.folder / "etc")  # sshd needs its user
-        with lab.operator.while_running(*server):
-            made = back_up(lab.members[0])
+    with running(backup, tmp_path) as cluster:
+        shutil.copy("/etc/passwd", cluster.operator.folder / "etc")  # sshd needs its user
+        with cluster.operator.while_running(*server):
+            made = back_up(cluster.members[0])
         assert (made["reason"], float(made["proven_keys"])) == ("", 0)
         assert (served / "restic/config").exists()
 
@@ -162,10 +106,10 @@ def test_backups_to_s3(tmp_path: Path) -> None:
         *(require_program("versitygw"), "--port=192.0.2.1:7070"),
         *("posix", f"--sidecar={tmp_path}/metadata", f"{tmp_path}/buckets"),
     )
-    with running(f"{backup}  environment_file: s3.env\n", tmp_path) as lab:
-        with lab.operator.while_running(*server):
-            made = back_up(lab.members[0])
-            seen = back_up(lab.members[1])
+    with running(f"{backup}  environment_file: s3.env\n", tmp_path) as cluster:
+        with cluster.operator.while_running(*server):
+            made = back_up(cluster.members[0])
+            seen = back_up(cluster.members[1])
         assert (made["reason"], float(made["proven_keys"])) == ("", 0)
         assert seen["last_success_timestamp_seconds"] == made["last_success_timestamp_seconds"]
         assert (tmp_path / "buckets/etcd-backups/config").exists()
@@ -189,8 +133,8 @@ def expire(certificate: Path, pki: Path) -> None:
 
 
 def test_faults_are_in_the_metrics_and_harm_nothing(tmp_path: Path) -> None:
-    with running(BACKUP.replace("REPOSITORY", SERVER), tmp_path) as lab:
-        member = lab.members[0]
+    with running(BACKUP.replace("REPOSITORY", SERVER), tmp_path) as cluster:
+        member = cluster.members[0]
         process, config = member.etcd, member.folder / "etc/imagegen"
         good = back_up(member)
         assert good["reason"] == ""
@@ -222,7 +166,7 @@ def test_faults_are_in_the_metrics_and_harm_nothing(tmp_path: Path) -> None:
         environment.unlink()
 
         locks = tmp_path / "rest/locks"
-        with lab.operator.while_running(*restic("prune")):
+        with cluster.operator.while_running(*restic("prune")):
             eventually(lambda: any(locks.iterdir()), "a lock")
         check("backup")
         for lock in locks.iterdir():
@@ -235,9 +179,9 @@ def test_faults_are_in_the_metrics_and_harm_nothing(tmp_path: Path) -> None:
         assert unmounted.returncode == 0, unmounted.stderr
 
         hour = f"{datetime.now() + timedelta(hours=1):%Y-%m-%d %H:%M:%S}"
-        tag = f"--tag=cluster-id={lab.manifest['cluster_id']},revisions=1-1,member=x,size=1"
+        tag = f"--tag=cluster-id={cluster.manifest['cluster_id']},revisions=1-1,member=x,size=1"
         command = restic("backup", tag, "--host=small", f"--time={hour}", "--stdin")
-        done = lab.operator.run(*command, stdin="from a wrong clock")
+        done = cluster.operator.run(*command, stdin="from a wrong clock")
         assert done.returncode == 0, done.stderr
         certificate = config.parent / "etcd/server.pem"
         valid = certificate.read_bytes()
@@ -249,18 +193,18 @@ def test_faults_are_in_the_metrics_and_harm_nothing(tmp_path: Path) -> None:
         assert (last["reason"], last["future_snapshots"]) == ("", "1.0")
         assert last["last_success_timestamp_seconds"] > good["last_success_timestamp_seconds"]
         assert member.etcd == process
-        assert lab.operator.run(*restic("check")).returncode == 0
+        assert cluster.operator.run(*restic("check")).returncode == 0
 
 
 def test_running_members_get_and_lose_backups(tmp_path: Path) -> None:
     backup = BACKUP.replace("REPOSITORY", "/opt/backups") + "  keep: {hourly: 1}\n"
-    with running("", tmp_path) as lab:
-        first = lab.members[0]
+    with running("", tmp_path) as cluster:
+        first = cluster.members[0]
         spec, process = tmp_path / "cluster.yaml", first.etcd
         script = str(tmp_path / "out/small/apply/small-1/apply.sh")
         before = spec.read_text()
         spec.write_text(before + backup)
-        imagegen(lab, "apply", "cluster.yaml")
+        imagegen(cluster, "apply", "cluster.yaml")
         for _ in range(2):
             done = first.run("sh", script)
             assert done.returncode == 0, done.stdout + done.stderr
@@ -283,7 +227,7 @@ def test_running_members_get_and_lose_backups(tmp_path: Path) -> None:
         assert (tags.count("cluster-id=f"), len(tags)) == (1, 4)
 
         spec.write_text(before)
-        imagegen(lab, "apply", "cluster.yaml")
+        imagegen(cluster, "apply", "cluster.yaml")
         done = first.run("sh", script)
         assert done.returncode == 0, done.stdout + done.stderr
         assert first.run("systemctl", "is-enabled", "imagegen-backup.timer").returncode != 0

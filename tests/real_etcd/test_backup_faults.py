@@ -13,10 +13,11 @@ import pytest
 
 from imagegen.documents import guest
 from tests.conftest import ROOT, require_program
-
-from .lab import Lab, Member, eventually
-from .sshd import Ssh
-from .test_backup import BACKUP, back_up, imagegen, make_due, running
+from tests.harness.namespaces.cluster import NamespaceCluster
+from tests.harness.namespaces.machine import Member
+from tests.harness.namespaces.sshd import Ssh
+from tests.harness.waiting import eventually
+from tests.real_etcd.backups import BACKUP, back_up, imagegen, make_due, running
 
 pytestmark = [pytest.mark.etcd, pytest.mark.xdist_group("backup-faults")]
 
@@ -26,15 +27,15 @@ REPOSITORY = f"rest:https://{ADDRESS}/"
 ENVIRONMENT = f"export HTTPS_PROXY='http://192.0.2.1:9' # ours\nNO_PROXY={ADDRESS}\n"
 
 
-class Site:
+class Storage:
     """A cluster whose repository is on a server with a private CA."""
 
-    def __init__(self, lab: Lab, folder: Path) -> None:
-        self.lab, self.folder, self.storage = lab, folder, folder / "storage"
-        self.ssh = Ssh(lab, folder / "ssh")
+    def __init__(self, cluster: NamespaceCluster, folder: Path) -> None:
+        self.cluster, self.folder, self.path = cluster, folder, folder / "storage"
+        self.ssh = Ssh(cluster, folder / "ssh")
 
     def restic(self, *arguments: str) -> tuple[str, ...]:
-        login = ("RESTIC_PASSWORD=correct horse", f"RESTIC_REPOSITORY={self.storage}")
+        login = ("RESTIC_PASSWORD=correct horse", f"RESTIC_REPOSITORY={self.path}")
         return ("env", *login, require_program("restic-0.14"), "--no-cache", *arguments)
 
     def list_ids(self) -> dict[str, str]:
@@ -50,7 +51,7 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def storage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Storage]:
     folder = tmp_path_factory.mktemp("faults")
     pair = ("-keyout", folder / "server-key.pem", "-out", folder / "server.pem")
     names = ("-subj", "/CN=backups", "-addext", "subjectAltName=IP:192.0.2.1")
@@ -64,29 +65,29 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         *(require_program("rest-server"), "--no-auth", f"--listen={ADDRESS}", "--tls"),
         *(f"--tls-cert={pair[3]}", f"--tls-key={pair[1]}", f"--path={folder}/storage"),
     )
-    with running(spec, folder) as lab, lab.operator.while_running(*server):
-        lab.etcdctl("put", "/app/setting", "kept")
-        for member in lab.members:
+    with running(spec, folder) as cluster, cluster.operator.while_running(*server):
+        cluster.etcdctl("put", "/app/setting", "kept")
+        for member in cluster.members:
             assert back_up(member)["reason"] == ""
-        make_due(lab.members[0])
-        yield Site(lab, folder)
+        make_due(cluster.members[0])
+        yield Storage(cluster, folder)
 
 
 def read_log(member: Member) -> str:
     return member.run("journalctl", "--unit=imagegen-backup", "--output=cat").stdout
 
 
-def test_retention_keeps_the_proven_backup_and_reports_a_lock(site: Site) -> None:
-    first, second, _ = site.lab.members
-    [proven] = filter(None, site.list_ids().values())
+def test_retention_keeps_the_proven_backup_and_reports_a_lock(storage: Storage) -> None:
+    first, second, _ = storage.cluster.members
+    [proven] = filter(None, storage.list_ids().values())
     for _ in range(2):
         assert back_up(first)["reason"] == ""
-    assert proven in site.list_ids()
-    assert len(site.list_ids()) <= 4  # with its proof, the newest, and one of the last hour
+    assert proven in storage.list_ids()
+    assert len(storage.list_ids()) <= 4  # with its proof, the newest, and one of the last hour
 
-    locks = site.storage / "locks"
-    reader = site.restic("backup", "--stdin", "--tag=other")
-    with site.lab.operator.while_running("sh", "-c", 'sleep infinity | "$@"', "sh", *reader):
+    locks = storage.path / "locks"
+    reader = storage.restic("backup", "--stdin", "--tag=other")
+    with storage.cluster.operator.while_running("sh", "-c", 'sleep infinity | "$@"', "sh", *reader):
         eventually(lambda: any(locks.iterdir()), "a lock")
         reasons = [back_up(first)["reason"] for _ in range(2)]
         assert reasons[-1] == "retention"
@@ -97,91 +98,95 @@ def test_retention_keeps_the_proven_backup_and_reports_a_lock(site: Site) -> Non
     assert back_up(second)["reason"] == ""
 
 
-def test_a_backup_on_demand_and_its_age(site: Site) -> None:
-    before = set(site.list_ids())
-    assert "saved a backup" in site.ssh.imagegen(
-        "backup", "now", "cluster.yaml", cwd=site.folder, yes=False
+def test_a_backup_on_demand_and_its_age(storage: Storage) -> None:
+    before = set(storage.list_ids())
+    assert "saved a backup" in storage.ssh.imagegen(
+        "backup", "now", "cluster.yaml", cwd=storage.folder, yes=False
     )
-    assert set(site.list_ids()) - before
-    back_up(site.lab.members[2])
-    assert f"{guest.BACKUP_PROGRAM} now" in read_log(site.lab.members[2])
-    assert "the newest proven backup is" in imagegen(site.lab, "status", "cluster.yaml")
-    without_restic = site.lab.imagegen("status", "cluster.yaml")
+    assert set(storage.list_ids()) - before
+    back_up(storage.cluster.members[2])
+    assert f"{guest.BACKUP_PROGRAM} now" in read_log(storage.cluster.members[2])
+    assert "the newest proven backup is" in imagegen(storage.cluster, "status", "cluster.yaml")
+    without_restic = storage.cluster.try_imagegen("status", "cluster.yaml")
     assert "is unknown: restic is not installed" in without_restic.stdout
     assert without_restic.returncode == 0
 
 
-def test_one_key_comes_back_as_the_page_describes(site: Site) -> None:
+def test_one_key_comes_back_as_the_page_describes(storage: Storage) -> None:
     page = (ROOT / "docs/backups.md").read_text().partition("## Get one key back")[2]
     commands = re.findall(r"^\$ (.*)", page.partition("\n## ")[0], re.MULTILINE)
-    site.lab.etcdctl("del", "/app/setting")
-    imagegen(site.lab, *commands[0].split()[1:])
-    programs = site.folder / "programs"
+    storage.cluster.etcdctl("del", "/app/setting")
+    imagegen(storage.cluster, *commands[0].split()[1:])
+    programs = storage.folder / "programs"
     programs.mkdir()
     for name in ("etcd", "etcdctl", "etcdutl"):
         (programs / name).symlink_to(require_program(f"{name}-3.5.36"))
-    script = "\n".join((f"cd {site.folder}; PATH={programs}:$PATH", *commands[1:]))
-    done = site.lab.operator.run(
+    script = "\n".join((f"cd {storage.folder}; PATH={programs}:$PATH", *commands[1:]))
+    done = storage.cluster.operator.run(
         "bash", "-ec", script.replace("out/demo", "out/small"), timeout=200
     )
     assert done.returncode == 0, done.stderr
-    assert site.lab.etcdctl("get", "/app/setting", "--print-value-only") == "kept"
+    assert storage.cluster.etcdctl("get", "/app/setting", "--print-value-only") == "kept"
 
 
-def test_a_damaged_repository_is_reported_and_repaired(site: Site) -> None:
-    first, *others = site.lab.members
-    site.lab.etcdctl("put", "changed", "yes")
-    packs = set(site.storage.glob("data/*/*"))
+def test_a_damaged_repository_is_reported_and_repaired(storage: Storage) -> None:
+    first, *others = storage.cluster.members
+    storage.cluster.etcdctl("put", "changed", "yes")
+    packs = set(storage.path.glob("data/*/*"))
     assert back_up(first)["reason"] == ""
-    pack = max(set(site.storage.glob("data/*/*")) - packs, key=lambda path: path.stat().st_size)
+    pack = max(set(storage.path.glob("data/*/*")) - packs, key=lambda path: path.stat().st_size)
     pack.chmod(0o600)
     pack.write_bytes(bytes(100) + pack.read_bytes()[100:])
-    site.forget_proofs()
-    before = set(site.list_ids())
+    storage.forget_proofs()
+    before = set(storage.list_ids())
     for member in others:  # a test is due there, but no backup
         metrics = back_up(member)
         assert metrics["reason"] == "damaged"
         assert "last_success_timestamp_seconds" not in metrics
-    assert before == set(site.list_ids())
+    assert before == set(storage.list_ids())
 
     # The repair in docs/backups.md.
     assert pack.name[:8] in read_log(others[0])
     pack.unlink()
-    subprocess.run(site.restic("rebuild-index"), check=True, capture_output=True)
-    for member in site.lab.members:
+    subprocess.run(storage.restic("rebuild-index"), check=True, capture_output=True)
+    for member in storage.cluster.members:
         assert back_up(member)["reason"] == "", read_log(member)
-    assert any(site.list_ids().values())
+    assert any(storage.list_ids().values())
 
 
-def test_a_repository_is_created_only_once(site: Site) -> None:
-    first = site.lab.members[0]
-    for path in site.storage.iterdir():
+def test_a_repository_is_created_only_once(storage: Storage) -> None:
+    first = storage.cluster.members[0]
+    for path in storage.path.iterdir():
         shutil.rmtree(path) if path.is_dir() else path.unlink()
     metrics = back_up(first)
     assert metrics["reason"] == "gone"
     assert "proven_timestamp_seconds" not in metrics
-    assert not (site.storage / "config").exists()
+    assert not (storage.path / "config").exists()
     command = read_log(first).rpartition("run: imagegen ")[2].splitlines()[0]
-    site.ssh.imagegen(*command.replace("SPEC", "cluster.yaml").split(), cwd=site.folder, yes=False)
-    assert [back_up(member)["reason"] for member in site.lab.members[1:]] == ["", ""]
+    storage.ssh.imagegen(
+        *command.replace("SPEC", "cluster.yaml").split(), cwd=storage.folder, yes=False
+    )
+    assert [back_up(member)["reason"] for member in storage.cluster.members[1:]] == ["", ""]
 
 
-def test_a_full_database_and_a_member_with_other_data(site: Site) -> None:
+def test_a_full_database_and_a_member_with_other_data(storage: Storage) -> None:
     """This is the last test of the cluster, because its members then differ."""
-    lab, (first, second, _) = site.lab, site.lab.members
+    cluster, (first, second, _) = storage.cluster, storage.cluster.members
     make_due(second)
     database = first.folder / "var/lib/etcd/member/snap/db"
-    lab.etcdctl("put", "differs", "the value of the majority")
+    cluster.etcdctl("put", "differs", "the value of the majority")
     first.stop()
     database.write_bytes(database.read_bytes().replace(b"of the majority", b"of one member  "))
     first.start()
-    lab.wait_until_healthy()
+    cluster.wait_until_healthy()
     alarm = {"action": "ACTIVATE", "memberID": str(second.member_id), "alarm": "NOSPACE"}
-    url, ca = f"{second.client_url}/v3/maintenance/alarm", lab.client / "ca.pem"
-    raised = lab.operator.curl(url, ca=ca, credential=lab.client_credential, data=json.dumps(alarm))
+    url, ca = f"{second.client_url}/v3/maintenance/alarm", cluster.client / "ca.pem"
+    raised = cluster.operator.curl(
+        url, ca=ca, credential=cluster.client_credential, data=json.dumps(alarm)
+    )
     assert "NOSPACE" in raised.stdout
-    before = set(site.list_ids())
+    before = set(storage.list_ids())
     assert back_up(first)["reason"] == "data"
-    assert set(site.list_ids()) == before
+    assert set(storage.list_ids()) == before
     assert back_up(second)["reason"] == ""
-    assert set(site.list_ids()) - before
+    assert set(storage.list_ids()) - before

@@ -14,11 +14,12 @@ import pytest
 
 from tests.conftest import require_program
 from tests.docs.pages import list_blocks, read, split_sections
+from tests.harness.namespaces.cluster import NamespaceCluster, booted
+from tests.harness.namespaces.packages import offer, package
+from tests.harness.namespaces.sshd import Ssh
+from tests.harness.namespaces.systemd import Packaged
 
-from .booted import Packaged, booted, offer, package
-from .lab import Lab
 from .recovery import format_spec
-from .sshd import Ssh
 from .typist import Typist
 
 pytestmark = pytest.mark.etcd
@@ -31,7 +32,7 @@ PROGRAMS = {"restic": "restic-0.18"} | {
 
 
 @contextmanager
-def run_cluster_and_server(folder: Path) -> Iterator[Lab]:
+def run_cluster_and_server(folder: Path) -> Iterator[NamespaceCluster]:
     """Form a cluster without backups, and start an S3 server whose key is in restic.env."""
     for name in ("served", "buckets", "metadata"):
         (folder / name).mkdir()
@@ -46,19 +47,19 @@ def run_cluster_and_server(folder: Path) -> Iterator[Lab]:
     )
     spec = format_spec(prefix="192.0.2.1") + "distribution: debian-12\n"
     with (
-        booted(spec, "3.4", folder, folder / "served", Packaged) as lab,
-        lab.operator.while_running(*server),
+        booted(spec, "3.4", folder, folder / "served", Packaged) as cluster,
+        cluster.operator.while_running(*server),
     ):
-        Ssh(lab, folder / "ssh")
-        yield lab
+        Ssh(cluster, folder / "ssh")
+        yield cluster
 
 
 def test_the_page(tmp_path: Path) -> None:
     sections = split_sections(PAGE)
     repository = tmp_path / "buckets/etcd-backups"
-    with run_cluster_and_server(tmp_path) as lab:
-        typist = Typist(lab, tmp_path, PROGRAMS)
-        lab.etcdctl("put", "/app/setting", "kept")
+    with run_cluster_and_server(tmp_path) as cluster:
+        typist = Typist(cluster, tmp_path, PROGRAMS)
+        cluster.etcdctl("put", "/app/setting", "kept")
 
         assert "saved a backup" in typist.follow(sections.pop("Set up"))
         typist.follow(sections.pop("Save one snapshot"))
@@ -66,9 +67,9 @@ def test_the_page(tmp_path: Path) -> None:
         assert "yes, 1 key" in typist.follow(sections.pop("Restore"))
         assert b"/app/setting" in (tmp_path / "demo.db").read_bytes()
 
-        lab.etcdctl("del", "/app/setting")
+        cluster.etcdctl("del", "/app/setting")
         typist.follow(sections.pop("Get one key back"))
-        assert lab.etcdctl("get", "/app/setting", "--print-value-only") == "kept"
+        assert cluster.etcdctl("get", "/app/setting", "--print-value-only") == "kept"
 
         damaged, lost = sections.pop("A damaged or lost repository").split("With the reason `gone`")
         max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size).unlink()

@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import EXAMPLES, require_program
-
-from .lab import formed
-from .versions import VERSIONS
+from tests.harness.namespaces.cluster import formed
+from tests.harness.versions import VERSIONS
 
 pytestmark = pytest.mark.etcd
 
@@ -30,15 +29,15 @@ localAPIEndpoint: {advertiseAddress: 10.240.0.50}
 def test_kubeadm_refuses_the_etcd_that_a_build_warns_of(etcd, tmp_path):
     """Compare with kubeadm's own preflight checks, which read each member's version."""
     kubeadm = require_program("kubeadm")
-    with formed(SMALLEST, etcd, tmp_path) as lab:
-        built = lab.imagegen("build", "cluster.yaml", "--for", "kubeadm")
+    with formed(SMALLEST, etcd, tmp_path) as cluster:
+        built = cluster.try_imagegen("build", "cluster.yaml", "--for", "kubeadm")
         assert built.returncode == 0, built.stderr
-        folder = lab.client / "kubeadm"
+        folder = cluster.client / "kubeadm"
         settings = (folder / "kubeadm.yaml").read_text()
         for there in ("/etc/kubernetes/pki/etcd/", "/etc/kubernetes/pki/"):
             settings = settings.replace(there, f"{folder}/")
         (tmp_path / "kubeadm.yaml").write_text(settings + CONTROL_PLANE)
-        done = lab.operator.run(
+        done = cluster.operator.run(
             *("env", f"KUBEADM_INIT_DRYRUN_DIR={tmp_path}", kubeadm, "init", "phase", "preflight"),
             *(
                 "--dry-run",
@@ -71,11 +70,11 @@ print(json.dumps([dcs.get_cluster().initialize, dcs.get_cluster().leader.name]))
 def race(spec: str, etcd: str, folder: Path) -> None:
     """Let Patroni initialize a cluster and become its leader."""
     pytest.importorskip("patroni")
-    with formed(spec, etcd, folder) as lab:
-        built = lab.imagegen("build", "cluster.yaml", "--for", "patroni")
+    with formed(spec, etcd, folder) as cluster:
+        built = cluster.try_imagegen("build", "cluster.yaml", "--for", "patroni")
         assert built.returncode == 0, built.stderr
-        command = ("env", "--chdir", str(lab.client / "patroni"))
-        done = lab.operator.run(*command, sys.executable, "-c", RACE)
+        command = ("env", "--chdir", str(cluster.client / "patroni"))
+        done = cluster.operator.run(*command, sys.executable, "-c", RACE)
         assert done.returncode == 0, done.stderr
         assert json.loads(done.stdout) == ["7", "one"]
 

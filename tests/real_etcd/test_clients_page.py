@@ -7,26 +7,26 @@ from pathlib import Path
 import pytest
 
 from tests.docs.pages import list_blocks, read
+from tests.harness.namespaces.cluster import formed
+from tests.harness.versions import MAIN_VERSIONS
 
-from .lab import formed
 from .recovery import format_spec
 from .typist import Typist
-from .versions import DAILY
 
 pytestmark = pytest.mark.etcd
 
 
-@pytest.mark.parametrize("etcd", DAILY[-1:])
+@pytest.mark.parametrize("etcd", MAIN_VERSIONS[-1:])
 def test_add_a_client_and_retire_the_cluster(etcd: str, tmp_path: Path) -> None:
     clients = read(Path("docs/clients.md"))
-    with formed(format_spec(), etcd, tmp_path) as lab:
-        typist = Typist(lab, tmp_path, {"etcdctl": f"etcdctl-{etcd}"})
+    with formed(format_spec(), etcd, tmp_path) as cluster:
+        typist = Typist(cluster, tmp_path, {"etcdctl": f"etcdctl-{etcd}"})
         output = typist.follow(clients)
         _, endpoints = next(list_blocks(clients))
         assert endpoints.splitlines()[1] in output
         assert output.count(", started, demo-") == 3
 
-        lab.etcdctl("put", "/last", "write")
+        cluster.etcdctl("put", "/last", "write")
         typist.follow(read(Path("docs/retire.md")))
     assert b"/last" in (tmp_path / "last.db").read_bytes()
     assert not [*tmp_path.glob("out/*"), *tmp_path.glob("pki/*/*")]

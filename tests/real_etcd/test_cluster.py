@@ -15,11 +15,13 @@ import yaml
 
 from imagegen.etcd.versions import Version
 from tests.conftest import EXAMPLES, require_program
+from tests.harness.namespaces.cluster import NamespaceCluster, formed
+from tests.harness.namespaces.machine import PATH, Member, Pair
+from tests.harness.waiting import eventually
 from tests.pki.chains import ca_true, limits, make
 from tests.pki.keys import rsa_key
 
 from .brought import CLIENT, SERVER, BroughtCa
-from .lab import PATH, Lab, Member, Pair, eventually, formed
 
 pytestmark = pytest.mark.etcd
 
@@ -38,12 +40,12 @@ class Case:
     bring: Callable[[Path], None] = lambda folder: None
 
     @contextmanager
-    def form(self, etcd: str, folder: Path) -> Iterator[Lab]:
+    def form(self, etcd: str, folder: Path) -> Iterator[NamespaceCluster]:
         """Form the cluster with this etcd version."""
         self.bring(folder)
         spec = self.spec if isinstance(self.spec, str) else self.spec(etcd)
-        with formed(spec, etcd, folder) as lab:
-            yield lab
+        with formed(spec, etcd, folder) as cluster:
+            yield cluster
 
 
 SMALLEST = example("smallest")
@@ -197,96 +199,96 @@ CASES = {
 
 
 @pytest.fixture(scope="module", params=CASES)
-def lab(
+def cluster(
     request: pytest.FixtureRequest, etcd: str, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Lab]:
+) -> Iterator[NamespaceCluster]:
     """Form a cluster for several tests."""
-    with CASES[request.param].form(etcd, tmp_path_factory.mktemp("cluster")) as lab:
-        yield lab
+    with CASES[request.param].form(etcd, tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
 
 
 # --- promises -------------------------------------------------------------------------
 
 
-def test_ids_are_the_predicted_ones(lab):
+def test_ids_are_the_predicted_ones(cluster):
     """Compare the IDs with the manifest, which was written before the first start."""
-    report = json.loads(lab.etcdctl("member", "list", "-w", "json"))
+    report = json.loads(cluster.etcdctl("member", "list", "-w", "json"))
     assert {m["name"]: m["ID"] for m in report["members"]} == {
-        member.name: member.member_id for member in lab.members
+        member.name: member.member_id for member in cluster.members
     }
-    assert report["header"]["cluster_id"] == int(lab.manifest["cluster_id"], 16)
+    assert report["header"]["cluster_id"] == int(cluster.manifest["cluster_id"], 16)
 
 
-def test_urls_are_the_advertised_ones(lab):
+def test_urls_are_the_advertised_ones(cluster):
     """Compare each member's published URLs with the manifest."""
-    report = json.loads(lab.etcdctl("member", "list", "-w", "json"))
+    report = json.loads(cluster.etcdctl("member", "list", "-w", "json"))
     assert {m["name"]: (m["peerURLs"], m["clientURLs"]) for m in report["members"]} == {
-        member.name: ([member.peer_url], [member.client_url]) for member in lab.members
+        member.name: ([member.peer_url], [member.client_url]) for member in cluster.members
     }
 
 
-def test_every_member_reads_what_was_written(lab):
+def test_every_member_reads_what_was_written(cluster):
     """Read from each single member, over https at its advertised client URL."""
-    lab.etcdctl("put", "greeting", "hello")
-    for member in lab.members:
-        read = lab.etcdctl("get", "greeting", "--print-value-only", ENDPOINTS=member.client_url)
+    cluster.etcdctl("put", "greeting", "hello")
+    for member in cluster.members:
+        read = cluster.etcdctl("get", "greeting", "--print-value-only", ENDPOINTS=member.client_url)
         assert read == "hello"
 
 
-@pytest.mark.parametrize("lab", ["shared address"], indirect=True)
-def test_a_shared_address_reaches_its_present_member(lab):
+@pytest.mark.parametrize("cluster", ["shared address"], indirect=True)
+def test_a_shared_address_reaches_its_present_member(cluster):
     """Move an address as keepalived does: etcd listens on it at once, with a valid certificate."""
-    for member in lab.members:
+    for member in cluster.members:
         member.ip("address add 192.0.2.20/24 dev eth0 nodad")
-        lab.operator.run("ip", "neigh", "flush", "all")
-        output = lab.etcdctl(
+        cluster.operator.run("ip", "neigh", "flush", "all")
+        output = cluster.etcdctl(
             "endpoint", "status", "-w", "json", ENDPOINTS="https://192.0.2.20:2379"
         )
         assert json.loads(output)[0]["Status"]["header"]["member_id"] == member.member_id
-        health = lab.operator.run("curl", "--silent", "http://192.0.2.20:2381/health")
+        health = cluster.operator.run("curl", "--silent", "http://192.0.2.20:2381/health")
         assert json.loads(health.stdout)["health"] == "true"
         member.ip("address del 192.0.2.20/24 dev eth0")
 
 
-@pytest.mark.parametrize("lab", ["hardened"], indirect=True)
-def test_metrics_have_a_port_of_their_own_on_every_member(lab):
+@pytest.mark.parametrize("cluster", ["hardened"], indirect=True)
+def test_metrics_have_a_port_of_their_own_on_every_member(cluster):
     """Read metrics from another machine with a client certificate, on the same port everywhere."""
-    here = lab.members[0]
-    for member in lab.members:
+    here = cluster.members[0]
+    for member in cluster.members:
         url = member.settings["ETCD_LISTEN_METRICS_URLS"]
         assert url == member.client_url.replace(":2379", ":2381")
         answer = here.curl(
             f"{url}/metrics",
             ca=here.settings["ETCD_TRUSTED_CA_FILE"],
-            credential=lab.client_credential,
+            credential=cluster.client_credential,
         )
         assert "etcd_server_has_leader 1" in answer.stdout, answer.stderr
         stranger = here.curl(f"{url}/metrics", ca=here.settings["ETCD_TRUSTED_CA_FILE"])
         assert "etcd_server" not in stranger.stdout
 
 
-def test_settings_for_etcdctl_work_as_their_file_says(lab):
+def test_settings_for_etcdctl_work_as_their_file_says(cluster):
     """Run the command in the first lines of etcdctl.env; etcdctl accepts all settings."""
-    text = (lab.client / "etcdctl.env").read_text()
+    text = (cluster.client / "etcdctl.env").read_text()
     line, *_ = re.findall(r"^#   (.*etcdctl.*)$", text, re.MULTILINE)
-    result = lab.shell(line)
+    result = cluster.shell(line)
     assert result.returncode == 0, result.stderr
     assert result.stderr == ""
     # Since 3.7, the table has box characters.
     rows = [re.split(r"\s*[|│]\s*", row) for row in result.stdout.splitlines()]
     assert {row[3]: (row[1], row[2]) for row in rows if "started" in row} == {
-        entry["name"]: (entry["member_id"], "started") for entry in lab.manifest["members"]
+        entry["name"]: (entry["member_id"], "started") for entry in cluster.manifest["members"]
     }
 
 
-def test_members_know_each_other_by_name(lab):
+def test_members_know_each_other_by_name(cluster):
     """Resolve member names with /etc/hosts, and use them with the certificates."""
-    here, second = lab.members[:2]
+    here, second = cluster.members[:2]
     for url in (with_host(second.client_url, second.name), with_host(here.client_url, "localhost")):
         answer = here.curl(
             f"{url}/health",
             ca=here.settings["ETCD_TRUSTED_CA_FILE"],
-            credential=lab.client_credential,
+            credential=cluster.client_credential,
         )
         assert_healthy(answer)
 
@@ -299,18 +301,18 @@ def with_host(url: str, host: str) -> str:
     return re.sub("//.*:", f"//{host}:", url)
 
 
-def test_json_gateway_answers(lab):
+def test_json_gateway_answers(cluster):
     """Use the JSON gateway, which needs a server certificate that is also valid for clients."""
-    for member in lab.members:
-        answer = lab.operator.curl(
+    for member in cluster.members:
+        answer = cluster.operator.curl(
             f"{member.client_url}/v3/cluster/member/list",
-            ca=lab.client / "ca.pem",
-            credential=lab.client_credential,
+            ca=cluster.client / "ca.pem",
+            credential=cluster.client_credential,
             data="{}",
         )
         body = json.loads(answer.stdout or "{}")
         assert {int(m["ID"]) for m in body.get("members", ())} == {
-            member.member_id for member in lab.members
+            member.member_id for member in cluster.members
         }, answer.stdout + answer.stderr
 
 
@@ -322,9 +324,9 @@ def complaints(log: str) -> list[str]:
     return [line for line in log.splitlines() if COMPLAINTS.search(line)]
 
 
-def test_etcd_logs_no_warnings(lab):
+def test_etcd_logs_no_warnings(cluster):
     """Check that no setting is unknown and no handshake failed while the cluster formed."""
-    for name, log in lab.formation.items():
+    for name, log in cluster.formation.items():
         assert complaints(log) == [], name
 
 
@@ -359,22 +361,22 @@ def server_credential(member: Member) -> Pair:
     return member.settings["ETCD_CERT_FILE"], member.settings["ETCD_KEY_FILE"]
 
 
-def test_the_client_port_is_for_clients_of_this_cluster(lab, tmp_path):
-    member = lab.members[0]
+def test_the_client_port_is_for_clients_of_this_cluster(cluster, tmp_path):
+    member = cluster.members[0]
 
     def ask(credential: Pair | None) -> subprocess.CompletedProcess[str]:
         url = f"{member.client_url}/health"
-        return lab.operator.curl(url, ca=lab.client / "ca.pem", credential=credential)
+        return cluster.operator.curl(url, ca=cluster.client / "ca.pem", credential=credential)
 
-    assert_healthy(ask(lab.client_credential))
+    assert_healthy(ask(cluster.client_credential))
     assert_refused(ask(None))
     assert_refused(ask(forged(tmp_path, "client")))
     eventually(lambda: complaints(member.log) != [], "the refusal in the log")
 
 
-def test_the_peer_port_is_for_members_of_this_cluster(lab, tmp_path):
+def test_the_peer_port_is_for_members_of_this_cluster(cluster, tmp_path):
     """Send all requests from a member's own address, so that only their certificates differ."""
-    here, server = lab.members[:2]
+    here, server = cluster.members[:2]
 
     def ask(credential: Pair | None) -> subprocess.CompletedProcess[str]:
         ca = here.settings["ETCD_PEER_TRUSTED_CA_FILE"]
@@ -382,24 +384,24 @@ def test_the_peer_port_is_for_members_of_this_cluster(lab, tmp_path):
 
     answer = ask(here.peer_credential)
     names = {member["name"] for member in json.loads(answer.stdout or "[]")}
-    assert names == {member.name for member in lab.members}, answer.stderr
+    assert names == {member.name for member in cluster.members}, answer.stderr
 
     assert_refused(ask(None))
     common_name = here.settings.get("ETCD_PEER_CERT_ALLOWED_CN", here.name)
     assert_refused(ask(forged(tmp_path, common_name, here.addresses)))
-    clients = [entry["name"] for entry in lab.manifest["clients"]]
+    clients = [entry["name"] for entry in cluster.manifest["clients"]]
     assert "client" in clients
     for name in clients:
-        assert_refused(ask((lab.client / f"{name}.pem", lab.client / f"{name}-key.pem")))
-    if lab.manifest["layout"] == "separate":
+        assert_refused(ask((cluster.client / f"{name}.pem", cluster.client / f"{name}-key.pem")))
+    if cluster.manifest["layout"] == "separate":
         assert_refused(ask(server_credential(here)))
     eventually(lambda: complaints(server.log) != [], "the refusal in the log")
 
 
 def test_the_peer_port_rejects_the_client_ca(etcd, tmp_path):
     """Reject a member's server certificate on the peer port, and accept its peer certificate."""
-    with formed(SMALLEST, etcd, tmp_path) as lab:
-        *peers, member = lab.members
+    with formed(SMALLEST, etcd, tmp_path) as cluster:
+        *peers, member = cluster.members
         certificate, key = server_credential(member)
         member.kill()
         member.start(ETCD_PEER_CERT_FILE=certificate, ETCD_PEER_KEY_FILE=key)
@@ -409,15 +411,15 @@ def test_the_peer_port_rejects_the_client_ca(etcd, tmp_path):
             "the others refuse it",
         )
         ask = ("endpoint", "health", "--command-timeout=2s")
-        assert lab.try_etcdctl(*ask, ENDPOINTS=member.client_url).returncode != 0
+        assert cluster.try_etcdctl(*ask, ENDPOINTS=member.client_url).returncode != 0
         member.kill()
         member.start()
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
 
 
 def test_a_named_clients_common_name_is_its_etcd_user(etcd, tmp_path):
     """Check the permissions of each client's user with authentication enabled."""
-    with CASES["hardened"].form(etcd, tmp_path) as lab:
+    with CASES["hardened"].form(etcd, tmp_path) as cluster:
         backup = {"CERT": "backup.pem", "KEY": "backup-key.pem"}
         prometheus = {"CERT": "prometheus.pem", "KEY": "prometheus-key.pem"}
         read, write = ("get", "app/key", "--print-value-only"), ("put", "app/key", "other")
@@ -430,35 +432,35 @@ def test_a_named_clients_common_name_is_its_etcd_user(etcd, tmp_path):
             "role grant-permission reader read app/ --prefix",
             "user grant-role backup reader",
         ):
-            lab.etcdctl(*command.split())
-        assert lab.etcdctl(*read, **prometheus) == "value"
-        lab.etcdctl("auth", "enable")
-        assert lab.etcdctl(*read, **backup) == "value"
-        assert "permission denied" in lab.try_etcdctl(*write, **backup).stderr
-        assert "permission denied" in lab.try_etcdctl(*read, **prometheus).stderr
+            cluster.etcdctl(*command.split())
+        assert cluster.etcdctl(*read, **prometheus) == "value"
+        cluster.etcdctl("auth", "enable")
+        assert cluster.etcdctl(*read, **backup) == "value"
+        assert "permission denied" in cluster.try_etcdctl(*write, **backup).stderr
+        assert "permission denied" in cluster.try_etcdctl(*read, **prometheus).stderr
 
 
 # --- restarts -------------------------------------------------------------------------
 
 
-def test_a_killed_member_rejoins(lab):
+def test_a_killed_member_rejoins(cluster):
     """Restart a killed leader: it keeps its ID and gets the writes that it has missed."""
-    first, *_ = json.loads(lab.etcdctl("endpoint", "status", "-w", "json"))
+    first, *_ = json.loads(cluster.etcdctl("endpoint", "status", "-w", "json"))
     leader = first["Status"]["leader"]
-    [victim] = [member for member in lab.members if member.member_id == leader]
-    running = [member.client_url for member in lab.members if member is not victim]
+    [victim] = [member for member in cluster.members if member.member_id == leader]
+    running = [member.client_url for member in cluster.members if member is not victim]
     victim.kill()
     # A proposal to a leader that has just stopped is lost, and etcdctl does not repeat it.
     write = ("put", "meanwhile", "written", "--command-timeout=1s")
     eventually(
-        lambda: lab.try_etcdctl(*write, ENDPOINTS=",".join(running)).returncode == 0,
+        lambda: cluster.try_etcdctl(*write, ENDPOINTS=",".join(running)).returncode == 0,
         "a write without the former leader",
     )
     victim.start()
-    lab.wait_until_healthy()
+    cluster.wait_until_healthy()
     alone = {"ENDPOINTS": victim.client_url}
     # Serializable, so that the member answers from its own data.
     read = ("get", "meanwhile", "--consistency=s", "--print-value-only")
-    assert lab.etcdctl(*read, **alone) == "written"
-    [status] = json.loads(lab.etcdctl("endpoint", "status", "-w", "json", **alone))
+    assert cluster.etcdctl(*read, **alone) == "written"
+    [status] = json.loads(cluster.etcdctl("endpoint", "status", "-w", "json", **alone))
     assert status["Status"]["header"]["member_id"] == victim.member_id

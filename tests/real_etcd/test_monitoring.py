@@ -13,11 +13,18 @@ import pytest
 
 from imagegen.documents import guest
 from tests.conftest import EXAMPLES, ROOT, require_program
+from tests.harness.namespaces.cluster import (
+    NamespaceCluster,
+    build,
+    formed_from,
+    require_namespaces,
+)
+from tests.harness.namespaces.machine import Member
+from tests.harness.versions import spec_for
+from tests.harness.waiting import eventually
+from tests.real_etcd.published import fetch, publish, serve, sign_again
 
-from .lab import Lab, Member, build, eventually, lab_of, require_lab
 from .prometheus import Prometheus, export_metrics
-from .test_published import fetch, publish, serve, sign_again
-from .versions import spec_for
 
 pytestmark = pytest.mark.etcd
 
@@ -34,14 +41,14 @@ PUT_MEGABYTE = "set -a; . ./etcdctl.env; head -c 1000000 /dev/zero | etcdctl put
 
 
 @pytest.fixture
-def lab(etcd, tmp_path):
-    require_lab(etcd)
+def cluster(etcd, tmp_path):
+    require_namespaces(etcd)
     (tmp_path / "password").write_text("correct horse\n")
     built = build(spec_for(etcd, SPEC), tmp_path)
-    with lab_of(built, etcd, tmp_path / "lab", own=("usr/local",)) as lab:
-        for member in lab.members:
+    with formed_from(built, etcd, tmp_path / "lab", own=("usr/local",)) as cluster:
+        for member in cluster.members:
             get_metrics_folder(member).mkdir(parents=True)
-        yield lab
+        yield cluster
 
 
 def get_metrics_folder(member: Member) -> Path:
@@ -61,31 +68,33 @@ def report_backup(member: Member, age: timedelta, status: int) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_prometheus_fires_each_alert(lab, tmp_path):
+def test_prometheus_fires_each_alert(cluster, tmp_path):
     """Stay silent without a cause, show data in every graph, and report each cause."""
     require_program("strace")
-    publish(lab)
-    with serve(lab, tmp_path):
-        for member in lab.members:
+    publish(cluster)
+    with serve(cluster, tmp_path):
+        for member in cluster.members:
             assert member.run("mount", "-t", "tmpfs", "-o", "size=1M", "s", "/srv").returncode == 0
             eventually(lambda member=member: not fetch(member), "the web server answers")
             report_backup(member, timedelta(), 0)
     with ExitStack() as stack, ExitStack() as first_exporter:
-        for member in lab.members:
-            (first_exporter if member is lab.members[0] else stack).enter_context(
+        for member in cluster.members:
+            (first_exporter if member is cluster.members[0] else stack).enter_context(
                 export_metrics(member)
             )
-        server = stack.enter_context(Prometheus(lab, tmp_path / "out/small", tmp_path).running())
-        check_silence(lab, server)
-        check_dashboard(lab, server)
-        cause_faults_of_timers(lab, server, tmp_path)
+        server = stack.enter_context(
+            Prometheus(cluster, tmp_path / "out/small", tmp_path).running()
+        )
+        check_silence(cluster, server)
+        check_dashboard(cluster, server)
+        cause_faults_of_timers(cluster, server, tmp_path)
         first_exporter.close()
-        cause_elections(lab, server)
+        cause_elections(cluster, server)
         server.wait_for("EtcdNodeExporterDown", "EtcdMetricMissing")
-        cut_off_a_member(lab, server)
-        slow_down_a_member(lab, server)
-        fill_the_database(lab, server)
-        for member in lab.members[1:]:
+        cut_off_a_member(cluster, server)
+        slow_down_a_member(cluster, server)
+        fill_the_database(cluster, server)
+        for member in cluster.members[1:]:
             member.kill()
         server.wait_for("EtcdMemberDown", "EtcdNoQuorum")
         server.forget_targets()
@@ -93,34 +102,34 @@ def test_prometheus_fires_each_alert(lab, tmp_path):
     assert not server.untested
 
 
-def check_silence(lab: Lab, server: Prometheus) -> None:
+def check_silence(cluster: NamespaceCluster, server: Prometheus) -> None:
     """No alert fires on an idle cluster, or while one member after another restarts."""
     eventually(lambda: len(server.query("count_over_time(up[1m]) > 10")) == 6, "20 s of metrics")
     assert not (alerts := server.query("ALERTS")), str(alerts)
-    for member in lab.members:
+    for member in cluster.members:
         member.stop()
         member.start()
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
     eventually(lambda: not server.query("ALERTS"), "no alert is pending")
     assert not server.list_fired()
 
 
-def check_dashboard(lab: Lab, server: Prometheus) -> None:
-    dashboard = json.loads((lab.client.parent / "monitoring/dashboard.json").read_text())
+def check_dashboard(cluster: NamespaceCluster, server: Prometheus) -> None:
+    dashboard = json.loads((cluster.client.parent / "monitoring/dashboard.json").read_text())
     for panel in dashboard["panels"]:
         query = panel["targets"][0]["expr"].replace("$cluster", "small")
         eventually(lambda query=query: bool(server.query(query)), query)
         assert "NaN" not in [series["value"][1] for series in server.query(query)], query
 
 
-def cause_faults_of_timers(lab: Lab, server: Prometheus, folder: Path) -> None:
-    first, second, third = lab.members
+def cause_faults_of_timers(cluster: NamespaceCluster, server: Prometheus, folder: Path) -> None:
+    first, second, third = cluster.members
     # The web server is away, and certificates expire in ten minutes.
-    for path in (first.folder / "etc/etcd/server.pem", lab.client / "app.pem"):
+    for path in (first.folder / "etc/etcd/server.pem", cluster.client / "app.pem"):
         path.write_bytes(sign_again(path, folder / "pki/small", days=0.007))
     assert fetch(first) == {"server.pem": "fetch", "peer.pem": "fetch"}
-    report_client_file(first, lab.client / "app.pem")
-    for member in lab.members:
+    report_client_file(first, cluster.client / "app.pem")
+    for member in cluster.members:
         report_backup(member, timedelta(days=20), 10)
     for member, offset in ((second, "+1 hour"), (third, "-1 day")):
         program = (require_program("faketime"), offset, guest.RENEWAL_PROGRAM)
@@ -142,61 +151,61 @@ def report_client_file(machine: Member, certificate: Path) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def cause_elections(lab: Lab, server: Prometheus) -> None:
+def cause_elections(cluster: NamespaceCluster, server: Prometheus) -> None:
     def move_leader() -> None:
-        for member in lab.members:
-            lab.try_etcdctl("move-leader", f"{member.member_id:x}")
+        for member in cluster.members:
+            cluster.try_etcdctl("move-leader", f"{member.member_id:x}")
         time.sleep(2)
 
     server.wait_for("EtcdFrequentElections", meanwhile=move_leader)
 
 
-def cut_off_a_member(lab: Lab, server: Prometheus) -> None:
-    *others, member = lab.members
+def cut_off_a_member(cluster: NamespaceCluster, server: Prometheus) -> None:
+    *others, member = cluster.members
 
     def write_to_both_sides() -> None:
         for url in (member.client_url, others[0].client_url):
-            lab.try_etcdctl("put", "a", "b", "--command-timeout=2s", ENDPOINTS=url)
+            cluster.try_etcdctl("put", "a", "b", "--command-timeout=2s", ENDPOINTS=url)
 
     member.ip(*(f"route add blackhole {other.addresses[0]}" for other in others))
     server.wait_for(
         "EtcdNoLeader", "EtcdMemberLags", "EtcdProposalsFail", meanwhile=write_to_both_sides
     )
     member.ip(*(f"route delete blackhole {other.addresses[0]}" for other in others))
-    lab.wait_until_healthy()
+    cluster.wait_until_healthy()
 
 
-def slow_down_a_member(lab: Lab, server: Prometheus) -> None:
-    first, *_, member = lab.members
+def slow_down_a_member(cluster: NamespaceCluster, server: Prometheus) -> None:
+    first, *_, member = cluster.members
 
     def write() -> None:
-        lab.try_etcdctl("put", "a", "b", ENDPOINTS=first.client_url)
+        cluster.try_etcdctl("put", "a", "b", ENDPOINTS=first.client_url)
         time.sleep(1)
 
     attach = ("strace", "--follow-forks", "--output=/dev/null", f"--attach={member._etcd.pid}")
     delays = ("--inject=fdatasync:delay_enter=600000", "--inject=write:delay_enter=300000")
-    with lab.operator.while_running(*attach, "--trace=fdatasync,write", *delays):
+    with cluster.operator.while_running(*attach, "--trace=fdatasync,write", *delays):
         server.wait_for("EtcdSlowDisk", "EtcdSlowNetwork", meanwhile=write)
-    lab.wait_until_healthy()
+    cluster.wait_until_healthy()
 
 
-def fill_the_database(lab: Lab, server: Prometheus) -> None:
+def fill_the_database(cluster: NamespaceCluster, server: Prometheus) -> None:
     def write() -> bool:
-        return lab.shell(f"{PUT_MEGABYTE}{time.time()}").returncode == 0
+        return cluster.shell(f"{PUT_MEGABYTE}{time.time()}").returncode == 0
 
-    eventually(lambda: not write() and "NOSPACE" in lab.etcdctl("alarm", "list"), "the quota")
-    fetch(lab.members[1])
+    eventually(lambda: not write() and "NOSPACE" in cluster.etcdctl("alarm", "list"), "the quota")
+    fetch(cluster.members[1])
     server.wait_for("EtcdDatabaseNearQuota", "EtcdAlarmRaised", "EtcdRequestsFail", meanwhile=write)
-    deleted = json.loads(lab.etcdctl("del", "--prefix", "big-", "--write-out=json"))
-    lab.etcdctl("compact", "--physical", str(deleted["header"]["revision"]))
+    deleted = json.loads(cluster.etcdctl("del", "--prefix", "big-", "--write-out=json"))
+    cluster.etcdctl("compact", "--physical", str(deleted["header"]["revision"]))
     # etcd counts the free pages at its next commits.
-    server.wait_for("EtcdDatabaseFragmented", meanwhile=lambda: lab.etcdctl("del", "a"))
+    server.wait_for("EtcdDatabaseFragmented", meanwhile=lambda: cluster.etcdctl("del", "a"))
 
 
 @pytest.mark.parametrize("alarm", ["NOSPACE", "CORRUPT"])
-def test_members_report_active_alarms(lab, alarm):
+def test_members_report_active_alarms(cluster, alarm):
     """Report an alarm also after a restart, and when it is raised for the second time."""
-    member = lab.members[0]
+    member = cluster.members[0]
 
     def list_active() -> set[str]:
         fetch(member)
@@ -207,9 +216,10 @@ def test_members_report_active_alarms(lab, alarm):
 
     def raise_alarm() -> None:
         request = {"action": "ACTIVATE", "alarm": alarm, "memberID": str(member.member_id)}
-        done = lab.operator.curl(
+        done = cluster.operator.curl(
             f"{member.client_url}/v3/maintenance/alarm",
-            ca=lab.client / "ca.pem", credential=lab.client_credential, data=json.dumps(request),
+            ca=cluster.client / "ca.pem", credential=cluster.client_credential,
+            data=json.dumps(request),
         )  # fmt: skip
         assert alarm in done.stdout, done.stdout + done.stderr
 
@@ -222,7 +232,7 @@ def test_members_report_active_alarms(lab, alarm):
     member.start()
     eventually(lambda: fetch(member) and any(get_metrics_folder(member).glob("*alarms*")), "etcd")
     assert list_active() == {alarm}
-    lab.etcdctl("alarm", "disarm", ENDPOINTS=member.client_url)
+    cluster.etcdctl("alarm", "disarm", ENDPOINTS=member.client_url)
     assert list_active() == set()
     raise_alarm()
     assert list_active() == {alarm}

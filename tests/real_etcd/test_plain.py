@@ -7,10 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.namespaces.cluster import booted
+from tests.harness.namespaces.packages import offer, package
+from tests.harness.namespaces.systemd import Plain, PlainPackaged
 from tests.helpers.releases import real_archive
-
-from .booted import Plain, PlainPackaged, booted, offer, package
-from .test_upgrade import Cluster, spec_of_debian, spec_with
+from tests.real_etcd.specs import spec_of_debian, spec_with
+from tests.real_etcd.upgrade import Upgrades
 
 pytestmark = pytest.mark.etcd
 
@@ -24,36 +26,36 @@ def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
     served.mkdir()
     releases = cache(partial(real_archive, served))
     old, new = (f"{spec_with(releases(etcd)[0])}first_boot: plain\n" for etcd in ("3.5.36", "3.6"))
-    with booted(old, "3.5.36", tmp_path, served, Plain) as lab:
-        cluster = Cluster(tmp_path, lab, releases)
-        cluster.wait_until_at("3.5")
+    with booted(old, "3.5.36", tmp_path, served, Plain) as cluster:
+        upgrades = Upgrades(cluster, releases)
+        upgrades.wait_until_at("3.5")
         (tmp_path / "cluster.yaml").write_text(f"{old}etcd: {{quota: 4GiB}}\n")
-        assert lab.imagegen("apply", "cluster.yaml").returncode == 0
-        for member in cluster.members:
+        assert cluster.try_imagegen("apply", "cluster.yaml").returncode == 0
+        for member in upgrades.members:
             done = member.run("sh", str(tmp_path / "out/small/apply" / member.name / "apply.sh"))
             assert "etcd is healthy" in done.stdout, done.stdout + done.stderr
             settings = (member.folder / "etc/default/etcd").read_text()
             assert f"ETCD_QUOTA_BACKEND_BYTES={4 << 30}\n" in settings
-        assert lab.imagegen("certs", "renew", "cluster.yaml").returncode == 0
-        for member in cluster.members:
+        assert cluster.try_imagegen("certs", "renew", "cluster.yaml").returncode == 0
+        for member in upgrades.members:
             done = member.run("sh", str(tmp_path / "out/small/renew" / member.name / "apply.sh"))
             assert ": done" in done.stdout, done.stdout + done.stderr
 
-        plan = cluster.plan_for(f"{new}etcd: {{quota: 4GiB}}\n")
-        for member in cluster.in_order(plan):
-            cluster.apply(member)
-        assert cluster.versions() == [releases("3.6")[1]] * 3
+        plan = upgrades.plan_for(f"{new}etcd: {{quota: 4GiB}}\n")
+        for member in upgrades.in_order(plan):
+            upgrades.apply(member)
+        assert upgrades.versions() == [releases("3.6")[1]] * 3
 
-        lost = cluster.members[-1]
+        lost = upgrades.members[-1]
         lost.cut_power()
         replace = ("member", "replace", "cluster.yaml", lost.name)
-        done = lab.imagegen(*replace)
+        done = cluster.try_imagegen(*replace)
         assert done.returncode == 0, done.stderr
-        lab.new_machine(lost.name).start()
-        done = lab.imagegen(*replace, "--wait", "1m")
+        cluster.new_machine(lost.name).start()
+        done = cluster.try_imagegen(*replace, "--wait", "1m")
         assert "promoted member" in done.stdout, done.stdout + done.stderr
-        lab.wait_until_healthy()
-        for member in cluster.members:
+        cluster.wait_until_healthy()
+        for member in upgrades.members:
             for folder in ("etc/imagegen", "usr/local/lib/imagegen", "var/lib/imagegen"):
                 assert not (member.folder / folder).exists(), member.name
 
@@ -64,9 +66,9 @@ def test_debians_package_starts_etcd_only_with_its_key(tmp_path: Path) -> None:
     served.mkdir()
     offer(served, package("3.4"), package("3.4", "etcd-client"))
     spec = f"{spec_of_debian(12)}first_boot: plain\n"
-    with booted(spec, "3.4", tmp_path, served, PlainPackaged) as lab:
-        listed = lab.etcdctl("member", "list").splitlines()
-        expected = {f"{member.member_id:x}" for member in lab.members}
+    with booted(spec, "3.4", tmp_path, served, PlainPackaged) as cluster:
+        listed = cluster.etcdctl("member", "list").splitlines()
+        expected = {f"{member.member_id:x}" for member in cluster.members}
         assert {line.partition(",")[0] for line in listed} == expected
-        for member in lab.members:
+        for member in cluster.members:
             assert "condition check" in member.run("journalctl", "--unit=etcd").stdout

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from imagegen.documents import guest
-
-from .lab import Lab, Member
-from .test_backup import BACKUP, SERVER, back_up, imagegen, running
+from tests.harness.namespaces.cluster import NamespaceCluster
+from tests.harness.namespaces.machine import Member
+from tests.real_etcd.backups import BACKUP, SERVER, back_up, imagegen, running
 
 pytestmark = [pytest.mark.etcd, pytest.mark.xdist_group("privileges")]
 
@@ -21,11 +21,11 @@ MARK, PAYLOAD = "/etc/ran-as-root", "import os; os.geteuid() or open('/etc/ran-a
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceCluster]:
     spec = BACKUP.replace("REPOSITORY", SERVER) + "renewal: {}\n"
-    with running(spec, tmp_path_factory.mktemp("privileges")) as lab:
-        assert back_up(lab.members[0])["reason"] == ""
-        yield lab
+    with running(spec, tmp_path_factory.mktemp("privileges")) as cluster:
+        assert back_up(cluster.members[0])["reason"] == ""
+        yield cluster
 
 
 def sh(member: Member, script: str, user: str = "root") -> str:
@@ -44,14 +44,14 @@ def plant_module(member: Member, home: str, user: str) -> None:
     sh(member, f'mkdir -p {folder}; echo "{PAYLOAD}" >{folder}/planted.pth', user)
 
 
-def test_user_backup_cannot_run_code_as_root(cluster: Lab) -> None:
+def test_user_backup_cannot_run_code_as_root(cluster: NamespaceCluster) -> None:
     member = cluster.members[0]
     plant_module(member, "/var/lib/imagegen-backup", "backup")
     assert back_up(member)["reason"] == ""
     assert not (member.folder / MARK.lstrip("/")).exists()
 
 
-def test_user_etcd_cannot_run_code_as_root(cluster: Lab) -> None:
+def test_user_etcd_cannot_run_code_as_root(cluster: NamespaceCluster) -> None:
     """The start check runs as root, with the home directory of etcd's user."""
     member = cluster.members[0]
     plant_module(member, "/var/lib/etcd", "etcd")
@@ -59,7 +59,7 @@ def test_user_etcd_cannot_run_code_as_root(cluster: Lab) -> None:
     assert not (member.folder / MARK.lstrip("/")).exists()
 
 
-def test_user_backup_cannot_publish_a_file_of_root(cluster: Lab) -> None:
+def test_user_backup_cannot_publish_a_file_of_root(cluster: NamespaceCluster) -> None:
     member = cluster.members[0]
     create_victim(member)
     sh(member, f"ln -sf {VICTIM} /var/lib/imagegen-backup/facts.json", "backup")
@@ -69,7 +69,7 @@ def test_user_backup_cannot_publish_a_file_of_root(cluster: Lab) -> None:
 
 
 @pytest.mark.parametrize("job", ["backup", "renewal"])
-def test_metrics_are_not_written_through_links(cluster: Lab, job: str) -> None:
+def test_metrics_are_not_written_through_links(cluster: NamespaceCluster, job: str) -> None:
     """The directory for metrics, and its parent, belong to node exporter's user."""
     member, metrics = cluster.members[1], Path(guest.METRICS)
     start = f"systemctl reset-failed; systemctl start imagegen-{job} || :"
@@ -88,7 +88,7 @@ def test_metrics_are_not_written_through_links(cluster: Lab, job: str) -> None:
     assert not list((member.folder / "etc/etcd").glob("*imagegen*"))
 
 
-def test_scripts_ignore_the_python_settings_of_their_caller(cluster: Lab) -> None:
+def test_scripts_ignore_the_python_settings_of_their_caller(cluster: NamespaceCluster) -> None:
     """`sudo -E` and `su` keep HOME, the directory and the variables of an ordinary user."""
     member, home = cluster.members[2], "/var/lib/operator"
     sh(member, f"install -d -o nobody {home}")

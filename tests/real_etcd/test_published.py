@@ -3,32 +3,33 @@
 from __future__ import annotations
 
 import json
-import re
 import shutil
 import ssl
-import sys
 import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 import yaml
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.serialization import Encoding
-from cryptography.x509.oid import NameOID
 
 from imagegen.documents import guest
-from imagegen.pki.pem import parse_private_key
 from tests.conftest import EXAMPLES
-
-from .booted import Packaged, booted, offer, package
-from .lab import Lab, Member, build, eventually, lab_of, require_lab
-from .test_renewal import Cluster
-from .test_upgrade import spec_of_debian
-from .versions import spec_for
+from tests.harness.namespaces.cluster import (
+    NamespaceCluster,
+    booted,
+    build,
+    formed_from,
+    require_namespaces,
+)
+from tests.harness.namespaces.machine import Member
+from tests.harness.namespaces.packages import offer, package
+from tests.harness.namespaces.systemd import Packaged
+from tests.harness.versions import spec_for
+from tests.harness.waiting import eventually
+from tests.real_etcd.published import fetch, publish, serve, sign_again
+from tests.real_etcd.specs import spec_of_debian
 
 pytestmark = pytest.mark.etcd
 
@@ -47,38 +48,15 @@ ROUNDS = 12
 @contextmanager
 def running(
     folder: Path, etcd: str, pki: str, *, now: datetime | None = None, spec: str = SPEC
-) -> Iterator[Lab]:
+) -> Iterator[NamespaceCluster]:
     """Form a cluster whose members fetch their certificates from the operator's machine."""
-    require_lab(etcd)
+    require_namespaces(etcd)
     built = build(spec_for(etcd, f"{spec}pki: {pki}\n"), folder, now=now)
     (folder / "www").mkdir()
-    with lab_of(built, etcd, folder / "lab", own=("usr/local",)) as lab:
-        for member in lab.members:
+    with formed_from(built, etcd, folder / "lab", own=("usr/local",)) as cluster:
+        for member in cluster.members:
             (member.folder / guest.METRICS.lstrip("/")).mkdir(parents=True)
-        yield lab
-
-
-def serve(lab: Lab, folder: Path) -> AbstractContextManager[None]:
-    """Serve the published files while the context is open."""
-    return lab.operator.while_running(
-        *(sys.executable, "-m", "http.server", "8080", "--directory", str(folder / "www"))
-    )
-
-
-def publish(lab: Lab, *options: str) -> str:
-    done = lab.imagegen("certs", "renew", "cluster.yaml", "--publish", "www", *options)
-    assert done.returncode == 0, done.stderr
-    return done.stdout + done.stderr
-
-
-def fetch(member: Member) -> dict[str, str]:
-    """Run the member's program, as its timer does, and return the reason for each kept file."""
-    state = "/var/lib/imagegen-renewal"
-    command = f"mkdir -p {state}; STATE_DIRECTORY={state} exec {guest.RENEWAL_PROGRAM}"
-    done = member.run("sh", "-c", command)
-    assert done.returncode == 0, done.stdout + done.stderr
-    text = (member.folder / guest.METRICS.lstrip("/") / "imagegen_renewal.prom").read_text()
-    return dict(re.findall(r'renewal_failed\{.*file="(.*?)",reason="(.+?)"\} 1', text))
+        yield cluster
 
 
 def read(member: Member, name: str) -> bytes:
@@ -90,33 +68,33 @@ def test_certificates_renew_for_a_dozen_lifetimes(etcd, tmp_path):
     """Renew short-lived certificates again and again; no request fails, and nobody helps."""
     backdated = LEAF_DAYS - LIFE
     pki = f"{{leaf_days: {LEAF_DAYS.days}}}"
-    with running(tmp_path, etcd, pki, now=datetime.now(UTC) - backdated) as lab:
+    with running(tmp_path, etcd, pki, now=datetime.now(UTC) - backdated) as cluster:
         for part in ("", "-key"):  # a certificate that outlasts the test
-            shutil.copy(lab.client / f"writer{part}.pem", lab.client / f"client{part}.pem")
-        for member in lab.members:  # within ten seconds instead of a day
+            shutil.copy(cluster.client / f"writer{part}.pem", cluster.client / f"client{part}.pem")
+        for member in cluster.members:  # within ten seconds instead of a day
             program = member.folder / guest.RENEWAL_PROGRAM.lstrip("/")
             program.write_text(program.read_text().replace("DAY=24*3600", "DAY=10"))
-        formation = [len(member.log) for member in lab.members]
-        with lab.written_to() as writer:
+        formation = [len(member.log) for member in cluster.members]
+        with cluster.written_to() as writer:
             for number in range(ROUNDS):
                 now = f"{datetime.now(UTC) - backdated:%Y-%m-%dT%H:%M:%SZ}"
-                assert "sign " in publish(lab, "--before", "1", "--now", now)
+                assert "sign " in publish(cluster, "--before", "1", "--now", now)
                 if number in (4, 8):  # the web server is away
-                    for member in lab.members:
+                    for member in cluster.members:
                         assert fetch(member) == {"server.pem": "fetch", "peer.pem": "fetch"}
                     continue
-                with serve(lab, tmp_path):
+                with serve(cluster, tmp_path):
                     time.sleep(1)
-                    eventually(lambda: all(map(is_current, lab.members)), "new certificates")
-        for member, start in zip(lab.members, formation, strict=True):
+                    eventually(lambda: all(map(is_current, cluster.members)), "new certificates")
+        for member, start in zip(cluster.members, formation, strict=True):
             lines = member.log[start:].splitlines()
             assert not [line for line in lines if "rejected connection" in line]
         writes = writer.writes()
         assert not writes.failed
         assert not writes.retried
-        lab.members[0].stop()
-        lab.members[0].start()
-        assert lab.members[0].running
+        cluster.members[0].stop()
+        cluster.members[0].start()
+        assert cluster.members[0].running
 
 
 def is_current(member: Member) -> bool:
@@ -126,82 +104,55 @@ def is_current(member: Member) -> bool:
     return all(read(member, file.name) == file.read_bytes() for file in published.iterdir())
 
 
-def sign_again(
-    certificate: Path, store: Path, *, ca: str = "client-ca", days: float = 2000, **changes: str
-) -> bytes:
-    """Sign a certificate for the same key, with another CA, expiry date or name."""
-    old = x509.load_pem_x509_certificate(certificate.read_bytes())
-    issuer = x509.load_pem_x509_certificate((store / f"{ca}.pem").read_bytes())
-    subject = old.subject
-    if name := changes.get("common_name"):
-        subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-    builder = (
-        x509.CertificateBuilder()
-        .issuer_name(issuer.subject)
-        .subject_name(subject)
-        .public_key(old.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(old.not_valid_before_utc)
-        .not_valid_after(datetime.now(UTC) + timedelta(days=days))
-    )
-    for extension in old.extensions:
-        value = extension.value
-        if isinstance(value, x509.SubjectAlternativeName) and "dns_name" in changes:
-            value = x509.SubjectAlternativeName([x509.DNSName(changes["dns_name"])])
-        builder = builder.add_extension(value, extension.critical)
-    key = parse_private_key((store / f"{ca}-key.pem").read_text())
-    return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
-
-
 @pytest.mark.parametrize("minutes", [60, pytest.param(5, marks=pytest.mark.full)])
 def test_status_warns_until_members_and_clients_have_a_renewed_ca(etcd, minutes, tmp_path):
     """Follow the hints. With five minutes, also wait until the earlier certificates expire."""
     end = datetime.now(UTC) + timedelta(minutes=minutes)
     pki = "{ca_days: 400, leaf_days: 400}"
     spec = SPEC.replace(", days: 30", "")
-    with running(tmp_path, etcd, pki, now=end - timedelta(days=400), spec=spec) as lab:
-        cluster, (first, second, third) = Cluster(tmp_path, lab), lab.members
+    with running(tmp_path, etcd, pki, now=end - timedelta(days=400), spec=spec) as cluster:
+        first, second, third = cluster.members
 
         def check_status() -> dict[str, str]:
-            done = lab.imagegen("status", "cluster.yaml", "--json")
+            done = cluster.try_imagegen("status", "cluster.yaml", "--json")
             assert done.returncode == 0, done.stdout
             problems = json.loads(done.stdout)["problems"]
             return {problem["where"]: problem["what"] for problem in problems}
 
-        assert "a CA was renewed" in publish(lab)
-        with serve(lab, tmp_path):
+        assert "a CA was renewed" in publish(cluster)
+        with serve(cluster, tmp_path):
             reasons = dict.fromkeys(("server.pem", "peer.pem"), "ca-expires")
             eventually(lambda: fetch(second) == reasons, "the member keeps its certificates")
         second.stop()
         second.start()
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
         cluster.imagegen("certs", "renew", "cluster.yaml", "--before", "0")
-        assert cluster.apply(first, "renew").returncode == 0
+        assert cluster.run_script(first.name, "renew").returncode == 0
         problems = check_status()
         for ca in ("client-ca", "peer-ca"):
             assert problems[ca].endswith(": small-2, small-3")
 
         for member in (second, third):
-            assert cluster.apply(member, "renew").returncode == 0
+            assert cluster.run_script(member.name, "renew").returncode == 0
         problems = check_status()
         assert not problems.keys() & {"client-ca", "peer-ca"}
         assert "not handed out" in problems["client reader"]
         if minutes < 60:
-            assert cluster.try_as("reader")
+            assert cluster.accepts("reader")
             eventually(lambda: datetime.now(UTC) > end, "the expiry", seconds=minutes * 60)
-            eventually(lambda: not cluster.try_as("reader"), "the client is rejected")
+            eventually(lambda: not cluster.accepts("reader"), "the client is rejected")
             assert "expired on" in check_status()["client reader"]
         cluster.imagegen("build", "cluster.yaml", "--force")
-        assert cluster.try_as("reader")
+        assert cluster.accepts("reader")
         assert not [where for where in check_status() if "client" in where]
 
 
 def test_members_reject_wrong_files(etcd, tmp_path):
     """Keep the present file, and report the reason."""
-    with running(tmp_path, etcd, "{}") as lab, serve(lab, tmp_path):
-        member, store = lab.members[0], tmp_path / "pki/small"
+    with running(tmp_path, etcd, "{}") as cluster, serve(cluster, tmp_path):
+        member, store = cluster.members[0], tmp_path / "pki/small"
         published = tmp_path / "www/small/members/small-1/server.pem"
-        publish(lab)
+        publish(cluster)
         assert fetch(member) == {}
         present = read(member, "server.pem")
         wrong = {
@@ -220,10 +171,10 @@ def test_members_reject_wrong_files(etcd, tmp_path):
 
 def test_a_certificate_that_others_reject_is_taken_back(etcd, tmp_path):
     """Restore the old certificate, and try again later instead of at once."""
-    with running(tmp_path, etcd, "{layout: lab}") as lab, serve(lab, tmp_path):
-        member, file = lab.members[0], "kubernetes.pem"
+    with running(tmp_path, etcd, "{layout: lab}") as cluster, serve(cluster, tmp_path):
+        member, file = cluster.members[0], "kubernetes.pem"
         published = tmp_path / "www/small/members/small-1/member.pem"
-        publish(lab)
+        publish(cluster)
         present = read(member, file)
         # Members accept only one common name from each other, which openssl does not know.
         new = sign_again(published, tmp_path / "pki/small", ca="ca", common_name="stranger")
@@ -238,38 +189,38 @@ def test_a_certificate_that_others_reject_is_taken_back(etcd, tmp_path):
             assert fetch(member) == {file: "connection"}
             assert read(member, file) == present
         assert member.log.count("stranger") <= 10
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
 
 
 def test_members_install_a_published_crl_at_once(etcd, tmp_path):
     """Reject a client without any script on the members, once they have a CRL."""
-    with running(tmp_path, etcd, "{}") as lab, serve(lab, tmp_path):
-        cluster, published = Cluster(tmp_path, lab), tmp_path / "www/small/client-crl.der"
+    with running(tmp_path, etcd, "{}") as cluster, serve(cluster, tmp_path):
+        published = tmp_path / "www/small/client-crl.der"
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "writer")
-        cluster.apply_all("revoke")
-        publish(lab)
+        cluster.run_scripts("revoke")
+        publish(cluster)
         older = published.read_bytes()
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
-        assert str(published.name) in publish(lab)
-        assert cluster.try_as("reader")
-        for member in lab.members:
+        assert str(published.name) in publish(cluster)
+        assert cluster.accepts("reader")
+        for member in cluster.members:
             assert fetch(member) == {}
-        assert not cluster.try_as("reader")
-        assert cluster.try_as("client")
+        assert not cluster.accepts("reader")
+        assert cluster.accepts("client")
         published.write_bytes(older)
-        assert fetch(lab.members[0]) == {"client-crl.der": "older"}
-        assert not cluster.try_as("reader")
+        assert fetch(cluster.members[0]) == {"client-crl.der": "older"}
+        assert not cluster.accepts("reader")
 
 
 def test_files_are_checked_completely_while_etcd_is_stopped(etcd, tmp_path):
     """Reject what openssl tolerates and etcd does not, and replace a damaged file."""
-    with running(tmp_path, etcd, "{layout: lab}") as lab, serve(lab, tmp_path):
-        cluster, member = Cluster(tmp_path, lab), lab.members[0]
+    with running(tmp_path, etcd, "{layout: lab}") as cluster, serve(cluster, tmp_path):
+        member = cluster.members[0]
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "writer")
-        cluster.apply_all("revoke")
+        cluster.run_scripts("revoke")
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
-        publish(lab, "--before", "2000")
-        for stopped in lab.members:
+        publish(cluster, "--before", "2000")
+        for stopped in cluster.members:
             stopped.stop()
         crl, leaf = (
             tmp_path / "www/small" / name
@@ -305,9 +256,9 @@ def test_files_are_checked_completely_while_etcd_is_stopped(etcd, tmp_path):
         leaf.write_bytes(good[leaf])
         (member.folder / "etc/etcd/kubernetes.pem").write_bytes(b"")
         assert fetch(member) == {}
-        for stopped in lab.members:
+        for stopped in cluster.members:
             stopped.start()
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
 
 
 def hurry(member: Member) -> None:
@@ -323,14 +274,14 @@ def test_a_booted_member_renews_its_certificates(tmp_path):
     served.mkdir()
     offer(served, package("3.4"), package("3.4", "etcd-client"))
     spec = spec_of_debian(12) + "renewal: {url: 'http://192.0.2.1:8080/published'}\n"
-    with booted(spec, "3.4", tmp_path, served, Packaged) as lab:
-        member = lab.members[0]
+    with booted(spec, "3.4", tmp_path, served, Packaged) as cluster:
+        member = cluster.members[0]
         (member.folder / guest.METRICS.lstrip("/")).mkdir(parents=True)
         user_data = (tmp_path / "out/small/members/small-1/user-data").read_text()
         assert member.run(*yaml.safe_load(user_data)["runcmd"][-1]).returncode == 0
         assert "imagegen-renewal.timer" in member.run("systemctl", "list-timers").stdout
 
-        done = lab.imagegen(
+        done = cluster.try_imagegen(
             *("certs", "renew", "cluster.yaml", "--before", "2000", "--publish", "served/published")
         )
         assert done.returncode == 0, done.stderr
@@ -342,7 +293,7 @@ def test_a_booted_member_renews_its_certificates(tmp_path):
             assert read(member, file.name) == file.read_bytes()
         metrics = (member.folder / guest.METRICS.lstrip("/") / "imagegen_renewal.prom").read_text()
         assert metrics.count('reason=""} 0') == 2
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
 
 
 def test_members_that_were_off_renew_expired_certificates(tmp_path):
@@ -351,26 +302,28 @@ def test_members_that_were_off_renew_expired_certificates(tmp_path):
     served.mkdir()
     offer(served, package("3.4"), package("3.4", "etcd-client"))
     spec = spec_of_debian(12) + "renewal: {url: 'http://192.0.2.1:8080/published'}\n"
-    with booted(spec, "3.4", tmp_path, served, Packaged) as lab:
-        lab.etcdctl("put", "before", "kept")
-        for member in lab.members:
+    with booted(spec, "3.4", tmp_path, served, Packaged) as cluster:
+        cluster.etcdctl("put", "before", "kept")
+        for member in cluster.members:
             member.stop()
             for name, ca in (("server.pem", "client-ca"), ("peer.pem", "peer-ca")):
                 path = member.folder / "etc/etcd" / name
                 path.write_bytes(sign_again(path, tmp_path / "pki/small", ca=ca, days=-0.001))
-        done = lab.imagegen("certs", "renew", "cluster.yaml", "--publish", "served/published")
+        done = cluster.try_imagegen(
+            "certs", "renew", "cluster.yaml", "--publish", "served/published"
+        )
         assert done.returncode == 0, done.stderr
-        for member in lab.members:
+        for member in cluster.members:
             member.start()
-        lab.wait_until_healthy()
-        assert lab.etcdctl("get", "before", "--print-value-only") == "kept"
+        cluster.wait_until_healthy()
+        assert cluster.etcdctl("get", "before", "--print-value-only") == "kept"
 
         # A renewal that never ends, as with a server that sends a byte now and then.
-        member = lab.members[0]
+        member = cluster.members[0]
         dropin = member.folder / "etc/systemd/system/imagegen-renewal.service.d/hang.conf"
         dropin.parent.mkdir()
         dropin.write_text("[Service]\nExecStartPre=/bin/sleep infinity\n")
         member.run("systemctl", "daemon-reload")
         assert member.run("systemctl", "restart", "etcd", timeout=120).returncode == 0
         assert member.run("systemctl", "is-active", "imagegen-renewal").stdout == "activating\n"
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()

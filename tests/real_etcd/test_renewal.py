@@ -6,12 +6,9 @@ import json
 import re
 import shutil
 import subprocess
-import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 
 import pytest
 import yaml
@@ -19,145 +16,53 @@ import yaml
 from imagegen.documents import guest
 from imagegen.documents.program import join_program
 from imagegen.pki.pem import parse_certificates
-from tests.conftest import EXAMPLES, ROOT, require_program
+from tests.conftest import EXAMPLES, require_program
 from tests.fixtures.older import FIXTURES, VERSIONS
-
-from .lab import PATH, Lab, Member, build, eventually, formed, lab_of, require_lab
-from .versions import spec_for
+from tests.harness.namespaces.cluster import (
+    NamespaceCluster,
+    build,
+    formed_from,
+    require_namespaces,
+)
+from tests.harness.namespaces.machine import Member
+from tests.harness.versions import spec_for
+from tests.harness.waiting import eventually
+from tests.real_etcd.clusters import running
+from tests.real_etcd.specs import CLIENTS, LAYOUTS
 
 pytestmark = pytest.mark.etcd
 
-CLIENTS = "\nclients: [{name: backup}, {name: reader}]\n"
-LAYOUTS = {"separate": "", "lab": "\npki: {layout: lab}\n"}
+ROTATE = ("certs", "rotate-ca", "cluster.yaml")
 
 
-class Cluster:
-    """A running cluster, and the operator's directory with its spec and store."""
-
-    def __init__(self, folder: Path, lab: Lab) -> None:
-        self.folder, self.lab = folder, lab
-
-    def imagegen(self, *arguments: str, status: int = 0) -> str:
-        """Run imagegen and return its output; it has to end with this exit status."""
-        done = subprocess.run(
-            [sys.executable, "-m", "imagegen", *arguments],
-            cwd=self.folder, env={"PYTHONPATH": str(ROOT), "PATH": "/usr/bin:/bin"},
-            capture_output=True, text=True, timeout=120, check=False,
-        )  # fmt: skip
-        assert done.returncode == status, done.stderr
-        return done.stdout + done.stderr
-
-    def rotate(self, *options: str, status: int = 0) -> str:
-        """Run `imagegen certs rotate-ca` on the members' network."""
-        command = [sys.executable, "-m", "imagegen", "certs", "rotate-ca", "cluster.yaml", *options]
-        wrapper = ("sh", "-c", 'cd "$0" && exec "$@"', str(self.folder))
-        done = subprocess.run(
-            self.lab.operator.inside(*wrapper, *command),
-            env={"PYTHONPATH": str(ROOT), "PATH": PATH},
-            capture_output=True, text=True, timeout=120, check=False,
-        )  # fmt: skip
-        assert done.returncode == status, done.stdout + done.stderr
-        return done.stdout + done.stderr
-
-    def apply(
-        self,
-        member: Member,
-        kind: str,
-        *arguments: str,
-        script_of: Member | None = None,
-        host: str | None = None,
-        wrapper: tuple[str, ...] = (),
-    ) -> subprocess.CompletedProcess[str]:
-        """Run a member's script on it as root; the test restarts etcd instead of systemd."""
-        output = self.folder / "out" / self.lab.manifest["cluster"]
-        script = output / kind / (script_of or member).name / "apply.sh"
-        wish = member.folder / "restart"
-        restart = f"touch {wish}; while [ -e {wish} ]; do sleep 0.1; done"
-        run = 'hostname "$1"; shift; IMAGEGEN_RESTART=$1; shift; export IMAGEGEN_RESTART; "$@"'
-        command = member.inside(
-            *("unshare", "--uts", "sh", "-c", run, "sh"),
-            *(host or member.name, restart, *wrapper, "sh", str(script), *arguments),
-        )
-        with subprocess.Popen(
-            command, env={"PATH": PATH}, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
-        ) as process:
-            end = time.monotonic() + 150
-            # In this thread, because the kernel kills etcd together with the thread that started
-            # it.
-            while process.poll() is None:
-                assert time.monotonic() < end, process.kill()
-                if wish.exists():
-                    member.stop()
-                    member.__dict__.pop("settings", None)  # the file may have changed
-                    member.start()
-                    wish.unlink()
-                time.sleep(0.05)
-            assert process.stdout
-            assert process.stderr
-            outputs = process.stdout.read(), process.stderr.read()
-        return subprocess.CompletedProcess(command, process.returncode, *outputs)
-
-    def apply_all(self, kind: str, *arguments: str) -> list[str]:
-        """Run every member's script, one after another, and return their outputs."""
-        outputs = []
-        for member in self.lab.members:
-            run = self.apply(member, kind, *arguments)
-            assert run.returncode == 0, run.stdout + run.stderr
-            assert run.stdout.endswith("done\n")
-            outputs.append(run.stdout)
-        return outputs
-
-    def stored(self, path: str) -> int:
-        """Return the serial number of a certificate in the store."""
-        text = (self.folder / "pki" / "small" / path).read_text()
-        return parse_certificates(text)[0].serial_number
-
-    def served(self, member: Member, role: str) -> int:
-        """Return the serial number of the certificate that a member uses on one of its ports."""
-        url = member.peer_url if role == "peer" else member.client_url
-        endpoint = url.removeprefix("https://")
-        certificate, key = member.peer_credential
-        command = f"openssl s_client -connect {endpoint} -cert {certificate} -key {key} </dev/null"
-        shown = member.run("sh", "-c", f"{command} 2>/dev/null | openssl x509")
-        return parse_certificates(shown.stdout)[0].serial_number
-
-    def try_as(self, name: str, *, ca: Path | None = None) -> bool:
-        """Tell whether every member accepts this client, with its files in out/."""
-        pair = {"CERT": f"{name}.pem", "KEY": f"{name}-key.pem"}
-        if ca:
-            pair["CACERT"] = str(ca)
-        return all(
-            self.lab.try_etcdctl(
-                *("get", "x", "--command-timeout=3s"), ENDPOINTS=member.client_url, **pair
-            ).returncode
-            == 0
-            for member in self.lab.members
-        )
+def read_stored_serial(cluster: NamespaceCluster, path: str) -> int:
+    """Return the serial number of a certificate in the store."""
+    text = (cluster.folder / "pki" / "small" / path).read_text()
+    return parse_certificates(text)[0].serial_number
 
 
-@contextmanager
-def running(
-    folder: Path, etcd: str, layout: str = "separate", settings: dict[str, str] | None = None
-) -> Iterator[Cluster]:
-    spec = (EXAMPLES / "smallest.yaml").read_text() + CLIENTS + LAYOUTS[layout]
-    if settings:
-        spec += f"\netcd: {json.dumps({'settings': settings})}\n"
-    with formed(spec, etcd, folder) as lab:
-        yield Cluster(folder, lab)
+def fetch_served_serial(member: Member, role: str) -> int:
+    """Return the serial number of the certificate that a member uses on one of its ports."""
+    url = member.peer_url if role == "peer" else member.client_url
+    endpoint = url.removeprefix("https://")
+    certificate, key = member.peer_credential
+    command = f"openssl s_client -connect {endpoint} -cert {certificate} -key {key} </dev/null"
+    shown = member.run("sh", "-c", f"{command} 2>/dev/null | openssl x509")
+    return parse_certificates(shown.stdout)[0].serial_number
 
 
 ROLES = {"separate": ("server", "peer"), "lab": ("member",)}
 
 
-def serials(cluster: Cluster, layout: str, *, stored: bool) -> dict[tuple[str, str], int]:
+def serials(cluster: NamespaceCluster, layout: str, *, stored: bool) -> dict[tuple[str, str], int]:
     """Return the serial number for each port of each member, from the store or the server."""
     numbers = {}
-    for member in cluster.lab.members:
+    for member in cluster.members:
         for role in ("server", "peer"):
             file = role if layout == "separate" else "member"
             path = f"members/{member.name}/{file}.pem"
             numbers[member.name, role] = (
-                cluster.stored(path) if stored else cluster.served(member, role)
+                read_stored_serial(cluster, path) if stored else fetch_served_serial(member, role)
             )
     return numbers
 
@@ -167,22 +72,22 @@ def test_renewal_needs_no_restart_and_loses_no_request(etcd, layout, tmp_path):
     """Renew all certificates under load; scripts reject the wrong machine and can be repeated."""
     with running(tmp_path, etcd, layout) as cluster:
         before = serials(cluster, layout, stored=False)
-        processes = [member._etcd.pid for member in cluster.lab.members]
-        with cluster.lab.written_to() as writer:
+        processes = [member._etcd.pid for member in cluster.members]
+        with cluster.written_to() as writer:
             cluster.imagegen("certs", "renew", "cluster.yaml")
-            first, second, *_ = cluster.lab.members
-            for host, reason in ((None, "host name is small-1"), (second.name, "ETCD_NAME")):
-                wrong = cluster.apply(first, "renew", script_of=second, host=host)
+            first, second, *_ = cluster.members
+            for host, reason in (("", "host name is small-1"), (second.name, "ETCD_NAME")):
+                wrong = first.run_script(cluster.get_script(second.name, "renew"), host=host)
                 assert wrong.returncode == 1
                 assert reason in wrong.stderr
-            cluster.apply_all("renew")
+            cluster.run_scripts("renew")
         assert not writer.writes().failed
         after = serials(cluster, layout, stored=False)
         assert after == serials(cluster, layout, stored=True)
         assert not set(before.values()) & set(after.values())
-        assert [member._etcd.pid for member in cluster.lab.members] == processes
-        assert all(member.running for member in cluster.lab.members)
-        for output in cluster.apply_all("renew"):
+        assert [member._etcd.pid for member in cluster.members] == processes
+        assert all(member.running for member in cluster.members)
+        for output in cluster.run_scripts("renew"):
             assert " replaced " not in output
             assert output.count("already in place") == len(ROLES[layout])
 
@@ -196,18 +101,18 @@ def test_new_keys_come_with_their_certificates(etcd, layout, tmp_path):
     apart = {} if etcd == "3.4" else {"ETCD_LISTEN_CLIENT_HTTP_URLS": "http://127.0.0.1:2382"}
     with running(tmp_path, etcd, layout, apart) as cluster:
         old = serials(cluster, layout, stored=False)
-        with cluster.lab.written_to() as writer:
+        with cluster.written_to() as writer:
             cluster.imagegen("certs", "renew", "cluster.yaml", "--new-keys")
-            first, *remaining = cluster.lab.members
+            first, *remaining = cluster.members
             cut_off_everywhere(cluster, first)
             for member in remaining:
-                run = cluster.apply(member, "renew")
+                run = cluster.run_script(member.name, "renew")
                 assert run.returncode == 0, run.stdout + run.stderr
         assert not writer.writes().failed
         new = serials(cluster, layout, stored=False)
         assert new == serials(cluster, layout, stored=True)
         assert not set(old.values()) & set(new.values())
-        for member in cluster.lab.members:
+        for member in cluster.members:
             folder = member.folder / "etc/etcd"
             assert sorted(path.name for path in folder.iterdir()) == FILES[layout]
             for path in folder.iterdir():
@@ -218,7 +123,7 @@ def test_new_keys_come_with_their_certificates(etcd, layout, tmp_path):
         # Without the key files next to it, the script still finds that all is in place.
         for key in (cluster.folder / "out/small/renew").glob("*/*-key.pem"):
             key.unlink()
-        for output in cluster.apply_all("renew"):
+        for output in cluster.run_scripts("renew"):
             assert " replaced " not in output
             assert "restarting" not in output
 
@@ -239,8 +144,8 @@ def test_scripts_update_an_older_first_boot_program(etcd, version, tmp_path):
     files = {file["path"]: file["content"] for file in written}
     older_config = json.loads(files[guest.CONFIG])
     built = build(spec_for(etcd, (EXAMPLES / "smallest.yaml").read_text()), tmp_path)
-    with lab_of(built, etcd, tmp_path / "lab", own=("usr/local",)) as lab:
-        cluster, member = Cluster(tmp_path, lab), lab.members[0]
+    with formed_from(built, etcd, tmp_path / "lab", own=("usr/local",)) as cluster:
+        member = cluster.members[0]
         program, config = (
             member.folder / path.lstrip("/") for path in (guest.PROGRAM, guest.CONFIG)
         )
@@ -253,15 +158,15 @@ def test_scripts_update_an_older_first_boot_program(etcd, version, tmp_path):
         )
 
         cluster.imagegen("certs", "renew", "cluster.yaml")
-        assert f"replaced {guest.PROGRAM}" in cluster.apply(member, "renew").stdout
+        assert f"replaced {guest.PROGRAM}" in cluster.run_script(member.name, "renew").stdout
         assert program.read_text() == join_program("firstboot")
         assert member.running
         member.stop()
         member.boot()
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
 
 
-def cut_off_everywhere(cluster: Cluster, member: Member) -> None:
+def cut_off_everywhere(cluster: NamespaceCluster, member: Member) -> None:
     """Kill the script before each of its renames, and check that key and certificate match."""
     certificate, key = member.peer_credential
     cut = 0
@@ -269,8 +174,9 @@ def cut_off_everywhere(cluster: Cluster, member: Member) -> None:
         cut += 1
         renames = "/^rename"
         kill = (f"--trace={renames}", f"--inject={renames}:error=EIO:signal=KILL:when={cut}")
-        run = cluster.apply(
-            member, "renew", wrapper=(require_program("strace"), "-o/dev/null", *kill)
+        run = member.run_script(
+            cluster.get_script(member.name, "renew"),
+            wrapper=(require_program("strace"), "-o/dev/null", *kill),
         )
         match = (
             f'[ "$(openssl x509 -in {certificate} -noout -pubkey)" = '
@@ -286,35 +192,35 @@ def cut_off_everywhere(cluster: Cluster, member: Member) -> None:
 def test_only_the_revoked_client_is_rejected(etcd, tmp_path):
     """Restart etcd only for the first CRL, and accept the client's new certificate."""
     with running(tmp_path, etcd) as cluster:
-        members = cluster.lab.members
-        assert cluster.try_as("backup")
+        members = cluster.members
+        assert cluster.accepts("backup")
         cluster.imagegen("certs", "renew", "cluster.yaml", "--client", "backup")
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "backup")
-        with cluster.lab.written_to() as writer:
-            cluster.apply_all("revoke")
+        with cluster.written_to() as writer:
+            cluster.run_scripts("revoke")
         assert not writer.writes().failed
         # The certificate in out/ is older than the one in the store, and is revoked too.
-        assert not cluster.try_as("backup")
-        assert cluster.try_as("client")
-        assert cluster.try_as("reader")
+        assert not cluster.accepts("backup")
+        assert cluster.accepts("client")
+        assert cluster.accepts("reader")
         processes = [member._etcd.pid for member in members]
         older = cluster.folder / "out/small/older"
         (cluster.folder / "out/small/revoke").rename(older)
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
-        for output in cluster.apply_all("revoke"):
+        for output in cluster.run_scripts("revoke"):
             assert "restarting" not in output
         assert [member._etcd.pid for member in members] == processes
-        assert not cluster.try_as("reader")
-        assert not cluster.try_as("backup")
-        assert cluster.try_as("client")
-        stale = cluster.apply(members[0], "older")
+        assert not cluster.accepts("reader")
+        assert not cluster.accepts("backup")
+        assert cluster.accepts("client")
+        stale = cluster.run_script(members[0].name, "older")
         assert stale.returncode == 1
         assert "newest script" in stale.stderr
-        assert not cluster.try_as("reader")
+        assert not cluster.accepts("reader")
         cluster.imagegen("build", "cluster.yaml", "--force")
-        assert cluster.try_as("backup")
-        assert cluster.try_as("reader")
-        run = cluster.apply(members[0], "revoke", "restart")
+        assert cluster.accepts("backup")
+        assert cluster.accepts("reader")
+        run = cluster.run_script(members[0].name, "revoke", "restart")
         assert "restarting" in run.stdout
         assert run.returncode == 0, run.stderr
 
@@ -324,110 +230,114 @@ def test_an_older_store_cannot_undo_a_revocation(etcd, tmp_path):
     with running(tmp_path, etcd) as cluster:
         cluster.imagegen("store", "backup", "older.tar")
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "backup")
-        cluster.apply_all("revoke")
+        cluster.run_scripts("revoke")
         # The documents include the CRL too; clients keep their certificates.
-        callers = shutil.copytree(cluster.lab.client, tmp_path / "callers")
+        callers = shutil.copytree(cluster.client, tmp_path / "callers")
         cluster.imagegen("build", "cluster.yaml", "--force")
-        shutil.copytree(callers, cluster.lab.client, dirs_exist_ok=True)
+        shutil.copytree(callers, cluster.client, dirs_exist_ok=True)
         (tmp_path / "pki").rename(tmp_path / "newer")
         cluster.imagegen("store", "restore", "older.tar")
-        first = cluster.lab.members[0]
+        first = cluster.members[0]
         cluster.imagegen("apply", "cluster.yaml")
-        output = cluster.apply(first, "apply").stdout
+        output = cluster.run_script(first.name, "apply").stdout
         assert "also sets ETCD_CLIENT_CRL_FILE" in output
         assert "delete" not in output
 
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
-        refused = cluster.apply(first, "revoke")
+        refused = cluster.run_script(first.name, "revoke")
         assert refused.returncode == 1
-        assert not cluster.try_as("backup")
+        assert not cluster.accepts("backup")
         advised = refused.stderr.split("imagegen ")[1].replace("SPEC", "cluster.yaml").split()
         cluster.imagegen(*advised)
-        cluster.apply_all("revoke")
-        assert not cluster.try_as("backup")
-        assert not cluster.try_as("reader")
-        assert cluster.try_as("client")
+        cluster.run_scripts("revoke")
+        assert not cluster.accepts("backup")
+        assert not cluster.accepts("reader")
+        assert cluster.accepts("client")
 
 
 def test_an_older_store_cannot_restore_a_replaced_ca(etcd, tmp_path):
     """Reject the expiring CA of an old store after a CA rotation."""
-    require_lab(etcd)
+    require_namespaces(etcd)
     spec = spec_for(etcd, (EXAMPLES / "smallest.yaml").read_text() + CLIENTS)
     built = build(f"{spec}\npki: {{ca_days: 59, layout: lab}}\n", tmp_path)
-    with lab_of(built, etcd, tmp_path / "lab") as lab:
-        cluster = Cluster(tmp_path, lab)
+    with formed_from(built, etcd, tmp_path / "lab") as cluster:
         shutil.copytree(tmp_path / "pki", tmp_path / "older", symlinks=True)
         renew = ("certs", "renew", "cluster.yaml", "--pki", "older")
 
         def is_refused(member: Member) -> str:
             cluster.imagegen(*renew, "--directory", "out/small/older")
             files = {path: path.read_bytes() for path in (member.folder / "etc").rglob("*.pem")}
-            run = cluster.apply(member, "older")
+            run = cluster.run_script(member.name, "older")
             assert run.returncode == 1, run.stdout
             assert {path: path.read_bytes() for path in files} == files
             assert not (member.folder / guest.PENDING.lstrip("/")).exists()
             return run.stderr
 
-        *most, last = by_the_roll(cluster, cluster.rotate())
-        cluster.apply_all("rotate-ca")
-        cluster.rotate("--next")
+        *most, last = by_the_roll(
+            cluster,
+            cluster.imagegen(
+                *ROTATE,
+            ),
+        )
+        cluster.run_scripts("rotate-ca")
+        cluster.imagegen(*ROTATE, "--next")
         for member in most:
-            assert cluster.apply(member, "rotate-ca").returncode == 0
+            assert cluster.run_script(member.name, "rotate-ca").returncode == 0
         # The other members use certificates that the script's CA file would not trust.
         assert "uses a CA that this script does not contain" in is_refused(last)
-        assert cluster.apply(last, "rotate-ca").returncode == 0
-        cluster.rotate("--next")
-        cluster.apply_all("rotate-ca")
-        assert ": replaced" in cluster.rotate("--next")
+        assert cluster.run_script(last.name, "rotate-ca").returncode == 0
+        cluster.imagegen(*ROTATE, "--next")
+        cluster.run_scripts("rotate-ca")
+        assert ": replaced" in cluster.imagegen(*ROTATE, "--next")
         refusal = is_refused(last)
         assert "older than the cluster" in refusal
         assert "FORCE" not in refusal
         cluster.imagegen("certs", "renew", "cluster.yaml")
-        cluster.apply_all("renew")
+        cluster.run_scripts("renew")
 
 
 def test_two_copies_of_a_store_can_be_reconciled(etcd, tmp_path):
     """Accept certificates from both copies of a store, but never an old key."""
     with running(tmp_path, etcd) as cluster:
-        first, _, third = cluster.lab.members
+        first, _, third = cluster.members
         shutil.copytree(tmp_path / "pki", tmp_path / "copy", symlinks=True)
         renew, copy = ("certs", "renew", "cluster.yaml", "--member"), ("--pki", "copy")
         cluster.imagegen(*renew, third.name, "--new-keys")
-        assert cluster.apply(third, "renew").returncode == 0
+        assert cluster.run_script(third.name, "renew").returncode == 0
         cluster.imagegen(*renew, first.name, *copy)
-        assert cluster.apply(first, "renew").returncode == 0
+        assert cluster.run_script(first.name, "renew").returncode == 0
         for member, store in ((first, ()), (third, copy)):
-            output = cluster.lab.imagegen("status", "cluster.yaml", *store)
+            output = cluster.try_imagegen("status", "cluster.yaml", *store)
             assert "Keep every copy" in output.stdout + output.stderr
             assert f"renew SPEC --member {member.name} --new-keys" in output.stdout + output.stderr
 
         key = third.folder / third.peer_credential[1].lstrip("/")
         replaced = (tmp_path / f"copy/small/members/{third.name}/peer-key.pem").read_bytes()
         cluster.imagegen(*renew, third.name, *copy)
-        refused = cluster.apply(third, "renew")
+        refused = cluster.run_script(third.name, "renew")
         assert refused.returncode == 1
         advised = refused.stderr.split("imagegen ")[1].replace("SPEC", "cluster.yaml").split()
         cluster.imagegen(*advised, *copy)
-        assert cluster.apply(third, "renew").returncode == 0
+        assert cluster.run_script(third.name, "renew").returncode == 0
         assert key.read_bytes() != replaced
 
 
 def test_a_client_can_be_revoked_despite_a_full_database(etcd, tmp_path):
     """Restart members despite an alarm, because they have a quorum."""
     with running(tmp_path, etcd) as cluster:
-        lab, number = cluster.lab, cluster.lab.members[0].member_id
-        raised = lab.operator.curl(
-            f"{lab.members[0].client_url}/v3/maintenance/alarm",
-            ca=lab.client / "ca.pem",
-            credential=lab.client_credential,
+        cluster, number = cluster, cluster.members[0].member_id
+        raised = cluster.operator.curl(
+            f"{cluster.members[0].client_url}/v3/maintenance/alarm",
+            ca=cluster.client / "ca.pem",
+            credential=cluster.client_credential,
             data=json.dumps({"action": "ACTIVATE", "memberID": str(number), "alarm": "NOSPACE"}),
         )
         assert "NOSPACE" in raised.stdout, raised.stderr
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
-        for output in cluster.apply_all("revoke"):
+        for output in cluster.run_scripts("revoke"):
             assert "etcd is healthy" in output
-        assert not cluster.try_as("reader")
-        assert "NOSPACE" in lab.etcdctl("alarm", "list")
+        assert not cluster.accepts("reader")
+        assert "NOSPACE" in cluster.etcdctl("alarm", "list")
 
 
 def test_a_new_machine_gets_the_crl_with_its_seed(etcd, tmp_path):
@@ -436,11 +346,11 @@ def test_a_new_machine_gets_the_crl_with_its_seed(etcd, tmp_path):
         revoked = tmp_path / "revoked"
         (tmp_path / "out/small/client").rename(revoked)
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "backup")
-    cluster.imagegen("build", "cluster.yaml", "--force")
-    with lab_of(tmp_path / "out/small", etcd, tmp_path / "again") as cluster.lab:
-        assert cluster.try_as("backup")
-        assert not cluster.try_as(str(revoked / "backup"))
-        assert cluster.try_as(str(revoked / "reader"))
+        cluster.imagegen("build", "cluster.yaml", "--force")
+    with formed_from(tmp_path / "out/small", etcd, tmp_path / "again") as cluster:
+        assert cluster.accepts("backup")
+        assert not cluster.accepts(str(revoked / "backup"))
+        assert cluster.accepts(str(revoked / "reader"))
 
 
 LISTS = """
@@ -457,10 +367,10 @@ for problem in check_revocation_lists(store.path, pki, urls, now=datetime.now(UT
 """
 
 
-def old_lists(cluster: Cluster) -> str:
+def old_lists(cluster: NamespaceCluster) -> str:
     """Return the problems of members with an outdated CRL."""
-    urls = [f"{member.name}={member.client_url}" for member in cluster.lab.members]
-    done = cluster.lab.imagegen(*urls, script=LISTS)
+    urls = [f"{member.name}={member.client_url}" for member in cluster.members]
+    done = cluster.try_imagegen(*urls, script=LISTS)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -469,7 +379,7 @@ def old_lists(cluster: Cluster) -> str:
 def test_a_stolen_seed_can_be_made_useless(etcd, layout, tmp_path):
     """Follow SECURITY.md: members reject the stolen files on both ports."""
     with running(tmp_path, etcd, layout) as cluster:
-        first, *peers = cluster.lab.members
+        first, *peers = cluster.members
         thief = tmp_path / "thief"
         shutil.copytree(first.folder / "etc/etcd", thief)
         server, peer = ("server", "peer") if layout == "separate" else ("kubernetes",) * 2
@@ -489,41 +399,41 @@ def test_a_stolen_seed_can_be_made_useless(etcd, layout, tmp_path):
             return answers
 
         assert is_let_in() == [True] * 4
-        with cluster.lab.written_to() as writer:
+        with cluster.written_to() as writer:
             revoke = ("certs", "revoke", "cluster.yaml", "--member", first.name)
-            output = cluster.lab.imagegen(*revoke)
+            output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1
             assert "keys that it still uses" in output.stderr
             cluster.imagegen("certs", "renew", "cluster.yaml", "--member", first.name, "--new-keys")
-            output = cluster.lab.imagegen(*revoke)
+            output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1
             assert f"{first.name}: still uses the certificate" in output.stderr
-            run = cluster.apply(first, "renew")
+            run = cluster.run_script(first.name, "renew")
             assert run.returncode == 0, run.stderr
-            output = cluster.lab.imagegen(*revoke)
+            output = cluster.try_imagegen(*revoke)
             assert output.returncode == 0, output.stderr
             assert "does not answer" not in output.stderr
-            assert all(member.name in old_lists(cluster) for member in cluster.lab.members)
-            for member in cluster.lab.members:
-                run = cluster.apply(member, "revoke")
+            assert all(member.name in old_lists(cluster) for member in cluster.members)
+            for member in cluster.members:
+                run = cluster.run_script(member.name, "revoke")
                 assert run.returncode == 0, run.stdout + run.stderr
                 assert f"{member.name}: accepts revoked" not in old_lists(cluster)
         assert not writer.writes().failed
         assert old_lists(cluster) == ""
         assert is_let_in() == [False] * 4
         cluster.imagegen("build", "cluster.yaml", "--force")
-        assert cluster.try_as("client")
+        assert cluster.accepts("client")
         # A restarted member and the others accept each other.
-        for member in cluster.lab.members:
+        for member in cluster.members:
             member.stop()
             member.start()
-            cluster.lab.wait_until_healthy()
+            cluster.wait_until_healthy()
 
 
-def issuers(cluster: Cluster, role: str) -> set[str]:
+def issuers(cluster: NamespaceCluster, role: str) -> set[str]:
     """Return the issuers of the certificates that members use on a port."""
     names = set()
-    for member in cluster.lab.members:
+    for member in cluster.members:
         url = member.peer_url if role == "peer" else member.client_url
         certificate, key = member.peer_credential
         shown = member.run(
@@ -542,72 +452,74 @@ def issuers(cluster: Cluster, role: str) -> set[str]:
 def test_a_ca_is_replaced_without_interruption(etcd, layout, ca, tmp_path):
     """Continue only when all members are ready; the old CA's clients work until the last step."""
     with running(tmp_path, etcd, layout) as cluster:
-        members = cluster.lab.members
+        members = cluster.members
         role = "peer" if ca == "peer" else "server"
         old = issuers(cluster, role)
         files = cluster.folder / "pki/small"
         name = f"{ca}-ca.pem" if ca else "ca.pem"
         clients = ca != "peer"
-        last = by_the_roll(cluster, cluster.rotate(*([f"--{ca}"] if ca else [])))
+        last = by_the_roll(cluster, cluster.imagegen(*ROTATE, *([f"--{ca}"] if ca else [])))
         assert len(parse_certificates((files / name).read_text())) == 2
-        client, both = cluster.lab.client, None
+        client, both = cluster.client, None
         if clients:  # a client with both CAs works throughout
             client = tmp_path / "client"
-            shutil.copytree(cluster.lab.client, client)
+            shutil.copytree(cluster.client, client)
             both = client / "ca.pem"
             both.write_bytes((files / name).read_bytes())
-        with cluster.lab.written_to(client) as writer:
+        with cluster.written_to(client) as writer:
             for step in (1, 2):
-                assert f"-> step {step} of 3" in cluster.rotate()
-                output = cluster.rotate("--next", status=1)
+                assert f"-> step {step} of 3" in cluster.imagegen(
+                    *ROTATE,
+                )
+                output = cluster.imagegen(*ROTATE, "--next", status=1)
                 assert {m.name for m in members if m.name in output} == {m.name for m in members}
                 for member in last:
-                    run = cluster.apply(member, "rotate-ca")
+                    run = cluster.run_script(member.name, "rotate-ca")
                     assert run.returncode == 0, run.stdout + run.stderr
                     assert ("restarting" in run.stdout) == (step != 2)
                     if member is not last[-1]:
-                        output = cluster.rotate("--next", status=1)
+                        output = cluster.imagegen(*ROTATE, "--next", status=1)
                         assert last[-1].name in output
                         assert member.name not in output
                 # Its certificate is from the old CA until the next build.
-                assert cluster.try_as("backup", ca=both)
+                assert cluster.accepts("backup", ca=both)
                 assert (issuers(cluster, role) == old) == (step == 1)
-                assert f"-> step {step + 1} of 3" in cluster.rotate("--next")
+                assert f"-> step {step + 1} of 3" in cluster.imagegen(*ROTATE, "--next")
         assert not writer.writes().failed
         assert not old & issuers(cluster, role)
-        assert "still trusts the old CA" in cluster.rotate("--next", status=1)
+        assert "still trusts the old CA" in cluster.imagegen(*ROTATE, "--next", status=1)
         for member in last:
-            run = cluster.apply(member, "rotate-ca")
+            run = cluster.run_script(member.name, "rotate-ca")
             assert "restarting" in run.stdout, run.stderr
-        assert ": replaced" in cluster.rotate("--next")
-        assert cluster.try_as("backup", ca=both) != clients
+        assert ": replaced" in cluster.imagegen(*ROTATE, "--next")
+        assert cluster.accepts("backup", ca=both) != clients
         assert len(parse_certificates((files / name).read_text())) == 1
         assert not (files / "rotation-ca-key.pem").exists()
         cluster.imagegen("build", "cluster.yaml", "--force")
-        assert cluster.try_as("backup")
-        again = cluster.rotate("--next", status=1)
+        assert cluster.accepts("backup")
+        again = cluster.imagegen(*ROTATE, "--next", status=1)
         assert "no rotation is in progress" in again
 
 
 def test_nothing_changes_while_another_member_is_down(etcd, tmp_path):
     """Change nothing, because a later restart would activate the changes."""
     with running(tmp_path, etcd) as cluster:
-        first, _, third = cluster.lab.members
-        cluster.rotate("--peer")
+        first, _, third = cluster.members
+        cluster.imagegen(*ROTATE, "--peer")
         ca = first.folder / first.settings["ETCD_PEER_TRUSTED_CA_FILE"].lstrip("/")
         before = ca.read_bytes()
         third.stop()
         for peer_port, reason in ((nullcontext(), "refused"), (impostor(third), "tls: ")):
             with peer_port:
-                refused = cluster.apply(first, "rotate-ca")
+                refused = cluster.run_script(first.name, "rotate-ca")
             assert f"{third.name} (" in refused.stderr
             assert reason in refused.stderr
             assert refused.returncode == 1
             assert ca.read_bytes() == before
             assert not (first.folder / guest.PENDING.lstrip("/")).exists()
         third.start()
-        cluster.lab.wait_until_healthy()
-        done = cluster.apply(first, "rotate-ca")
+        cluster.wait_until_healthy()
+        done = cluster.run_script(first.name, "rotate-ca")
         assert done.returncode == 0, done.stderr
         assert ca.read_bytes() != before
 
@@ -633,15 +545,15 @@ def impostor(member: Member) -> Iterator[None]:
         yield
 
 
-def by_the_roll(cluster: Cluster, said: str) -> list[Member]:
+def by_the_roll(cluster: NamespaceCluster, said: str) -> list[Member]:
     """Return the members in the order of the command's output, with the leader last."""
     order = re.findall(r"rotate-ca/(small-\d)/apply.sh", said)
     [status] = json.loads(
-        cluster.lab.etcdctl(
-            *("endpoint", "status", "-w", "json"), ENDPOINTS=cluster.lab.members[0].client_url
+        cluster.etcdctl(
+            *("endpoint", "status", "-w", "json"), ENDPOINTS=cluster.members[0].client_url
         )
     )
-    by_name = {member.name: member for member in cluster.lab.members}
+    by_name = {member.name: member for member in cluster.members}
     assert by_name[order[-1]].member_id == status["Status"]["leader"]
     assert sorted(order) == sorted(by_name)
     return [by_name[name] for name in order]
@@ -650,17 +562,16 @@ def by_the_roll(cluster: Cluster, said: str) -> list[Member]:
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_a_cluster_with_expired_cas_recovers(etcd, layout, tmp_path):
     """Recover with one script for each member, in any order, and keep all data."""
-    require_lab(etcd)
+    require_namespaces(etcd)
     spec = spec_for(etcd, (EXAMPLES / "smallest.yaml").read_text() + CLIENTS)
     extra = "ca_days: 1" + (", layout: lab" if layout == "lab" else "")
     # Signed yesterday, so that the CAs expire in a minute.
     begin = datetime.now(UTC).replace(microsecond=0) - timedelta(days=1) + timedelta(seconds=60)
     built = build(f"{spec}\npki: {{{extra}}}\n", tmp_path, now=begin)
-    with lab_of(built, etcd, tmp_path / "lab") as lab:
-        cluster = Cluster(tmp_path, lab)
-        lab.etcdctl("put", "before", "kept")
-        eventually(lambda: not cluster.try_as("client"), "the end of the CAs", seconds=90)
-        first, two, three = lab.members
+    with formed_from(built, etcd, tmp_path / "lab") as cluster:
+        cluster.etcdctl("put", "before", "kept")
+        eventually(lambda: not cluster.accepts("client"), "the end of the CAs", seconds=90)
+        first, two, three = cluster.members
         first.stop()
         first.start()  # all members now reject each other's certificates
         refused = cluster.imagegen("certs", "rotate-ca", "cluster.yaml", "--client", status=1)
@@ -673,21 +584,21 @@ def test_a_cluster_with_expired_cas_recovers(etcd, layout, tmp_path):
             assert "other --pki" not in output
         output = cluster.imagegen("certs", "renew", "cluster.yaml")
         assert "one right after another" in output
-        run = cluster.apply(first, "renew")
+        run = cluster.run_script(first.name, "renew")
         assert run.returncode == 0, run.stdout + run.stderr
         assert "waiting for the other members" in run.stdout
         for member in (three, two, first):
-            run = cluster.apply(member, "renew")
+            run = cluster.run_script(member.name, "renew")
             assert run.returncode == 0, run.stdout + run.stderr
             assert run.stdout.endswith("done\n")
         cluster.imagegen("build", "cluster.yaml", "--force")  # with a new client certificate
-        lab.wait_until_healthy()
+        cluster.wait_until_healthy()
         # Repeated, the command signs nothing, but its scripts still contain the new CAs.
         assert "no certificates to renew" in cluster.imagegen(
             "certs", "renew", "cluster.yaml", "--before", "0"
         )
-        for output in cluster.apply_all("renew"):
+        for output in cluster.run_scripts("renew"):
             assert " replaced " not in output
             assert "restarting" not in output
-        assert cluster.try_as("backup")
-        assert lab.etcdctl("get", "before", "--print-value-only") == "kept"
+        assert cluster.accepts("backup")
+        assert cluster.etcdctl("get", "before", "--print-value-only") == "kept"

@@ -11,36 +11,37 @@ from pathlib import Path
 import pytest
 
 from imagegen.documents import guest
+from tests.harness.namespaces.cluster import NamespaceCluster, booted
+from tests.harness.namespaces.machine import PATH, Member
+from tests.harness.namespaces.packages import offer, package
+from tests.harness.namespaces.sshd import Ssh
+from tests.harness.namespaces.systemd import Packaged
 from tests.helpers.releases import real_archive
-
-from .booted import Packaged, booted, offer, package
-from .lab import PATH, Lab, Member
-from .sshd import Ssh
-from .test_upgrade import spec_of_debian, spec_with
+from tests.real_etcd.specs import spec_of_debian, spec_with
 
 pytestmark = pytest.mark.etcd
 
 
-def save_and_continue(lab: Lab) -> None:
-    lab.etcdctl("put", "before", "kept")
-    assert lab.imagegen("snapshot", "save", "cluster.yaml", "saved.db").returncode == 0
-    lab.etcdctl("put", "after", "only in the old data")
+def save_and_continue(cluster: NamespaceCluster) -> None:
+    cluster.etcdctl("put", "before", "kept")
+    assert cluster.try_imagegen("snapshot", "save", "cluster.yaml", "saved.db").returncode == 0
+    cluster.etcdctl("put", "after", "only in the old data")
 
 
-def check_restored(lab: Lab) -> None:
+def check_restored(cluster: NamespaceCluster) -> None:
     """Check the data, the store, the kept directories, and that the start check knows the data."""
-    status = lab.imagegen("status", "cluster.yaml", "--wait", "100s")
+    status = cluster.try_imagegen("status", "cluster.yaml", "--wait", "100s")
     assert status.returncode == 0, status.stdout + status.stderr
-    for member in lab.members:
-        keys = lab.etcdctl("get", "", "--prefix", "--keys-only", ENDPOINTS=member.client_url)
+    for member in cluster.members:
+        keys = cluster.etcdctl("get", "", "--prefix", "--keys-only", ENDPOINTS=member.client_url)
         assert keys.split() == ["before"]
         files = [path for path in member.folder.glob("var/lib/**/before-*/**/*") if path.is_file()]
         assert any(
             b"only in the old data" in path.read_bytes() for path in files if path.suffix == ".wal"
         )
         assert not (member.folder / guest.SNAPSHOT.lstrip("/")).exists()
-    assert lab.members[0].run("systemctl", "restart", "etcd", timeout=120).returncode == 0
-    lab.wait_until_healthy()
+    assert cluster.members[0].run("systemctl", "restart", "etcd", timeout=120).returncode == 0
+    cluster.wait_until_healthy()
 
 
 def run_killed(member: Member, script: Path) -> list[str]:
@@ -65,34 +66,34 @@ def test_scripts_are_interrupted_at_each_step(tmp_path: Path) -> None:
     """Use a separate WAL directory, and raise the revision for Kubernetes."""
     archive, _ = real_archive(tmp_path, "3.6")
     more = "etcd: {wal_directory: /var/lib/etcd/wal}\nclients: [{name: k, for: kube-apiserver}]\n"
-    with booted(spec_with(archive) + more, "3.6", tmp_path, archive.parent) as lab:
-        save_and_continue(lab)
+    with booted(spec_with(archive) + more, "3.6", tmp_path, archive.parent) as cluster:
+        save_and_continue(cluster)
         record = (tmp_path / "pki/small/cluster.json").read_text()
         command = ("snapshot", "restore", "cluster.yaml", "saved.db")
-        assert lab.imagegen(*command).returncode == 2  # it cannot ask
-        assert lab.imagegen(*command, "--dry-run").returncode == 0
+        assert cluster.try_imagegen(*command).returncode == 2  # it cannot ask
+        assert cluster.try_imagegen(*command, "--dry-run").returncode == 0
         assert (tmp_path / "pki/small/cluster.json").read_text() == record
-        for member in lab.members:
-            done = lab.imagegen(*command, "--yes")  # a repeated command continues
+        for member in cluster.members:
+            done = cluster.try_imagegen(*command, "--yes")  # a repeated command continues
             assert done.returncode == 0, done.stderr
             script = tmp_path / "out/small/restore" / member.name / "apply.sh"
             assert "copy it to" in member.run("sh", str(script)).stderr
             (script.parent / "snapshot.db").write_bytes((tmp_path / "saved.db").read_bytes())
             assert len(run_killed(member, script)) > 4
             assert member.run("sh", str(script), timeout=120).returncode == 0
-        check_restored(lab)
-        assert json.loads(lab.etcdctl("get", "x", "-w", "json"))["header"]["revision"] > 10**9
+        check_restored(cluster)
+        assert json.loads(cluster.etcdctl("get", "x", "-w", "json"))["header"]["revision"] > 10**9
 
 
 def test_etcd_3_4_without_a_quorum_over_ssh(tmp_path: Path) -> None:
     served = tmp_path / "served"
     served.mkdir()
     offer(served, package("3.4"), package("3.4", "etcd-client"))
-    with booted(spec_of_debian(12), "3.4", tmp_path, served, Packaged) as lab:
-        save_and_continue(lab)
-        ssh = Ssh(lab, tmp_path / "ssh")
-        for member in lab.members[1:]:
+    with booted(spec_of_debian(12), "3.4", tmp_path, served, Packaged) as cluster:
+        save_and_continue(cluster)
+        ssh = Ssh(cluster, tmp_path / "ssh")
+        for member in cluster.members[1:]:
             member.stop()
         output = ssh.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", cwd=tmp_path)
         assert output.count("\nwarning: small-") == 3  # where the old data is
-        check_restored(lab)
+        check_restored(cluster)

@@ -16,28 +16,28 @@ import pytest
 
 from imagegen.output.pinned_files import format_install_section, pin_file
 from tests.conftest import EXAMPLES
+from tests.harness.namespaces.cluster import NamespaceCluster, booted
+from tests.harness.namespaces.sshd import GROUP, Ssh
+from tests.harness.namespaces.systemd import Booted
+from tests.harness.waiting import eventually
 from tests.helpers.releases import real_archive
-
-from .booted import Booted, booted
-from .lab import Lab, eventually
-from .sshd import GROUP, Ssh
-from .test_upgrade import spec_with
+from tests.real_etcd.specs import spec_with
 
 #: One process runs all these tests, because they share a cluster.
 pytestmark = [pytest.mark.etcd, pytest.mark.xdist_group("ssh")]
 
 
-class Site:
-    """A running cluster, and the operator's directory."""
+class Rollouts:
+    """Changes of a running cluster over SSH."""
 
-    def __init__(self, lab: Lab, folder: Path) -> None:
-        self.lab, self.folder = lab, folder
+    def __init__(self, cluster: NamespaceCluster, folder: Path) -> None:
+        self.cluster, self.folder = cluster, folder
         self.spec = folder / "cluster.yaml"
-        self.ssh = Ssh(lab, folder / "ssh")
+        self.ssh = Ssh(cluster, folder / "ssh")
 
     @property
     def members(self) -> list[Booted]:
-        return [member for member in self.lab.members if isinstance(member, Booted)]
+        return self.cluster.booted_members
 
     def run(self, *arguments: str, status: int = 0) -> str:
         """Run imagegen with --ssh, and check that nothing is left on the members."""
@@ -45,12 +45,6 @@ class Site:
         for member in self.members:
             assert not member.run("sh", "-c", "ls -d /run/imagegen.*/ 2>/dev/null").stdout
         return output
-
-    def leader(self) -> str:
-        """Return the name of the member that leads."""
-        statuses = json.loads(self.lab.etcdctl("endpoint", "status", "--write-out=json"))
-        leader = statuses[0]["Status"]["leader"]
-        return next(member.name for member in self.members if member.member_id == leader)
 
     def list_restarts(self) -> list[tuple[float, float, str]]:
         """Return when each member's etcd was stopped and ready again."""
@@ -73,8 +67,8 @@ class Site:
 
         Yield a list with the leader, to which a test can add the next one.
         """
-        leaders, before = [self.leader()], len(self.list_restarts())
-        with self.lab.written_to() as writer:
+        leaders, before = [self.cluster.find_leader().name], len(self.list_restarts())
+        with self.cluster.written_to() as writer:
             yield leaders
         restarts = self.list_restarts()
         assert not writer.writes().failed
@@ -86,23 +80,23 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def rollouts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rollouts]:
     folder = tmp_path_factory.mktemp("site")
     archives = {etcd: real_archive(folder, etcd)[0] for etcd in ("3.5.36", "3.6", "3.7")}
-    with booted(spec_with(archives["3.5.36"]), "3.5.36", folder, folder) as lab:
-        yield Site(lab, folder)
+    with booted(spec_with(archives["3.5.36"]), "3.5.36", folder, folder) as cluster:
+        yield Rollouts(cluster, folder)
 
 
-def test_changed_setting(site: Site) -> None:
+def test_changed_setting(rollouts: Rollouts) -> None:
     """Another member becomes the leader while the first script runs."""
-    site.spec.write_text(site.spec.read_text() + "\netcd: {quota: 4GiB}\n")
-    with site.restarting_in_turn() as leaders:
-        with site.ssh.start_imagegen("apply", "cluster.yaml", cwd=site.folder) as process:
+    rollouts.spec.write_text(rollouts.spec.read_text() + "\netcd: {quota: 4GiB}\n")
+    with rollouts.restarting_in_turn() as leaders:
+        with rollouts.ssh.start_imagegen("apply", "cluster.yaml", cwd=rollouts.folder) as process:
             assert process.stdout
             first = next(line for line in process.stdout if line.endswith(": connected\n"))
-            by_name = {member.name: member for member in site.members}
+            by_name = {member.name: member for member in rollouts.members}
             [new] = by_name.keys() - {leaders[0], first.partition(":")[0]}
-            site.lab.etcdctl(
+            rollouts.cluster.etcdctl(
                 *("move-leader", f"{by_name[new].member_id:x}"),
                 ENDPOINTS=by_name[leaders[0]].client_url,
             )
@@ -110,39 +104,43 @@ def test_changed_setting(site: Site) -> None:
             output = process.communicate(timeout=600)[0]
         assert process.returncode == 0, output
     assert f"{new}: has become the leader" in output
-    assert all(m.settings["ETCD_QUOTA_BACKEND_BYTES"] == str(4 << 30) for m in site.members)
+    assert all(m.settings["ETCD_QUOTA_BACKEND_BYTES"] == str(4 << 30) for m in rollouts.members)
 
 
-def test_a_build_knows_what_the_members_have(site: Site) -> None:
+def test_a_build_knows_what_the_members_have(rollouts: Rollouts) -> None:
     """It reports only the setting that was not applied over SSH."""
     build = ("build", "cluster.yaml", "--force", "--dry-run")
-    assert site.lab.imagegen("status", "cluster.yaml").returncode == 0
-    site.run("certs", "revoke", "cluster.yaml", "--serial", "1234")
-    assert "old values" not in site.lab.imagegen(*build).stderr
-    applied = site.spec.read_text()
-    site.spec.write_text(applied.replace("4GiB", "5GiB"))
-    assert "old values of: ETCD_QUOTA_BACKEND_BYTES\n" in site.lab.imagegen(*build).stderr
-    site.spec.write_text(applied)
+    assert rollouts.cluster.try_imagegen("status", "cluster.yaml").returncode == 0
+    rollouts.run("certs", "revoke", "cluster.yaml", "--serial", "1234")
+    assert "old values" not in rollouts.cluster.try_imagegen(*build).stderr
+    applied = rollouts.spec.read_text()
+    rollouts.spec.write_text(applied.replace("4GiB", "5GiB"))
+    assert (
+        "old values of: ETCD_QUOTA_BACKEND_BYTES\n" in rollouts.cluster.try_imagegen(*build).stderr
+    )
+    rollouts.spec.write_text(applied)
 
 
-def test_question(site: Site) -> None:
+def test_question(rollouts: Rollouts) -> None:
     """On a terminal, imagegen asks before it changes a member."""
     command = f"{sys.executable} -m imagegen certs renew cluster.yaml --ssh"
     outputs = []
     for answer in ("n", "y"):
         shell = f"echo {answer} | script --quiet --return --command '{command}' /dev/null"
-        with site.ssh.start("sh", "-c", shell, cwd=site.folder) as process:
+        with rollouts.ssh.start("sh", "-c", shell, cwd=rollouts.folder) as process:
             outputs.append(process.communicate(timeout=600)[0])
     assert "connected" not in outputs[0]
     assert process.returncode == 0, outputs
     assert "small-1  done" in outputs[1]
 
 
-def test_two_operators(site: Site) -> None:
+def test_two_operators(rollouts: Rollouts) -> None:
     """One of them finishes; the other one reports the first, and changes nothing."""
     command = ("apply", "cluster.yaml", "--restart", "--json")
-    with site.restarting_in_turn():
-        first, second = (site.ssh.start_imagegen(*command, cwd=site.folder) for _ in range(2))
+    with rollouts.restarting_in_turn():
+        first, second = (
+            rollouts.ssh.start_imagegen(*command, cwd=rollouts.folder) for _ in range(2)
+        )
         outputs = {p.communicate(timeout=600)[0]: p.returncode for p in (first, second)}
     assert sorted(outputs.values()) == [0, 1], outputs
     done, refused = sorted(outputs, key=outputs.__getitem__)
@@ -151,88 +149,96 @@ def test_two_operators(site: Site) -> None:
     assert [event["progress"] for event in events].count("done") == 3
 
 
-def test_lost_connections(site: Site) -> None:
+def test_lost_connections(rollouts: Rollouts) -> None:
     """Kill ssh after each message of the first member; the same command continues."""
-    with site.restarting_in_turn():
+    with rollouts.restarting_in_turn():
         for stop in ("connected", "restarting etcd", ": done"):
-            with site.ssh.start_imagegen(
-                "certs", "renew", "cluster.yaml", "--new-keys", cwd=site.folder
+            with rollouts.ssh.start_imagegen(
+                "certs", "renew", "cluster.yaml", "--new-keys", cwd=rollouts.folder
             ) as process:
                 assert process.stdout
                 for line in process.stdout:
                     if stop in line:
-                        site.lab.operator.run(
-                            "pkill", "-KILL", "-f", str(site.ssh.folder / "config")
+                        rollouts.cluster.operator.run(
+                            "pkill", "-KILL", "-f", str(rollouts.ssh.folder / "config")
                         )
                         break
                 rest = process.communicate(timeout=600)[0]
             assert process.returncode == 1, rest
             assert "hint: Run this command again" in rest, rest
-        output = site.run("certs", "renew", "cluster.yaml", "--new-keys")
+        output = rollouts.run("certs", "renew", "cluster.yaml", "--new-keys")
     assert "continuing an interrupted renewal" in output
     assert "sign " not in output
-    assert not list(site.folder.glob("out/small/renew/*/*-key.pem"))
+    assert not list(rollouts.folder.glob("out/small/renew/*/*-key.pem"))
 
 
-def test_an_interrupted_restart_continues(site: Site) -> None:
+def test_an_interrupted_restart_continues(rollouts: Rollouts) -> None:
     """Ctrl-C says what is still running, and warnings are repeated at the end."""
-    for member in site.members:
+    for member in rollouts.members:
         with (member.folder / "etc/default/etcd").open("a") as settings:
             settings.write("ETCD_MAX_WALS=7\n")
     command = ("apply", "cluster.yaml", "--restart")
-    with site.restarting_in_turn():
-        assert "would restart etcd" in site.run(*command, "--dry-run")
-        assert "one member at a time" in site.run("reboot", "cluster.yaml", "--dry-run")
-        with site.ssh.start_imagegen(*command, cwd=site.folder) as process:
+    with rollouts.restarting_in_turn():
+        assert "would restart etcd" in rollouts.run(*command, "--dry-run")
+        assert "one member at a time" in rollouts.run("reboot", "cluster.yaml", "--dry-run")
+        with rollouts.ssh.start_imagegen(*command, cwd=rollouts.folder) as process:
             assert process.stdout
             [_, second] = islice((line for line in process.stdout if "restarting etcd" in line), 2)
             process.send_signal(signal.SIGINT)
             output = process.communicate(timeout=600)[0]
         assert f"has started on {second.partition(':')[0]} continues" in output
-        output = site.run(*command)
+        output = rollouts.run(*command)
     assert output.count("in the interrupted run") == 2
     assert len(re.findall(r"^warning: small-\d: .*ETCD_MAX_WALS", output, re.MULTILINE)) == 3
 
 
-def test_member_without_power(site: Site) -> None:
+def test_member_without_power(rollouts: Rollouts) -> None:
     """Install certificates on the others, and refuse a restart, while a member is down."""
-    down = next(member for member in site.members if member.name != site.leader())
+    down = next(
+        member for member in rollouts.members if member.name != rollouts.cluster.find_leader().name
+    )
     down.stop()
     down.run("pkill", "sshd")
-    output = site.run("certs", "renew", "cluster.yaml", status=1)
+    output = rollouts.run("certs", "renew", "cluster.yaml", status=1)
     [states] = re.findall(r".*: \w+; .*", output)
     assert f"{down.name}: failed" in states
     assert states.count("done") == 2
     assert f"error: {down.name}: cannot run programs as root over SSH" in output
-    assert "could lose quorum" in site.run("apply", "cluster.yaml", "--restart", status=1)
-    site.ssh.start_server(down)
+    assert "could lose quorum" in rollouts.run("apply", "cluster.yaml", "--restart", status=1)
+    rollouts.ssh.start_server(down)
     down.start()
-    site.lab.wait_until_healthy()
-    output = site.run("certs", "renew", "cluster.yaml")
+    rollouts.cluster.wait_until_healthy()
+    output = rollouts.run("certs", "renew", "cluster.yaml")
     assert output.count(": done\n") == 3
 
 
-def test_playbook(site: Site) -> None:
+def test_playbook(rollouts: Rollouts) -> None:
     """Run the same scripts with Ansible."""
     playbook = Path(sys.executable).with_name("ansible-playbook")
     if not playbook.exists():
         pytest.skip("ansible-playbook is not installed")
-    addresses = {member.name: member.addresses[0] for member in site.members}
+    addresses = {member.name: member.addresses[0] for member in rollouts.members}
     inventory = {name: {"ansible_host": address} for name, address in addresses.items()}
     etcd = {"hosts": inventory, "vars": {"ansible_python_interpreter": "/usr/bin/python3"}}
-    (site.folder / "hosts.yaml").write_text(json.dumps({"etcd": etcd}))
-    assert site.lab.imagegen("certs", "renew", "cluster.yaml", "--new-keys").returncode == 0
+    (rollouts.folder / "hosts.yaml").write_text(json.dumps({"etcd": etcd}))
+    assert (
+        rollouts.cluster.try_imagegen("certs", "renew", "cluster.yaml", "--new-keys").returncode
+        == 0
+    )
     command = (
         *(str(playbook), "--inventory", "hosts.yaml", "--user", "root"),
-        *("--extra-vars", f"scripts={site.folder}/out/small/renew"),
+        *("--extra-vars", f"scripts={rollouts.folder}/out/small/renew"),
         str(EXAMPLES / "ansible/scripts.yaml"),
     )
-    before = len(site.list_restarts())
-    with site.lab.written_to() as writer, site.ssh.start(*command, cwd=site.folder) as process:
+    before = len(rollouts.list_restarts())
+    with (
+        rollouts.cluster.written_to() as writer,
+        rollouts.ssh.start(*command, cwd=rollouts.folder) as process,
+    ):
         output = process.communicate(timeout=600)[0]
     assert process.returncode == 0, output
     assert not writer.writes().failed
-    restarts = site.list_restarts()
+    restarts = rollouts.list_restarts()
     assert len(restarts) == before + 3
     assert all(earlier[1] < later[0] for earlier, later in pairwise(restarts))
 
@@ -253,10 +259,10 @@ setsid sh -c '
 """
 
 
-def test_reboot(site: Site) -> None:
+def test_reboot(rollouts: Rollouts) -> None:
     """Reboot only where it is required, and let etcd defragment its database at that start."""
     boot_id = "/proc/sys/kernel/random/boot_id"
-    for member in site.members:
+    for member in rollouts.members:
         program = member.folder / "usr/local/sbin/systemctl"
         program.parent.mkdir(parents=True, exist_ok=True)
         program.write_text(REBOOT)
@@ -264,65 +270,65 @@ def test_reboot(site: Site) -> None:
         (member.folder / "var/lib/dpkg").mkdir()
         script = f"cp {boot_id} /run/boot-id; mount --bind /run/boot-id {boot_id}"
         assert member.run("sh", "-c", script).returncode == 0
-        if member is not site.members[1]:
+        if member is not rollouts.members[1]:
             assert member.run("touch", "/run/reboot-required").returncode == 0
-    blocked = site.members[0].folder / "usr/local/sbin/systemctl"
+    blocked = rollouts.members[0].folder / "usr/local/sbin/systemctl"
     blocked.write_text("#!/bin/sh\necho 'Operation inhibited by \"backup\".' >&2; exit 1\n")
-    output = site.run("reboot", "cluster.yaml", "--member", site.members[0].name, status=1)
+    output = rollouts.run("reboot", "cluster.yaml", "--member", rollouts.members[0].name, status=1)
     assert 'cannot reboot: Operation inhibited by "backup".' in output
     blocked.write_text(REBOOT)
-    before = len(site.list_restarts())
-    with site.lab.written_to() as writer:
-        output = site.run("reboot", "cluster.yaml", "--if-required", "--defrag")
+    before = len(rollouts.list_restarts())
+    with rollouts.cluster.written_to() as writer:
+        output = rollouts.run("reboot", "cluster.yaml", "--if-required", "--defrag")
     assert not writer.writes().failed
-    assert f"{site.members[1].name}: does not need a reboot" in output
-    restarts = site.list_restarts()[before:]
-    assert {name for _, _, name in restarts} == {site.members[n].name for n in (0, 2)}
+    assert f"{rollouts.members[1].name}: does not need a reboot" in output
+    restarts = rollouts.list_restarts()[before:]
+    assert {name for _, _, name in restarts} == {rollouts.members[n].name for n in (0, 2)}
     assert restarts[0][1] < restarts[1][0]
     for name in (0, 2):
-        member = site.members[name]
+        member = rollouts.members[name]
         environment = member.run("cat", f"/proc/{member.etcd[0]}/environ").stdout
         assert "BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES=1" in environment
         # The next start must not defragment again.
         assert "DEFRAG" not in member.run("systemctl", "show", "etcd").stdout
 
 
-def test_peer_ca_behind_a_firewall(site: Site) -> None:
+def test_peer_ca_behind_a_firewall(rollouts: Rollouts) -> None:
     """Replace the CA in three steps with one command; two of them restart each member.
 
     imagegen reaches only one machine, over SSH, and asks etcd through it.
     """
-    jump_host = site.members[0].addresses[0]
-    site.spec.write_text(site.spec.read_text() + f"\nssh: {{jump_host: {jump_host}}}\n")
+    jump_host = rollouts.members[0].addresses[0]
+    rollouts.spec.write_text(rollouts.spec.read_text() + f"\nssh: {{jump_host: {jump_host}}}\n")
     rules = "add table inet t; add chain inet t out {type filter hook output priority 0;}"
     for blocked in ("tcp dport {2379, 2380}", f"ip daddr != {jump_host} tcp dport 22"):
         rules += f"; add rule inet t out meta skgid {GROUP} {blocked} reject"
-    done = site.lab.operator.run("nft", rules)
+    done = rollouts.cluster.operator.run("nft", rules)
     assert done.returncode == 0, done.stderr
     try:
-        with site.restarting_in_turn(rounds=2):
-            output = site.run("certs", "rotate-ca", "cluster.yaml", "--peer")
+        with rollouts.restarting_in_turn(rounds=2):
+            output = rollouts.run("certs", "rotate-ca", "cluster.yaml", "--peer")
     finally:
-        site.lab.operator.run("nft", "delete table inet t")
+        rollouts.cluster.operator.run("nft", "delete table inet t")
     assert output.count("  (leader)") == 3
 
 
-def test_upgrade(site: Site) -> None:
+def test_upgrade(rollouts: Rollouts) -> None:
     """Upgrade from 3.5 to 3.7 with one command, and continue after Ctrl-C with the same one."""
-    [before], [archive] = (site.folder.glob(f"etcd-v{minor}.*") for minor in ("3.6", "3.7"))
+    [before], [archive] = (rollouts.folder.glob(f"etcd-v{minor}.*") for minor in ("3.6", "3.7"))
     install = format_install_section([pin_file(archive)], bundle=True)
-    site.spec.write_text((EXAMPLES / "smallest.yaml").read_text() + install)
-    assert "--via etcd-v3.6." in site.run("upgrade", "cluster.yaml", status=1)
+    rollouts.spec.write_text((EXAMPLES / "smallest.yaml").read_text() + install)
+    assert "--via etcd-v3.6." in rollouts.run("upgrade", "cluster.yaml", status=1)
     command = ("upgrade", "cluster.yaml", "--via", str(before))
-    with site.restarting_in_turn(rounds=2):
-        with site.ssh.start_imagegen(*command, cwd=site.folder) as process:
+    with rollouts.restarting_in_turn(rounds=2):
+        with rollouts.ssh.start_imagegen(*command, cwd=rollouts.folder) as process:
             assert process.stdout
             done = (line for line in process.stdout if line.endswith(": done\n"))
             assert len(list(islice(done, 4))) == 4
             process.send_signal(signal.SIGINT)
             process.communicate(timeout=600)
-        assert "imagegen snapshot save cluster.yaml" in site.run(*command)
-    assert all(m.ask("/version")["etcdserver"].startswith("3.7.") for m in site.members)
+        assert "imagegen snapshot save cluster.yaml" in rollouts.run(*command)
+    assert all(m.ask("/version")["etcdserver"].startswith("3.7.") for m in rollouts.members)
 
 
 @pytest.mark.xdist_group("ssh-expired")
@@ -332,13 +338,13 @@ def test_expired_cas(tmp_path: Path) -> None:
     spec = spec_with(archive) + "\npki: {ca_days: 1}\n"
     # Signed yesterday, so that the CAs expire soon.
     expiry = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=40)
-    with booted(spec, "3.6", tmp_path, tmp_path, now=expiry - timedelta(days=1)) as lab:
-        lab.etcdctl("put", "before", "kept")
-        site = Site(lab, tmp_path)
+    with booted(spec, "3.6", tmp_path, tmp_path, now=expiry - timedelta(days=1)) as cluster:
+        cluster.etcdctl("put", "before", "kept")
+        rollouts = Rollouts(cluster, tmp_path)
         eventually(lambda: datetime.now(UTC) > expiry, "the CAs have expired")
-        for member in site.members:
+        for member in rollouts.members:
             member.run("systemctl", "restart", "--no-block", "etcd")
-        output = site.run("certs", "renew", "cluster.yaml")
+        output = rollouts.run("certs", "renew", "cluster.yaml")
         assert output.count(": connected\n") > output.count(": done\n") == 3
-        assert lab.imagegen("build", "cluster.yaml", "--force").returncode == 0
-        assert lab.etcdctl("get", "before", "--print-value-only") == "kept"
+        assert cluster.try_imagegen("build", "cluster.yaml", "--force").returncode == 0
+        assert cluster.etcdctl("get", "before", "--print-value-only") == "kept"

@@ -15,11 +15,11 @@ import pytest
 
 from imagegen.store.store import Store
 from tests.conftest import EXAMPLES, ROOT
-from tests.live.site import SPEED
-
-from .lab import Lab, Machine, eventually, formed
-from .test_membership import leader_of
-from .versions import DAILY
+from tests.harness.loopback.cluster import SPEED
+from tests.harness.namespaces.cluster import NamespaceCluster, formed
+from tests.harness.namespaces.machine import Machine
+from tests.harness.versions import MAIN_VERSIONS
+from tests.harness.waiting import eventually
 
 pytestmark = pytest.mark.etcd
 
@@ -33,10 +33,12 @@ SPECS = {
 
 
 @pytest.fixture(params=SPECS)
-def place(request: pytest.FixtureRequest, etcd: str, tmp_path: Path) -> Iterator[tuple[Lab, Path]]:
+def place(
+    request: pytest.FixtureRequest, etcd: str, tmp_path: Path
+) -> Iterator[tuple[NamespaceCluster, Path]]:
     """A cluster, and the directory with its spec and store."""
-    with formed(SPECS[request.param], etcd, tmp_path) as lab:
-        yield lab, tmp_path
+    with formed(SPECS[request.param], etcd, tmp_path) as cluster:
+        yield cluster, tmp_path
 
 
 def run(machine: Machine, build: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -70,22 +72,22 @@ def test_from_the_operators_machine_and_from_a_members(place):
 
     The operator's machine can only read the peer certificate, and so its expiry date.
     """
-    lab, build = place
-    code, facts = status(lab.operator, build)
+    cluster, build = place
+    code, facts = status(cluster.operator, build)
     assert (code, facts["problems"]) == (0, [])
-    assert facts["cluster_id"] == lab.manifest["cluster_id"]
+    assert facts["cluster_id"] == cluster.manifest["cluster_id"]
     assert {m["peer_answers"] for m in facts["members"]} == {False}
     assert {m["peer_certificate_days"] for m in facts["members"]} == {1094}
-    code, facts = status(lab.members[0], build)
+    code, facts = status(cluster.members[0], build)
     assert (code, facts["problems"]) == (0, [])
     assert {m["peer_answers"] for m in facts["members"]} == {True}
 
 
 def test_one_of_several_clusters_does_not_answer(place):
     """Report the other clusters, and summarize the result on the last line."""
-    lab, build = place
+    cluster, build = place
     missing = str(build / "missing.yaml")
-    done = run(lab.operator, build, missing)
+    done = run(cluster.operator, build, missing)
     assert done.returncode == 1
     assert done.stdout.splitlines()[-1] == f"unknown: {missing}; healthy: 1 of 2 clusters"
     assert f"error: {missing}: cannot read" in done.stderr
@@ -93,10 +95,10 @@ def test_one_of_several_clusters_does_not_answer(place):
 
 def test_status_while_the_store_is_locked(place):
     """Print the report at once, and save it when the store is free."""
-    lab, build = place
-    with Store(build / "pki", lab.manifest["cluster"]).lock():
+    cluster, build = place
+    with Store(build / "pki", cluster.manifest["cluster"]).lock():
         began = time.monotonic()
-        done = run(lab.operator, build)
+        done = run(cluster.operator, build)
         assert time.monotonic() - began < 20
     assert done.returncode == 0
     assert "cannot save this status" in done.stderr
@@ -104,51 +106,54 @@ def test_status_while_the_store_is_locked(place):
 
 def test_without_a_quorum(place):
     """Report the missing leader, and a healthy cluster after another member is back."""
-    lab, build = place
-    *stopped, last = lab.members
+    cluster, build = place
+    *stopped, last = cluster.members
     for member in stopped:
         member.kill()
     eventually(
-        lambda: status(lab.operator, build)[1]["members"][2]["state"] == "no quorum",
+        lambda: status(cluster.operator, build)[1]["members"][2]["state"] == "no quorum",
         "the loss is noticed",
     )
-    code, facts = status(lab.operator, build)
+    code, facts = status(cluster.operator, build)
     assert code == 1
     assert kinds(facts) == {"quorum-unknown", "unreachable"}
     assert facts["quorum"].items() >= {"voters": 3, "serving": 0, "needed": 2}.items()
     assert facts["facts"]["quorum"]["known"] == "unknown"
     assert facts["members"][2]["state"] == "no quorum"
     stopped[0].start()
-    eventually(lambda: kinds(status(lab.operator, build)[1]) == {"unreachable"}, "a quorum")
+    eventually(lambda: kinds(status(cluster.operator, build)[1]) == {"unreachable"}, "a quorum")
     assert last.running
 
 
 def test_a_member_that_has_not_joined(place):
     """Read certificates from the operator's machine, and the wrong cluster ID from a member's."""
-    lab, build = place
-    first, *_, last = lab.members
+    cluster, build = place
+    first, *_, last = cluster.members
     last.kill()
     last.start(
         ETCD_INITIAL_CLUSTER_TOKEN="other", ETCD_DATA_DIR=f"{last.settings['ETCD_DATA_DIR']}/other"
     )
     eventually(
-        lambda: status(lab.operator, build)[1]["members"][2]["state"] == "not serving", "its start"
+        lambda: status(cluster.operator, build)[1]["members"][2]["state"] == "not serving",
+        "its start",
     )
-    _, facts = status(lab.operator, build)
+    _, facts = status(cluster.operator, build)
     assert kinds(facts) == {"unreachable"}
     [problem] = facts["problems"]
     assert "another token" in problem["hint"]
     assert kinds(status(first, build)[1]) == {"wrong-token"}
 
 
-@pytest.mark.parametrize("etcd", DAILY)
+@pytest.mark.parametrize("etcd", MAIN_VERSIONS)
 def test_two_followers_do_not_reach_each_other(etcd: str, tmp_path: Path) -> None:
     """Their link has worked before. Now it drops packets, so etcd counts them as connected."""
-    with formed(SMALLEST, etcd, tmp_path) as lab:
-        leader = leader_of(lab)
-        first, second = (member for member in lab.members if member is not leader)
+    with formed(SMALLEST, etcd, tmp_path) as cluster:
+        leader = cluster.find_leader()
+        first, second = (member for member in cluster.members if member is not leader)
         metrics = partial(
-            lab.operator.curl, ca=lab.client / "ca.pem", credential=lab.client_credential
+            cluster.operator.curl,
+            ca=cluster.client / "ca.pem",
+            credential=cluster.client_credential,
         )
         eventually(
             lambda: "round_trip" in metrics(f"{first.client_url}/metrics").stdout, "a round trip"
@@ -156,7 +161,7 @@ def test_two_followers_do_not_reach_each_other(etcd: str, tmp_path: Path) -> Non
         first.ip(f"route add blackhole {second.addresses[0]}")
 
         def list_links() -> list[str]:
-            problems = status(lab.operator, tmp_path)[1]["problems"]
+            problems = status(cluster.operator, tmp_path)[1]["problems"]
             return [problem["where"] for problem in problems if problem["kind"] == "link"]
 
         eventually(lambda: f"{first.name}, {second.name}" in list_links(), "the link", seconds=300)

@@ -23,14 +23,14 @@ import yaml
 
 from imagegen.media.iso_reader import read_seed
 from tests.conftest import EXAMPLES, ROOT, require_program
+from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
+from tests.harness.namespaces.machine import PATH
+from tests.harness.namespaces.sshd import Ssh
+from tests.harness.namespaces.systemd import Booted
+from tests.harness.versions import MAIN_VERSIONS
 from tests.helpers.releases import real_archive
 from tests.helpers.terraform import PROGRAMS, install_program, read_user_data
-
-from .booted import Booted
-from .lab import PATH, Lab, require_lab
-from .sshd import Ssh
-from .test_upgrade import spec_with
-from .versions import DAILY
+from tests.real_etcd.specs import spec_with
 
 pytestmark = pytest.mark.etcd
 PAGE = (ROOT / "docs/terraform.md").read_text(encoding="utf-8")
@@ -50,7 +50,7 @@ class Operator:
         self._environment = install_program(program, folder / "bin")
         self._environment["PATH"] = f"{folder}/bin:{folder}/ssh/bin:{PATH}"
         (folder / "bin/imagegen").symlink_to(Path(sys.executable).with_name("imagegen"))
-        self.lab: Lab | None = None
+        self.cluster: NamespaceCluster | None = None
         #: The user-data of each machine that was started, by member.
         self.started: dict[str, list[str]] = {}
 
@@ -61,7 +61,9 @@ class Operator:
     def type(self, command: str) -> str:
         """Run a command in a terminal, answer its question with yes, and return its output."""
         shell: tuple[str, ...] = ("sh", "-c", f'cd "$0" && {command}', str(self.folder))
-        shell = self.lab.operator.inside(*shell) if self.lab else ("unshare", "--net", *shell)
+        shell = (
+            self.cluster.operator.inside(*shell) if self.cluster else ("unshare", "--net", *shell)
+        )
         keyboard, terminal = pty.openpty()
         try:
             os.write(keyboard, b"yes\n")
@@ -77,14 +79,14 @@ class Operator:
 
     def start_new_machines(self) -> None:
         """Start the machines that Terraform has created or replaced."""
-        if not self.lab:
+        if not self.cluster:
             self._create_network()
-        assert self.lab
-        for member in self.lab.members:
+        assert self.cluster
+        for member in self.cluster.members:
             user_data = read_user_data(self.folder, member.name)
             started = self.started.setdefault(member.name, [])
             if user_data not in started:
-                machine = self.lab.new_machine(member.name) if started else member
+                machine = self.cluster.new_machine(member.name) if started else member
                 machine.start()
                 started.append(user_data)
 
@@ -99,12 +101,11 @@ class Operator:
                 keys = folder / "out/demo/members" / self.name / "keys.iso"
                 extract_keys(keys, root / "etc/etcd")
 
-        self.lab = Lab(
+        self.cluster = NamespaceCluster(
             folder / "out/demo", self._etcd, folder / "lab", self._closing, machine=Created
         )
-        web = (sys.executable, "-m", "http.server", "8080", "--directory", str(folder / "served"))
-        self._closing.enter_context(self.lab.operator.while_running(*web))
-        Ssh(self.lab, folder / "ssh")
+        self._closing.enter_context(self.cluster.serving(folder / "served"))
+        Ssh(self.cluster, folder / "ssh")
 
 
 def extract_keys(image: Path, directory: Path) -> None:
@@ -114,11 +115,11 @@ def extract_keys(image: Path, directory: Path) -> None:
         (directory / file.name).write_bytes(file.content)
 
 
-@pytest.mark.parametrize("etcd", DAILY[-1:])
+@pytest.mark.parametrize("etcd", MAIN_VERSIONS[-1:])
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_the_page(program: str, etcd: str, tmp_path: Path) -> None:
     """A write from before the changes is still there, and only one machine was replaced."""
-    require_lab(etcd)
+    require_namespaces(etcd)
     require_program("systemctl")
     for name in ("cluster.yaml", "main.tf"):
         shutil.copy(EXAMPLES / "terraform" / name, tmp_path)
@@ -131,24 +132,24 @@ def test_the_page(program: str, etcd: str, tmp_path: Path) -> None:
             yaml.safe_dump({"install": yaml.safe_load(spec_with(archive))["install"]})
         )
         for language, step in list_steps():
-            lab = operator.lab
+            cluster = operator.cluster
             command, _, shown = step.partition("\n")
             if language == "yaml":
-                assert lab
-                lab.etcdctl("put", "written", "before the changes")
+                assert cluster
+                cluster.etcdctl("put", "written", "before the changes")
                 operator.edit_spec(step)
                 continue
             if command == "imagegen member replace cluster.yaml demo-2":
-                assert lab
-                next(member for member in lab.members if member.name == "demo-2").close()
+                assert cluster
+                next(member for member in cluster.members if member.name == "demo-2").close()
             assert shown.strip() in operator.type(command), command
             if command == "terraform apply":
                 operator.start_new_machines()
-        assert lab
+        assert cluster
         machines = {name: len(started) for name, started in operator.started.items()}
         assert machines == {"demo-1": 1, "demo-2": 2, "demo-3": 1}
-        for member in lab.members:
-            assert "before the changes" in lab.etcdctl(
+        for member in cluster.members:
+            assert "before the changes" in cluster.etcdctl(
                 "get", "written", ENDPOINTS=member.client_url
             )
             assert member.settings["ETCD_QUOTA_BACKEND_BYTES"] == str(4 * 1024**3)

@@ -13,16 +13,18 @@ import yaml
 
 from tests.conftest import ROOT, require_program
 from tests.docs.pages import list_blocks, list_shell_lines
-
-from .lab import PATH, Lab
+from tests.harness.namespaces.cluster import NamespaceCluster
+from tests.harness.namespaces.machine import PATH
 
 
 class Typist:
     """Follows a page in the directory that has cluster.yaml, out and pki."""
 
-    def __init__(self, lab: Lab, folder: Path, programs: Mapping[str, str]) -> None:
+    def __init__(
+        self, cluster: NamespaceCluster, folder: Path, programs: Mapping[str, str]
+    ) -> None:
         """``programs`` has the test program for each name that the page calls."""
-        self._lab, self._folder = lab, folder
+        self._cluster, self._folder = cluster, folder
         (folder / "bin").mkdir()
         for name, program in programs.items():
             (folder / "bin" / name).symlink_to(require_program(program))
@@ -57,7 +59,7 @@ class Typist:
         try:
             os.write(keyboard, b"yes\n" * len(commands))
             done = subprocess.run(
-                self._lab.operator.inside(*shell),
+                self._cluster.operator.inside(*shell),
                 env={"PATH": path, "PYTHONPATH": str(ROOT), "HOME": str(self._folder)},
                 stdin=terminal, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                 timeout=900, check=False,

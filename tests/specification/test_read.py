@@ -16,6 +16,7 @@ from tests.conftest import EXAMPLES
 from tests.specification.specs import PLAIN, find_problems, list_settings_with
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize(
     "path", sorted((*EXAMPLES.glob("*.yaml"), *EXAMPLES.glob("*/cluster.yaml"))), ids=str
 )
@@ -71,6 +72,7 @@ def test_invalid_member_does_not_hide_a_duplicate_name():
     assert list_settings_with("error", text) == ["members[0].address", "members[2].name"]
 
 
+@pytest.mark.programs
 @settings(max_examples=200, deadline=None)
 @given(st.text())
 def test_any_text_is_a_spec_or_an_explained_error(text):

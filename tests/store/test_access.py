@@ -13,7 +13,7 @@ import pytest
 
 from tests.helpers.command import edit
 from tests.helpers.project import Project, create_project
-from tests.store.test_links import STATUS
+from tests.store.contents import STATUS
 
 NOBODY, COLLEAGUE = 65534, 65533
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as several users")

@@ -20,7 +20,7 @@ from imagegen.store.store import Store
 from tests.conftest import require_program
 from tests.fixtures.older import CLUSTER, VERSIONS, put_in_place
 from tests.helpers.command import Run
-from tests.store.test_store import load, make_contents, save
+from tests.store.contents import load, make_contents, save
 
 
 @pytest.fixture

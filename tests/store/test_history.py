@@ -23,7 +23,7 @@ from imagegen.store.record import ObservedStatus
 from imagegen.store.store import Store
 from tests.conftest import NOW, make_cluster
 from tests.helpers.command import Run
-from tests.store.test_store import TWO, load, make_contents, read_files, save
+from tests.store.contents import TWO, load, make_contents, read_files, save
 
 LATER = NOW + timedelta(days=9)
 

@@ -14,11 +14,10 @@ import pytest
 from imagegen.base.problems import ImagegenError
 from imagegen.live.client import create_caller
 from imagegen.store import links
-from imagegen.store.record import ObservedStatus
-from tests.conftest import NOW, require_program
+from tests.conftest import require_program
 from tests.helpers.command import spec_of
 from tests.helpers.project import Project, create_project
-from tests.store.test_store import load, make_contents, save
+from tests.store.contents import STATUS, load, make_contents, save
 
 CLONE = (
     "git init -q . && git add -A && git -c user.name=a -c user.email=a@example.org commit -qm a && "
@@ -38,7 +37,6 @@ COPIES = {
     "through macOS": "cp -RL . ../copy && find ../copy/pki -type d -exec sh -c "
     """'printf "\\377" | tee "$1/.DS_Store" >"$1/._client.pem"' sh {} \\;""",
 }
-STATUS = ObservedStatus(at=NOW, cluster_id=1, members=(), raft_term=1, raft_index=5, revision=5)
 
 
 @pytest.fixture(scope="module")
@@ -58,6 +56,7 @@ def list_links(project: Project) -> dict[str, Path]:
     return {p.name: p.readlink() for p in project.store.path.iterdir() if p.is_symlink()}
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("how", COPIES)
 def test_a_copy_works_as_the_original(how, original, tmp_path):
     """Reading does not change it. The first write restores its links."""

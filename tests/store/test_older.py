@@ -161,6 +161,7 @@ def test_build_reproduces_the_old_output(older):
     assert new_manifest | {"imagegen_version": older.version.partition("+")[0]} == manifest
 
 
+@pytest.mark.sampled(4)
 def test_old_output_passes_the_check(built):
     run = Run("check", "out", "--now", NOW, cwd=built.folder)
     assert [line for line in run.err.splitlines() if line.startswith("error: ")] == []
@@ -181,12 +182,14 @@ def test_check_and_compare_the_original_output(tmp_path):
         assert changed == CHANGED[version].keys()
 
 
+@pytest.mark.sampled(3)
 def test_diff_after_a_build_is_empty(built):
     run = Run("diff", "cluster.yaml", "--json", "--now", NOW, cwd=built.folder)
     assert run.status == 0, run.err
     assert json.loads(run.out)["changes"] == []
 
 
+@pytest.mark.sampled(4)
 def test_list_certificates_of_an_old_store(built):
     run = Run(
         "certs", "list", "cluster.yaml", "--json", "--now", NOW, "-o", "out", cwd=built.folder
@@ -230,6 +233,7 @@ def test_an_old_backup_restores_the_store_and_the_spec(version, tmp_path):
     assert run.status == 0, run.err
 
 
+@pytest.mark.programs
 def test_create_the_next_fixture(tmp_path):
     """It contains the same files as the latest fixture."""
     folder = tmp_path / "today"

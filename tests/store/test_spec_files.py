@@ -16,7 +16,7 @@ from imagegen.specification.setting_types import LOCAL_FILE
 from imagegen.store.backup import write_backup
 from tests.helpers.command import edit, spec_of, tree
 from tests.helpers.project import SPEC, Project
-from tests.store.test_store import make_contents
+from tests.store.contents import make_contents
 
 WITH_FILES = (
     SPEC

@@ -20,37 +20,14 @@ import pytest
 
 from imagegen.base.problems import ImagegenError, Severity
 from imagegen.pki.issue import issue_pki
-from imagegen.pki.model import Pki
 from imagegen.store.identity import build_record
-from imagegen.store.record import ClusterRecord, ObservedStatus
-from imagegen.store.store import Store, StoreContents
+from imagegen.store.record import ObservedStatus
+from imagegen.store.store import Store
 from tests.conftest import NOW, make_cluster, require_program
+from tests.store.contents import TWO, load, make_contents, read_files, save
 
-TWO = "cluster: c\nmembers: [{name: a, address: 10.0.0.1}, {name: b, address: 10.0.0.2}]\n"
 LAB = TWO + "pki: {layout: lab}\n"
 ONE = "cluster: c\nmembers: [{name: a, address: 10.0.0.1}]\npki: {layout: lab}\n"
-
-
-def make_contents(text: str = TWO) -> tuple[ClusterRecord, Pki]:
-    cluster = make_cluster(text)
-    return build_record(cluster), issue_pki(cluster, stored=None, now=NOW).pki
-
-
-def save(store: Store, record: ClusterRecord, pki: Pki) -> bool:
-    with store.lock():
-        return store.save(record, pki)
-
-
-def load(store: Store) -> StoreContents:
-    stored = store.load()
-    assert stored is not None
-    return stored
-
-
-def read_files(path: Path) -> dict[str, bytes]:
-    return {
-        str(p.relative_to(path)): p.read_bytes() for p in sorted(path.rglob("*")) if p.is_file()
-    }
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -33,6 +33,7 @@ from imagegen.output.load import load_spec
 from imagegen.output.options import Options as BuildOptions
 from imagegen.output.packaging import render_plain_files
 from imagegen.pki.issue import issue_pki
+from imagegen.pki.pem import KEY_MAKERS
 from imagegen.targets.config_drive import compose_network_data
 from imagegen.targets.generic import PRESETS
 from imagegen.targets.target import (
@@ -43,9 +44,9 @@ from imagegen.targets.target import (
     load_target,
 )
 from tests.conftest import EXAMPLES, NOW, make_cluster, require_program
-from tests.documents.test_network_config import BOTH
-from tests.documents.test_render import RENDERED, built
+from tests.documents.rendered import BOTH, RENDERED, built
 from tests.helpers.cloud_init import RELEASES, VERSIONS, merged, run_in
+from tests.pki.keys import rsa_key
 
 SECRETS = ("embed", "split", "external")
 CLOUDS = ["ec2", "generic", "openstack", *(preset.name for preset in PRESETS)]
@@ -205,6 +206,7 @@ result = {
 """
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 @pytest.mark.parametrize("example", RENDERED)
@@ -269,6 +271,7 @@ result = [rendered(convert_net_json(drive, known_macs={})), rendered(network_con
 """
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("network", NETWORKS)
 def test_the_config_drive_describes_the_same_network(version, network):
@@ -372,6 +375,7 @@ def parse_call(call: list[str]) -> Any:
     return command.get_parser(" ".join(call[:2])).parse_args(call[2:])
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("secrets", SECRETS)
 @pytest.mark.parametrize("example", RENDERED)
 def test_the_openstack_client_accepts_the_commands(example, secrets, tmp_path):
@@ -813,6 +817,7 @@ def test_every_preset_has_a_reader():
     assert set(READERS) == {preset.name for preset in PRESETS}
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     ("name", "version"),
     # cloud-init 22.4 has no datasource for Linode.
@@ -847,6 +852,7 @@ def test_targets_with_a_cd_drive_get_the_seed(name):
     assert image == seed
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("encoding", Encoding)
 def test_cloud_init_decodes_generic_user_data(version, encoding):
@@ -884,8 +890,9 @@ def is_accepted(target: str, documents: NodeDocuments) -> bool:
     return not any(problem.severity is Severity.ERROR for problem in problems)
 
 
-def test_rsa_4096_on_ec2(tmp_path):
+def test_rsa_4096_on_ec2(tmp_path, monkeypatch):
     """The documents with keys are too large, and the hint says what to do."""
+    monkeypatch.setitem(KEY_MAKERS, "rsa-4096", partial(rsa_key, 4096))
     assert not is_accepted("ec2", render_rsa("embed"))
     assert is_accepted("ec2", render_rsa("split"))
     text = RSA.replace("2048", "4096")
@@ -896,6 +903,7 @@ def test_rsa_4096_on_ec2(tmp_path):
     build_rsa(tmp_path, text, secrets="split")
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("target", [name for name in CLOUDS if name != "ec2"])
 def test_rsa_4096_on_other_clouds(target):
     """All other clouds accept the largest documents."""

@@ -20,7 +20,6 @@ import time
 import xml.etree.ElementTree as ET
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -28,25 +27,22 @@ import pytest
 import yaml
 
 from imagegen.base.problems import Severity
-from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial, list_mac_addresses
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.output.packaging import render_plain_files
-from imagegen.pki.issue import issue_pki
-from imagegen.pki.model import Pki
 from imagegen.targets.target import (
     Payload,
-    PayloadOptions,
     check_capabilities,
     check_size,
     load_target,
 )
 from imagegen.targets.vsphere import add_redaction
-from tests.conftest import EXAMPLES, NOW, ROOT, make_cluster, require_program
+from tests.conftest import EXAMPLES, ROOT, make_cluster, require_program
 from tests.helpers.cloud_init import VERSIONS, run_in
+from tests.targets.packaging import build_example, documents, package
 
 HYPERVISORS = ("qemu", "libvirt", "proxmox", "vsphere")
 RENDERED = ("icc-etcd", "smallest", "three-members-ipv6", "hardened")
@@ -59,22 +55,6 @@ READ = (
     ("three-members-ipv6", "embed"),
     ("hardened", "split"),
 )
-
-
-@cache
-def build_example(example: str) -> tuple[Cluster, Pki]:
-    cluster = make_cluster((EXAMPLES / f"{example}.yaml").read_text())
-    return cluster, issue_pki(cluster, stored=None, now=NOW).pki
-
-
-@cache
-def documents(example: str, secrets: str = "embed", index: int = 0) -> NodeDocuments:
-    cluster, pki = build_example(example)
-    return render_node(cluster, cluster.members[index], pki, Templates(), secrets=secrets)
-
-
-def package(target: str, node: NodeDocuments) -> Payload:
-    return load_target(target).package(node, PayloadOptions())
 
 
 def write_member(directory: Path, target: str, node: NodeDocuments) -> Path:
@@ -155,6 +135,7 @@ def test_only_embedded_keys_are_in_payloads(target, example):
         assert has_key is expected, secrets
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("target", HYPERVISORS)
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 @pytest.mark.parametrize("example", ["smallest", "hardened"])
@@ -174,6 +155,7 @@ def test_default_for_private_keys():
     }  # fmt: skip
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(("example", "secrets"), READ)
 @pytest.mark.parametrize("target", ["qemu", "libvirt"])
@@ -353,7 +335,7 @@ def start_qemu(folder: Path, work: Path, **env: str) -> Iterator[Any]:
 
 
 @pytest.fixture
-def work() -> Iterator[Path]:
+def work(starts_servers: None) -> Iterator[Path]:
     """Return a directory with a short name, because socket paths are limited."""
     with tempfile.TemporaryDirectory() as directory:
         yield Path(directory)
@@ -647,6 +629,7 @@ def test_domain_xml_is_valid(example, secrets, tmp_path):
     assert cards == list(assign_mac_addresses(node.cluster, node.member))
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 def test_virt_install_accepts_the_options(secrets, tmp_path):
     """--print-xml shows the machine, on libvirt's test driver."""
@@ -771,6 +754,7 @@ def build_proxmox_iso(settings: Mapping[str, str], work: Path) -> Path:
     return iso
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(("example", "secrets"), READ)
 def test_cloud_init_reads_the_proxmox_iso(example, secrets, version, tmp_path):
@@ -833,6 +817,7 @@ def test_the_directories_of_the_storages_can_be_named(tmp_path):
     assert len(list((tmp_path / "isos").iterdir())) == 1
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("image", ["debian-13-etcd", "9000", "local-lvm:base-9000-disk-1"])
 def test_a_proxmox_machine_starts_from_a_template_or_a_volume(image, tmp_path):
     """The template's disk is the first in its boot order that is not a CD."""
@@ -944,6 +929,7 @@ def set_guestinfo(
     return done, [json.loads(line) for line in (work / "told").read_text().splitlines()]
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(("example", "secrets"), READ)
 def test_cloud_init_reads_guestinfo(example, secrets, version, tmp_path):
@@ -982,6 +968,7 @@ def test_settings_remain_after_keys_are_deleted_from_guestinfo():
 CHOWNS = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to networkd")
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("renderer", ["netplan", "eni", pytest.param("networkd", marks=CHOWNS)])
 def test_renderers_configure_the_vsphere_network(renderer, version, tmp_path):
@@ -1002,6 +989,7 @@ def test_renderers_configure_the_vsphere_network(renderer, version, tmp_path):
     assert "10.240.0.1\n" in written
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("secrets", ["embed", "split", "external"])
 def test_documents_are_not_on_the_command_line(secrets, tmp_path):
     """govc reads the values from files. Only with split keys is a CD inserted."""
@@ -1049,6 +1037,7 @@ def render_for_distribution(distribution: str | None) -> NodeDocuments:
     return render_node(cluster, cluster.members[0], pki, Templates(), secrets="split")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("machine", _VAPP_OPTIONS, ids=["new", "old"])
 @pytest.mark.parametrize("distribution", ["debian-12", None])
 def test_vapp_options_are_refused_for_old_cloud_init(distribution, machine, tmp_path):
@@ -1066,6 +1055,7 @@ def test_vapp_options_can_be_allowed(tmp_path):
     assert (tmp_path / "settings/guestinfo.userdata").exists()
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     ("distribution", "version"), [("debian-12", "22.4"), ("debian-13", "25.1")]
 )

@@ -33,7 +33,7 @@ from imagegen.pki.issue import issue_pki
 from imagegen.targets import incus, kubevirt, terraform
 from imagegen.targets.target import PayloadOptions, check_size, load_target
 from tests.conftest import EXAMPLES, NOW, make_cluster, require_program
-from tests.documents.test_render import RENDERED, built
+from tests.documents.rendered import RENDERED, built
 from tests.helpers.cloud_init import VERSIONS, merged, run_in
 
 MODES = ["embed", "split", "external"]
@@ -155,6 +155,7 @@ def build_kubevirt_seed(documents: NodeDocuments, work: Path) -> Path:
     return image
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("example", RENDERED)
 def test_cloud_init_reads_kubevirts_disk(example, version, tmp_path):
@@ -187,6 +188,7 @@ def test_the_kubevirt_instance_id():
     assert get_machine(raised)["spec"]["domain"]["firmware"]["uuid"] not in ids
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("secrets", MODES)
 @pytest.mark.parametrize("example", RENDERED)
 def test_references_in_kubevirt_manifests(example, secrets):
@@ -284,6 +286,7 @@ def test_which_manifest_has_the_keys(secrets):
     )
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("size", "severity"),
     [(1_048_577, Severity.ERROR), (1_048_576, Severity.WARNING), (900_000, None)],
@@ -326,6 +329,7 @@ def format_disk_meta_data(server: str, documents: NodeDocuments) -> str:
     )
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("server", ["incus", "lxd"])
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("example", RENDERED)
@@ -394,6 +398,7 @@ result = {"id": ds.get_instance_id(), "host": ds.metadata["local-hostname"],
 """
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("server", ["incus", "lxd"])
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("example", RENDERED)
@@ -617,6 +622,7 @@ def applied(tmp_path_factory) -> tuple[Path, dict[str, Any]]:
     return root, {name: output["value"] for name, output in result["outputs"].items()}
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(("example", "secrets"), CASES)
 def test_terraform_outputs_the_documents(example, secrets, applied):
     """The outputs contain the documents unchanged. Without network settings, that field is null."""
@@ -642,6 +648,7 @@ def test_terraform_outputs_the_documents(example, secrets, applied):
         assert disk.read_bytes() == render_plain_files(documents)[f"{documents.folder}/keys.iso"]
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("field", ["user_data", "user_data_base64"])
 def test_cloud_init_reads_the_terraform_outputs(field, version, applied):

@@ -11,7 +11,7 @@ import pytest
 
 from imagegen.targets.target import list_targets
 from tests.conftest import EXAMPLES, ROOT
-from tests.targets.test_hypervisors import documents, package
+from tests.targets.packaging import documents, package
 
 #: The script of target proxmox runs on the Proxmox VE node.
 TARGETS = ("ec2", "incus", "libvirt", "openstack", "qemu", "vsphere")

@@ -33,7 +33,7 @@ from imagegen.targets.target import (
     load_target,
 )
 from tests.conftest import EXAMPLES, require_program
-from tests.documents.test_render import documents
+from tests.documents.rendered import documents
 from tests.helpers.cloud_init import VERSIONS, run_in
 from tests.helpers.command import KEY, Run, spec_of, tree
 
@@ -54,6 +54,7 @@ def test_every_target_has_a_description(name):
     assert target.source.startswith("https://")
 
 
+@pytest.mark.sampled(16)
 @pytest.mark.parametrize("name", list_targets())
 @pytest.mark.parametrize("example", ["icc-etcd", "hardened"])
 def test_payloads_are_reproducible(name, example):
@@ -71,6 +72,7 @@ def test_payloads_are_reproducible(name, example):
         assert not any(".." in Path(name).parts or name.startswith("/") for name in first.files)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", list_targets())
 def test_a_build_for_each_target(name, tmp_path):
     """Modes, manifest and `imagegen check` agree, with the target's default for private keys."""
@@ -116,6 +118,7 @@ def read_keys(base: Path) -> list[bytes]:
     return [path.read_bytes().splitlines()[2] for path in base.rglob("*-key.pem")]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", list_targets())
 def test_split_keys_are_only_on_the_key_iso(name, tmp_path):
     """Only keys.iso contains private keys, in any encoding."""
@@ -295,6 +298,7 @@ def test_targets_with_different_defaults(tmp_path):
         assert checked.status == 0, checked.err
 
 
+@pytest.mark.programs
 def test_adding_a_target_removes_none(tmp_path):
     """In any order and without --force. The earlier target keeps its options."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)

@@ -46,6 +46,7 @@ def merge(version: str, user_data: str) -> dict[str, Any]:
     return dict(config)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 @pytest.mark.parametrize("rules", ["", "merge_how: list(append)+dict(no_replace,recurse_list)\n"])
 def test_user_data_cannot_keep_the_lists_of_vendor_data(version, rules, tmp_path):
@@ -55,6 +56,7 @@ def test_user_data_cannot_keep_the_lists_of_vendor_data(version, rules, tmp_path
     assert kept == ["timezone"]
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 def test_the_example_in_the_manual_repeats_the_commands(version, tmp_path):
     section = (ROOT / "docs/platforms.md").read_text().partition("### Vendor-data")[2]

@@ -23,8 +23,9 @@ from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
 from tests.conftest import NOW, make_cluster
+from tests.harness.simulation.client import caller_for
+from tests.harness.simulation.etcd import Simulated
 from tests.helpers.command import Run
-from tests.live.simulated import Simulated, caller_for
 
 #: The spec from which the old cluster gets its IDs.
 OLD_SPEC = """

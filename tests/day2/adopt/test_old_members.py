@@ -39,25 +39,25 @@ from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClusterRecord
 from tests.conftest import NOW
 from tests.day2.adopt.adopted import NEW_MEMBER, OLD_NAMES, AdoptedCluster
+from tests.harness.simulation.etcd import Killed
 from tests.helpers.schemas import forbid_more_fields
-from tests.live.simulated import Killed
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> AdoptedCluster:
+def adopted(tmp_path: Path) -> AdoptedCluster:
     return AdoptedCluster(tmp_path)
 
 
 @pytest.fixture
-def mixed(site: AdoptedCluster) -> AdoptedCluster:
+def mixed(adopted: AdoptedCluster) -> AdoptedCluster:
     """Return the cluster after a new member has replaced etcd1."""
-    site.replace("etcd1", "etcd1")
-    return site
+    adopted.replace("etcd1", "etcd1")
+    return adopted
 
 
-def get_hint(site: AdoptedCluster) -> str:
+def get_hint(adopted: AdoptedCluster) -> str:
     """Return the next step that the status of a healthy cluster suggests."""
-    report = site.check_status()
+    report = adopted.check_status()
     assert report.healthy, report.findings
     [note] = (note for note in report.notes if note.kind == "old-members")
     return note.hint
@@ -74,8 +74,8 @@ def test_the_record_survives_its_file(mixed):
     assert tuple(record.built_members) == ("etcd1",)
 
 
-def test_status_names_the_old_members(site):
-    report = site.check_status()
+def test_status_names_the_old_members(adopted):
+    report = adopted.check_status()
     [note] = (note for note in report.notes if note.kind == "old-members")
     assert all(name in note.what for name in OLD_NAMES)
     document = report.to_json()
@@ -83,68 +83,68 @@ def test_status_names_the_old_members(site):
     assert [(m["adopted"], m["in_spec"]) for m in document["members"]] == [(True, True)] * 3
 
 
-def test_a_member_leaves_only_after_another_has_joined(site):
-    site.edit_spec(members=[NEW_MEMBER])
-    assert "member add SPEC new" in get_hint(site)
-    assert "remove" not in get_hint(site)
-    site.add("new")
-    name = get_hint(site).rpartition("member remove SPEC ")[2].partition(" (")[0]
-    remove_member(site.loaded, site.options, name, who=site.who)
-    assert len(site.record.adopted_members) == 2
-    assert "remove" not in get_hint(site)
+def test_a_member_leaves_only_after_another_has_joined(adopted):
+    adopted.edit_spec(members=[NEW_MEMBER])
+    assert "member add SPEC new" in get_hint(adopted)
+    assert "remove" not in get_hint(adopted)
+    adopted.add("new")
+    name = get_hint(adopted).rpartition("member remove SPEC ")[2].partition(" (")[0]
+    remove_member(adopted.loaded, adopted.options, name, who=adopted.who)
+    assert len(adopted.record.adopted_members) == 2
+    assert "remove" not in get_hint(adopted)
 
 
 @pytest.mark.parametrize("name", ["cp-2", "cp-2.example.com"])
-def test_an_old_member_is_replaced_by_either_name(site, name):
-    assert site.replace(name, "cp-2.example.com").promoted
-    assert set(site.record.current_members) == {"etcd1", "cp-2", "Node_3"}
-    assert "cp-2" not in get_hint(site)
-    assert site.replace(name, "cp-2.example.com").built is None  # the same command again
+def test_an_old_member_is_replaced_by_either_name(adopted, name):
+    assert adopted.replace(name, "cp-2.example.com").promoted
+    assert set(adopted.record.current_members) == {"etcd1", "cp-2", "Node_3"}
+    assert "cp-2" not in get_hint(adopted)
+    assert adopted.replace(name, "cp-2.example.com").built is None  # the same command again
 
 
-def test_the_successor_may_have_another_address(site):
-    site.edit_spec(members=[NEW_MEMBER | {"name": "etcd1"}])
-    assert site.check_status().healthy
-    assert site.replace("etcd1", "etcd1").promoted
-    assert site.record.built_members["etcd1"].peer_url == "https://192.0.2.21:2380"
+def test_the_successor_may_have_another_address(adopted):
+    adopted.edit_spec(members=[NEW_MEMBER | {"name": "etcd1"}])
+    assert adopted.check_status().healthy
+    assert adopted.replace("etcd1", "etcd1").promoted
+    assert adopted.record.built_members["etcd1"].peer_url == "https://192.0.2.21:2380"
 
 
 @pytest.mark.parametrize("call", ["after remove", "after add_learner"])
-def test_an_interrupted_replacement_continues(site, call):
+def test_an_interrupted_replacement_continues(adopted, call):
     def kill(name: str) -> None:
         if name == call:
             raise Killed
 
-    site.cluster.on_call = kill
+    adopted.cluster.on_call = kill
     with pytest.raises(Killed):
-        site.replace("node-3", "Node_3")
-    site.cluster.on_call = lambda _: None
-    report = site.check_status()
-    save_observation(report, site.options.pki)
+        adopted.replace("node-3", "Node_3")
+    adopted.cluster.on_call = lambda _: None
+    report = adopted.check_status()
+    save_observation(report, adopted.options.pki)
     assert any("member replace SPEC node-3" in finding.hint for finding in report.findings)
-    assert site.replace("node-3", "Node_3").promoted
-    assert site.check_status().healthy
+    assert adopted.replace("node-3", "Node_3").promoted
+    assert adopted.check_status().healthy
 
 
-def test_a_running_old_member_is_replaced_only_by_its_id(site):
+def test_a_running_old_member_is_replaced_only_by_its_id(adopted):
     with pytest.raises(ImagegenError, match="is not lost"):
-        plan_replacement(site.loaded, site.options, "cp-2", who=site.who)
+        plan_replacement(adopted.loaded, adopted.options, "cp-2", who=adopted.who)
     with pytest.raises(ImagegenError, match="the address of the old member cp-2"):
-        plan_addition(site.loaded, site.options, "cp-2", who=site.who)
+        plan_addition(adopted.loaded, adopted.options, "cp-2", who=adopted.who)
 
 
-def test_the_hint_for_a_lost_old_member_works(site):
-    site.cluster.stop("Node_3")
-    [finding] = (item for item in site.check_status().findings if item.kind == "unreachable")
+def test_the_hint_for_a_lost_old_member_works(adopted):
+    adopted.cluster.stop("Node_3")
+    [finding] = (item for item in adopted.check_status().findings if item.kind == "unreachable")
     assert "`imagegen member replace SPEC node-3`" in finding.hint
-    plan = replace_member(site.loaded, site.options, "node-3", who=site.who).plan
+    plan = replace_member(adopted.loaded, adopted.options, "node-3", who=adopted.who).plan
     assert "rescue" not in plan.warnings[0].hint
 
 
-def test_the_machine_of_a_removed_old_member_is_kept(site, monkeypatch, capsys):
-    monkeypatch.setattr(member, "choose_caller", lambda *_: site.who)
+def test_the_machine_of_a_removed_old_member_is_kept(adopted, monkeypatch, capsys):
+    monkeypatch.setattr(member, "choose_caller", lambda *_: adopted.who)
     member.remove(
-        site.path, format_id(site.cluster.server("Node_3").member_id), pki=site.options.pki
+        adopted.path, format_id(adopted.cluster.server("Node_3").member_id), pki=adopted.options.pki
     )
     output = capsys.readouterr().out
     assert "delete" not in output
@@ -152,62 +152,62 @@ def test_the_machine_of_a_removed_old_member_is_kept(site, monkeypatch, capsys):
     assert "Also remove node-3 from" in output
 
 
-def test_a_member_that_was_replaced_by_hand_stays_old(site):
-    observation = site.check_status().observation()
+def test_a_member_that_was_replaced_by_hand_stays_old(adopted):
+    observation = adopted.check_status().observation()
     members = tuple(replace(m, member_id=m.member_id + 1) for m in observation.members)
-    record = site.record.add_event(replace(observation, members=members))
+    record = adopted.record.add_event(replace(observation, members=members))
     assert not record.built_members
     assert set(record.current_members.values()) == set(members)
 
 
-def test_a_new_member_needs_the_minor_version_of_the_cluster(site):
-    site.edit_spec(distribution="debian-12")
+def test_a_new_member_needs_the_minor_version_of_the_cluster(adopted):
+    adopted.edit_spec(distribution="debian-12")
     with pytest.raises(ImagegenError, match=r"would install etcd 3\.4\.23"):
-        site.replace("etcd1", "etcd1")
-    assert len(site.cluster.state.members) == 3
+        adopted.replace("etcd1", "etcd1")
+    assert len(adopted.cluster.state.members) == 3
 
 
-def test_no_seed_can_start_a_second_cluster(site):
-    built = site.run("build SPEC")
+def test_no_seed_can_start_a_second_cluster(adopted):
+    built = adopted.run("build SPEC")
     assert built.status == 0, built.err
     assert "old members do not have seeds" in built.err
-    assert not list_folders(site.folder / "out/prod/members")
-    assert "192.0.2.13:2379" in (site.folder / "out/prod/client/etcdctl.env").read_text()
-    cluster = site.replace("etcd1", "etcd1").built.cluster
+    assert not list_folders(adopted.folder / "out/prod/members")
+    assert "192.0.2.13:2379" in (adopted.folder / "out/prod/client/etcdctl.env").read_text()
+    cluster = adopted.replace("etcd1", "etcd1").built.cluster
     assert [cluster.initial_state(member) for member in cluster.members] == ["existing"]
-    assert cluster.cluster_id == site.cluster.cluster_id
-    build_cluster(site.loaded, replace(site.options, force=True))
-    assert list_folders(site.folder / "out/prod/members") == ["etcd1"]
+    assert cluster.cluster_id == adopted.cluster.cluster_id
+    build_cluster(adopted.loaded, replace(adopted.options, force=True))
+    assert list_folders(adopted.folder / "out/prod/members") == ["etcd1"]
 
 
-def test_a_new_cluster_cannot_get_the_old_id(site):
-    site.edit_spec(token="old-token")
+def test_a_new_cluster_cannot_get_the_old_id(adopted):
+    adopted.edit_spec(token="old-token")
     with pytest.raises(ImagegenError, match="the ID of the old one"):
-        determine_identity(site.loaded.spec, site.record, now=NOW, new_cluster=True)
+        determine_identity(adopted.loaded.spec, adopted.record, now=NOW, new_cluster=True)
 
 
 @pytest.mark.parametrize("command", ["check SPEC out", "diff SPEC", "certs list SPEC"])
-def test_offline_commands_accept_a_spec_without_the_old_members(site, command):
-    site.edit_spec(members=[NEW_MEMBER])
-    assert site.run("build SPEC").status == 0
-    result = site.run(command)
+def test_offline_commands_accept_a_spec_without_the_old_members(adopted, command):
+    adopted.edit_spec(members=[NEW_MEMBER])
+    assert adopted.run("build SPEC").status == 0
+    result = adopted.run(command)
     assert result.status == 0, result.out + result.err
 
 
 @pytest.mark.parametrize("command", ["build SPEC --member cp-2", "render SPEC --member cp-2"])
-def test_an_old_member_has_no_documents(site, command):
-    result = site.run(command)
+def test_an_old_member_has_no_documents(adopted, command):
+    result = adopted.run(command)
     assert (result.status, "is an old member" in result.err) == (1, True), result.err
 
 
 @pytest.mark.parametrize("has_new_member", [False, True])
-def test_scripts_skip_old_members(site, has_new_member):
+def test_scripts_skip_old_members(adopted, has_new_member):
     if has_new_member:
-        site.replace("etcd1", "etcd1")
-    loaded, options = site.loaded, site.options
+        adopted.replace("etcd1", "etcd1")
+    loaded, options = adopted.loaded, adopted.options
     for result in (
         apply_settings(loaded, options),
-        upgrade(loaded, options, who=site.who),
+        upgrade(loaded, options, who=adopted.who),
         renew(loaded, options, RenewalRequest()),
         revoke(loaded, options, RevocationRequest(clients=("client",))),
     ):
@@ -221,40 +221,40 @@ def test_a_ca_is_not_rotated_while_old_members_remain(mixed):
     assert not mixed.store.load_existing().pki.rotation
 
 
-def test_a_rotation_keeps_a_lost_ca_until_its_last_step(site):
+def test_a_rotation_keeps_a_lost_ca_until_its_last_step(adopted):
     lost = create_authority("ca", cluster="old", algorithm="ecdsa-p256", days=90, now=NOW)
-    stored = site.store.load_existing()
+    stored = adopted.store.load_existing()
     ca = replace(
         stored.pki.ca, certificate_pem=stored.pki.ca.certificate_pem + lost.certificate_pem
     )
-    with site.store.lock():
-        site.store.save(stored.record, stored.pki.replace_authority(ca))
+    with adopted.store.lock():
+        adopted.store.save(stored.record, stored.pki.replace_authority(ca))
     for name in OLD_NAMES:
-        site.replace(name, name)
+        adopted.replace(name, name)
     steps = [
-        rotate_ca(site.loaded, site.options, "client-ca", go_on=go_on, offline=True).pki.ca
+        rotate_ca(adopted.loaded, adopted.options, "client-ca", go_on=go_on, offline=True).pki.ca
         for go_on in (False, True, True)
     ]
     assert [len(parse_certificates(step.certificate_pem)) for step in steps] == [3, 3, 1]
     assert [lost.certificate_pem in step.certificate_pem for step in steps] == [True, True, False]
 
 
-def test_settings_for_a_program_need_a_new_member(site):
-    result = site.run("build SPEC --for patroni")
+def test_settings_for_a_program_need_a_new_member(adopted):
+    result = adopted.run("build SPEC --for patroni")
     assert (result.status, "has only old members" in result.err) == (1, True), result.err
 
 
-def test_space_is_reclaimed_on_old_members(site):
-    reclaim_space(site.loaded.spec, site.options.pki, who=site.who)
-    assert {name for name, _ in site.cluster.defragmented} == set(OLD_NAMES)
+def test_space_is_reclaimed_on_old_members(adopted):
+    reclaim_space(adopted.loaded.spec, adopted.options.pki, who=adopted.who)
+    assert {name for name, _ in adopted.cluster.defragmented} == set(OLD_NAMES)
 
 
-def test_the_last_line_asks_for_the_new_machine(site, monkeypatch, capsys):
-    monkeypatch.setattr(member, "choose_caller", lambda *_: site.who)
-    member_id, options = format_id(site.cluster.server("etcd1").member_id), site.options
+def test_the_last_line_asks_for_the_new_machine(adopted, monkeypatch, capsys):
+    monkeypatch.setattr(member, "choose_caller", lambda *_: adopted.who)
+    member_id, options = format_id(adopted.cluster.server("etcd1").member_id), adopted.options
     with pytest.raises(ImagegenError, match="could not be promoted"):
         member.replace(
-            site.path,
+            adopted.path,
             "etcd1",
             member_id,
             "5s",

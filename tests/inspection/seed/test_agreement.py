@@ -62,6 +62,7 @@ def test_reports_agree_with_cloud_init(version: str, corpus: list[Case], tmp_pat
     assert not differences
 
 
+@pytest.mark.programs
 def test_the_corpus_is_large_and_varied(corpus: list[Case]) -> None:
     """At least half of the seeds have errors."""
     accepted = Counter(
@@ -73,6 +74,7 @@ def test_the_corpus_is_large_and_varied(corpus: list[Case]) -> None:
     assert accepted[False] >= accepted.total() / 2
 
 
+@pytest.mark.programs
 def test_accepted_differences_are_still_needed(corpus: list[Case]) -> None:
     """For each of them, the report has a problem or an unknown outcome."""
     for case in corpus:

@@ -30,6 +30,7 @@ _NOT_IN_SCHEMA = {
 }  # fmt: skip
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 def test_the_table_agrees_with_the_schema(version: str) -> None:
     """Both have the same keys with the same types, for each release."""

@@ -33,6 +33,7 @@ def inspect(path: Path, environment: dict[str, str], *options: str) -> subproces
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 def test_the_results_of_imagegen_and_cloud_init_are_shown(version: str, tmp_path: Path) -> None:
     environment = install_cloud_init(version, tmp_path)
@@ -52,6 +53,7 @@ def test_the_results_of_imagegen_and_cloud_init_are_shown(version: str, tmp_path
     assert f"cloud-init {result['version']}: seed used" in lines
 
 
+@pytest.mark.programs
 def test_an_image_that_cloud_init_would_ignore(tmp_path: Path) -> None:
     """blkid reports a UDF volume, which cloud-init does not read."""
     environment = install_cloud_init(RELEASES[-1], tmp_path)
@@ -75,6 +77,7 @@ HOSTILE = {
 }
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 def test_malicious_seeds_do_not_change_the_machine(version: str, tmp_path: Path) -> None:
     """No script of a seed is run, and files are written only to the scratch directory."""
@@ -92,6 +95,7 @@ def test_malicious_seeds_do_not_change_the_machine(version: str, tmp_path: Path)
     assert {path for path in tmp_path.rglob("*") if scratch not in path.parents} == before
 
 
+@pytest.mark.programs
 def test_the_output_does_not_quote_documents(tmp_path: Path) -> None:
     """Error messages are omitted as well."""
     user_data = f"#cloud-config\nusers: [{{name: a, {SECRET}: 1}}]\n{SECRET}: [1]\n".encode()

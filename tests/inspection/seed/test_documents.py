@@ -43,6 +43,7 @@ VERSION_1 = {
 }
 
 
+@pytest.mark.programs
 def test_keys_of_version_1_that_cloud_init_ignores() -> None:
     """An unknown key can leave an interface without an address."""
     texts = [

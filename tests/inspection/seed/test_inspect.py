@@ -84,6 +84,7 @@ LEVELS = range(1, 60)
 BOMB = base64.b64encode(gzip.compress(bytes(10_000_000), 9, mtime=0))
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize(
     "user_data",
     [
@@ -165,6 +166,7 @@ YAML_VALUES = st.recursive(
 )
 
 
+@pytest.mark.programs
 @settings(max_examples=300, deadline=None)
 @given(
     st.dictionaries(

@@ -26,6 +26,7 @@ def join_parts(number: int) -> str:
     return str(message)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("user_data", "limit"),
     [

@@ -11,7 +11,7 @@ import yaml
 from imagegen.base.problems import Problem
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
-from tests.documents.test_render import built
+from tests.documents.rendered import built
 from tests.helpers.cloud_init import VERSIONS, merged
 from tests.inspection.seed.seeds import SECRET, inspect
 
@@ -58,6 +58,7 @@ def test_a_second_part_replaces_a_key(example, own, consequence):
     assert problem.where.startswith("seed.iso/user-data[2]:2:")
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("is_own_first", [False, True])
 @pytest.mark.parametrize(

@@ -43,6 +43,7 @@ TYPES = (
 )  # fmt: skip
 
 
+@pytest.mark.programs
 def test_values_that_make_cloud_init_stop_writing_files() -> None:
     """The outcomes agree with the files that each release of cloud-init writes."""
     texts = [

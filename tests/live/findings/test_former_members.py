@@ -13,39 +13,39 @@ from imagegen.output.build import build_cluster
 from imagegen.output.load import load_spec
 from imagegen.output.options import Options
 from tests.conftest import NOW
+from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.etcd import Simulated
 from tests.live.builders import FOREIGN_ID, SPEC, get_finding, get_kinds
-from tests.live.built import BuiltCluster
-from tests.live.simulated import Simulated, caller_for
 
 
-def check(built: BuiltCluster) -> StatusReport:
+def check(built: SimulatedCluster) -> StatusReport:
     return status(built.spec, built.pki, clock=lambda: NOW, who=built.who)
 
 
-def rebuild(built: BuiltCluster) -> Simulated:
+def rebuild(built: SimulatedCluster) -> Simulated:
     """Replace the cluster by one in which b and c have other addresses. Return the old one."""
-    old = built.cluster
+    old = built.etcd
     old.stop("a")
     built.path.write_text(SPEC.replace(".12", ".22").replace(".13", ".23"))
     loaded, output = load_spec(built.path, now=NOW), built.path.parent / "out"
     options = Options(
         now=NOW, output=output, pki=built.pki, new_cluster=True, reissue=True, force=True
     )
-    built.spec, built.cluster = loaded.spec, Simulated(build_cluster(loaded, options).cluster)
-    built.who, built.cluster.neighbours = caller_for(built.cluster), [old]
+    built.spec, built.etcd = loaded.spec, Simulated(build_cluster(loaded, options).cluster)
+    built.etcd.neighbours = [old]
     old.pass_time(30)
     return old
 
 
 @pytest.fixture
-def built(tmp_path: Path) -> BuiltCluster:
+def built(tmp_path: Path) -> SimulatedCluster:
     """Return a cluster whose store records that it has run."""
-    built = BuiltCluster(tmp_path)
+    built = SimulatedCluster(tmp_path)
     save_observation(check(built), built.pki)
     return built
 
 
-def test_former_members_with_a_quorum_are_a_second_cluster(built: BuiltCluster) -> None:
+def test_former_members_with_a_quorum_are_a_second_cluster(built: SimulatedCluster) -> None:
     old = rebuild(built)
     report = check(built)
     finding = get_finding(report, "second-cluster")
@@ -63,13 +63,13 @@ def test_former_members_with_a_quorum_are_a_second_cluster(built: BuiltCluster) 
     assert "second-cluster" not in get_kinds(check(built).findings)
 
 
-def test_another_cluster_may_use_the_old_addresses(built: BuiltCluster) -> None:
+def test_another_cluster_may_use_the_old_addresses(built: SimulatedCluster) -> None:
     rebuild(built).cluster_id = FOREIGN_ID
     assert "second-cluster" not in get_kinds(check(built).findings)
 
 
 def test_addresses_of_a_cluster_that_has_never_run_are_not_asked(tmp_path: Path) -> None:
-    built, requests = BuiltCluster(tmp_path), list[str]()
+    built, requests = SimulatedCluster(tmp_path), list[str]()
     rebuild(built).on_call = requests.append
     check(built)
     assert requests == []

@@ -11,8 +11,8 @@ import pytest
 from imagegen.day2.status import status
 from imagegen.live.metrics import MemberMetrics
 from tests.conftest import NOW
+from tests.harness.simulation.cluster import SimulatedCluster
 from tests.live.builders import answering, build_report, get_finding, get_ids, get_kinds, silent
-from tests.live.built import BuiltCluster
 
 
 @pytest.mark.parametrize(
@@ -27,9 +27,9 @@ from tests.live.built import BuiltCluster
     ],
 )
 def test_a_broken_link_is_named(tmp_path: Path, blocked: list[str], message: str) -> None:
-    built = BuiltCluster(tmp_path)
+    built = SimulatedCluster(tmp_path)
     for source, target in blocked:
-        built.cluster.server(source).blocked = frozenset({built.cluster.server(target).member_id})
+        built.etcd.server(source).blocked = frozenset({built.etcd.server(target).member_id})
     report = status(built.spec, built.pki, clock=lambda: NOW, who=built.who)
     finding = get_finding(report, "link")
     assert finding.what == message
@@ -39,8 +39,8 @@ def test_a_broken_link_is_named(tmp_path: Path, blocked: list[str], message: str
 
 def test_a_link_that_drops_packets(tmp_path: Path) -> None:
     """Only the number of round trips shows it. A cluster without such a link is not delayed."""
-    built = BuiltCluster(tmp_path)
-    cluster = built.cluster
+    built = SimulatedCluster(tmp_path)
+    cluster = built.etcd
     cluster.pass_time(60)
     for server in cluster.servers:
         server.clock = datetime.fromtimestamp(1 + cluster.time, UTC)

@@ -1,7 +1,6 @@
 """Boot members from the files of targets, and report the results."""
 
 import argparse
-import datetime
 import signal
 import sys
 import tempfile
@@ -12,24 +11,24 @@ from functools import partial
 from pathlib import Path
 
 from imagegen.lab.debian_image import find_mirror
+from tests.harness.virtual.architecture import AMD64
+from tests.harness.virtual.cloud_image import build_cloud_image, make_quick
+from tests.harness.virtual.host import PACKAGES, install_packages
+from tests.harness.virtual.image import RELEASES, Image, get_cache_directory
+from tests.harness.virtual.machine import GuestCrashedError
+from tests.harness.virtual.network import Network
+from tests.harness.virtual.testbed import Testbed
 
-from ..__main__ import attempt, select_scheduled
-from ..architecture import AMD64
-from ..cloud_image import build_cloud_image, make_quick
-from ..host import PACKAGES, install_packages
-from ..image import RELEASES, Image, get_cache_directory
-from ..machine import GuestCrashedError
-from ..network import Network
+from ..__main__ import attempt
 from ..report import Report
-from ..site import Site
 from . import clouds, hypervisors, libvirt
 
 #: Targets that form a cluster of the given size, and those that start one member.
-CLUSTERS: Mapping[str, Callable[[Site, int], str]] = {
+CLUSTERS: Mapping[str, Callable[[Testbed, int], str]] = {
     "ec2": clouds.boot_ec2,
     "libvirt": libvirt.follow_page,
 }
-SINGLE_MEMBERS: Mapping[str, Callable[[Site], str]] = {
+SINGLE_MEMBERS: Mapping[str, Callable[[Testbed], str]] = {
     "config-drive": hypervisors.boot_config_drive,
     "gce": clouds.boot_gce,
     "hetzner": clouds.boot_hetzner,
@@ -71,15 +70,11 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("targets", nargs="*", metavar="TARGET", help=", ".join(TARGETS))
     parser.add_argument("--release", choices=sorted(RELEASES), default="trixie")
     parser.add_argument("--members", type=int, default=3, help=f"for {' and '.join(CLUSTERS)}")
-    parser.add_argument("--today", action="store_true", help="boot one, which the day decides")
     parser.add_argument("--report", type=Path, help="JSON file for the results")
     arguments = parser.parse_args()
     if unknown := set(arguments.targets) - set(TARGETS):
         parser.error(f"cannot boot {', '.join(sorted(unknown))}")
     arguments.targets = arguments.targets or TARGETS
-    if arguments.today:
-        today = datetime.datetime.now(datetime.UTC).date().toordinal()
-        arguments.targets = select_scheduled(arguments.targets, 1, today)
     return arguments
 
 
@@ -93,11 +88,11 @@ def boot(target: str, image: Image, members: int, report: Report) -> None:
             clouds.MetadataServer(network, image.packages, work) as source,
             suppress(GuestCrashedError),  # the report has it
         ):
-            site = Site(image, network, source, work)
+            testbed = Testbed(image, network, source, work)
             if target in CLUSTERS:
-                attempt(target, partial(CLUSTERS[target], site, members), report, site)
+                attempt(target, partial(CLUSTERS[target], testbed, members), report, testbed)
             else:
-                attempt(target, partial(SINGLE_MEMBERS[target], site), report, site)
+                attempt(target, partial(SINGLE_MEMBERS[target], testbed), report, testbed)
 
 
 if __name__ == "__main__":

@@ -11,11 +11,11 @@ from typing import Any
 import yaml
 
 from imagegen.targets.target import VENDOR_CONFIG
+from tests.harness.virtual.cluster import Member, VirtualCluster
+from tests.harness.virtual.network import Network, WebServer, serve_dhcp
+from tests.harness.virtual.testbed import Testbed
 
-from ..cluster import Cluster, Member
 from ..drill import require
-from ..network import Network, WebServer, serve_dhcp
-from ..site import Site
 from . import metadata_service
 from .lifecycle import boot_twice, build_for, get_address, make_cloud_spec
 
@@ -52,30 +52,30 @@ class MetadataServer(WebServer):
         return (metadata_service.__file__, str(self._pages), str(self._folder))
 
 
-def boot_ec2(site: Site, members: int) -> str:
+def boot_ec2(testbed: Testbed, members: int) -> str:
     """Form a cluster."""
-    with build_for(site, "ec2", make_cloud_spec(members)) as cluster:
-        return _boot(site, cluster, "Ec2", _describe_ec2)
+    with build_for(testbed, "ec2", make_cloud_spec(members)) as cluster:
+        return _boot(testbed, cluster, "Ec2", _describe_ec2)
 
 
-def boot_gce(site: Site) -> str:
+def boot_gce(testbed: Testbed) -> str:
     """Start one member."""
-    with build_for(site, "gce", make_cloud_spec(1)) as cluster:
-        return _boot(site, cluster, "GCE", _describe_gce)
+    with build_for(testbed, "gce", make_cloud_spec(1)) as cluster:
+        return _boot(testbed, cluster, "GCE", _describe_gce)
 
 
-def boot_openstack(site: Site) -> str:
+def boot_openstack(testbed: Testbed) -> str:
     """Start one member, whose user-data replaces the commands in vendor-data."""
 
     def check(member: Member) -> None:
         require("vendor-runcmd" in member.sh(f"cat {VENDOR_CONFIG}"), "vendor-data was not read")
         require(not _list_vendor_files(member), "vendor-data's commands ran: correct the manual")
 
-    with build_for(site, "openstack", make_cloud_spec(1)) as cluster:
-        return _boot(site, cluster, "OpenStack", _describe_openstack, check)
+    with build_for(testbed, "openstack", make_cloud_spec(1)) as cluster:
+        return _boot(testbed, cluster, "OpenStack", _describe_openstack, check)
 
 
-def boot_hetzner(site: Site) -> str:
+def boot_hetzner(testbed: Testbed) -> str:
     """Start one member whose spec repeats the commands in vendor-data."""
 
     def check(member: Member) -> None:
@@ -83,8 +83,8 @@ def boot_hetzner(site: Site) -> str:
         require(len(files) == len(VENDOR_COMMANDS), f"the repeated commands have left only {files}")
 
     spec = make_cloud_spec(1, extra_user_data=VENDOR_COMMANDS)
-    with build_for(site, "hetzner", spec) as cluster:
-        return _boot(site, cluster, "Hetzner", _describe_hetzner, check)
+    with build_for(testbed, "hetzner", spec) as cluster:
+        return _boot(testbed, cluster, "Hetzner", _describe_hetzner, check)
 
 
 def _list_vendor_files(member: Member) -> list[str]:
@@ -92,8 +92,8 @@ def _list_vendor_files(member: Member) -> list[str]:
 
 
 def _boot(
-    site: Site,
-    cluster: Cluster,
+    testbed: Testbed,
+    cluster: VirtualCluster,
     data_source: str,
     describe: Callable[[Member, Path], Instance],
     check: Callable[[Member], None] = lambda _: None,
@@ -101,9 +101,9 @@ def _boot(
     for member in cluster.members:
         instance = describe(member, cluster.output / "members" / member.name)
         member.machine.options = ("-smbios", f"type=1,{instance.firmware}")
-        _publish(instance.pages, site.work / PAGES / f"{get_address(member)}.json")
+        _publish(instance.pages, testbed.work / PAGES / f"{get_address(member)}.json")
     leases = {member.machine.mac: get_address(member) for member in cluster.members}
-    with serve_dhcp(site.network, leases, site.work / "dhcp.log"):
+    with serve_dhcp(testbed.network, leases, testbed.work / "dhcp.log"):
         return boot_twice(cluster, data_source, keeps_data_source=True, check=check)
 
 

@@ -5,19 +5,20 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
-from ..host import run
-from ..machine import AGENT_OPTIONS, MEMORY, Machine
-from ..network import Network
-from ..site import Site, example
+from tests.harness.virtual.host import run
+from tests.harness.virtual.machine import AGENT_OPTIONS, MEMORY, Machine
+from tests.harness.virtual.network import Network
+from tests.harness.virtual.testbed import Testbed, example
+
 from .lifecycle import boot_twice, build_for
 
 #: The files on Proxmox VE's ISO, by the names that `qm --cicustom` has for their snippets.
 _SNIPPETS = {"user": "user-data", "meta": "meta-data", "network": "network-config"}
 
 
-def boot_config_drive(site: Site) -> str:
+def boot_config_drive(testbed: Testbed) -> str:
     """Start from the config drive, which has the keys, and reboot without it."""
-    with build_for(site, "config-drive", example(1)) as cluster:
+    with build_for(testbed, "config-drive", example(1)) as cluster:
         (member,) = cluster.members
         member.machine.seed = (
             cluster.output / "members" / member.name / "config-drive/config-drive.iso"
@@ -26,12 +27,12 @@ def boot_config_drive(site: Site) -> str:
         return boot_twice(cluster, "ConfigDrive", keeps_data_source=False)
 
 
-def boot_proxmox(site: Site) -> str:
+def boot_proxmox(testbed: Testbed) -> str:
     """Start from an ISO of the snippets on a SCSI drive, and reboot without it."""
-    with build_for(site, "proxmox", example(1)) as cluster:
+    with build_for(testbed, "proxmox", example(1)) as cluster:
         (member,) = cluster.members
         snippets = cluster.output / "members" / member.name / "proxmox"
-        member.machine.seed = _create_proxmox_iso(snippets, site.work / "cloudinit.iso")
+        member.machine.seed = _create_proxmox_iso(snippets, testbed.work / "cloudinit.iso")
         member.machine.bus = "scsi"
         return boot_twice(cluster, "NoCloud", keeps_data_source=False)
 
@@ -59,9 +60,9 @@ def _create_proxmox_iso(snippets: Path, iso: Path) -> Path:
     return iso
 
 
-def boot_vsphere(site: Site) -> str:
+def boot_vsphere(testbed: Testbed) -> str:
     """Start from guestinfo values, which the image's vmware-rpctool reads from QEMU."""
-    with build_for(site, "vsphere", example(1)) as cluster:
+    with build_for(testbed, "vsphere", example(1)) as cluster:
         (member,) = cluster.members
         folder = cluster.output / "members" / member.name / "vsphere"
         values = {
@@ -71,7 +72,7 @@ def boot_vsphere(site: Site) -> str:
             "userdata.encoding": "string=gzip+base64",
         }
         # systemd-detect-virt believes the firmware only if the CPU does not name a hypervisor.
-        options = ["-cpu", f"{site.image.release.architecture.cpu},hypervisor=off"]
+        options = ["-cpu", f"{testbed.image.release.architecture.cpu},hypervisor=off"]
         options += ["-smbios", "type=1,manufacturer=VMware,, Inc.,product=VMware Virtual Platform"]
         for key, value in values.items():
             options += ["-fw_cfg", f"name=opt/guestinfo.{key},{value}"]
@@ -79,12 +80,12 @@ def boot_vsphere(site: Site) -> str:
         return boot_twice(cluster, "VMware", keeps_data_source=True)
 
 
-def boot_qemu(site: Site) -> str:
+def boot_qemu(testbed: Testbed) -> str:
     """Start with run.sh, and again after keys.iso was deleted."""
-    cluster = build_for(site, "qemu", example(1), "--secrets", "split")
+    cluster = build_for(testbed, "qemu", example(1), "--secrets", "split")
     (member,) = cluster.members
     folder = cluster.output / "members" / member.name
-    machine = ScriptedMachine(member.machine, site.network, folder / "qemu/run.sh")
+    machine = ScriptedMachine(member.machine, testbed.network, folder / "qemu/run.sh")
     cluster.members = [replace(member, machine=machine)]
     with cluster:
         return boot_twice(

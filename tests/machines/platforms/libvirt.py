@@ -15,14 +15,14 @@ from pathlib import Path
 
 from tests.conftest import ROOT
 from tests.docs.pages import list_shell_lines
+from tests.harness.virtual.cluster import FIRST_BOOT, LATER_BOOT
+from tests.harness.virtual.host import BootError, install_packages, run, wait_for
+from tests.harness.virtual.image import Image
+from tests.harness.virtual.machine import MEMORY
+from tests.harness.virtual.network import end
+from tests.harness.virtual.testbed import Testbed
 
-from ..cluster import FIRST_BOOT, LATER_BOOT
 from ..drill import require
-from ..host import BootError, install_packages, run, wait_for
-from ..image import Image
-from ..machine import MEMORY
-from ..network import end
-from ..site import Site
 
 _USER = "imagegen-operator"
 _URI = "qemu:///system"
@@ -87,16 +87,16 @@ class Host:
         return self.log_in("cd out/lab/client", "set -a", ". ./etcdctl.env", command)
 
 
-def follow_page(site: Site, members: int) -> str:
+def follow_page(testbed: Testbed, members: int) -> str:
     """Form the page's cluster and write, then stop and start all machines and read again."""
-    steps = read_walkthrough(site.image.release.distribution, members)
+    steps = read_walkthrough(testbed.image.release.distribution, members)
     install_packages((*steps.packages, "procps", "sudo"))
-    _prepare_home(site.work, site.image, steps)
-    with _open_host(site.work, site.image) as host:
+    _prepare_home(testbed.work, testbed.image, steps)
+    with _open_host(testbed.work, testbed.image) as host:
         host.log_in(*steps.preparation)
         host.log_in("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519")
         host.log_in("set -v", *steps.commands, timeout=FIRST_BOOT)
-        manifest = json.loads((site.work / "home/out/lab/manifest.json").read_text())
+        manifest = json.loads((testbed.work / "home/out/lab/manifest.json").read_text())
         names = [member["name"] for member in manifest["members"]]
         volumes = host.virsh("vol-list", "default")
         require(".iso" not in volumes, f"the pool still has private keys:\n{volumes}")

@@ -5,24 +5,25 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import urlsplit
 
+from tests.harness.virtual.cluster import CLOUD_INIT_DONE, LATER_BOOT, Member, VirtualCluster
+from tests.harness.virtual.host import run
+from tests.harness.virtual.testbed import Testbed, example
+
 from .. import drill
-from ..cluster import CLOUD_INIT_DONE, LATER_BOOT, Cluster, Member
 from ..drill import require
-from ..host import run
-from ..site import Site, example
 
 _KEY_COMMENT = "operator@example.org"
 
 
-def build_for(site: Site, target: str, spec: dict[str, Any], *flags: str) -> Cluster:
+def build_for(testbed: Testbed, target: str, spec: dict[str, Any], *flags: str) -> VirtualCluster:
     """Build a spec with an SSH key for one target, and return its machines."""
-    key = site.work / f"{target}.key"
+    key = testbed.work / f"{target}.key"
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", _KEY_COMMENT, "-f", str(key))
     spec = spec | {
-        "distribution": site.image.release.distribution,
+        "distribution": testbed.image.release.distribution,
         "ssh_authorized_keys": [key.with_suffix(".key.pub").read_text().strip()],
     }
-    return site.cluster(site.build(target, spec, "--target", target, *flags))
+    return testbed.cluster(testbed.build(target, spec, "--target", target, *flags))
 
 
 def make_cloud_spec(members: int, **changes: object) -> dict[str, Any]:
@@ -41,7 +42,7 @@ def get_address(member: Member) -> str:
 
 
 def boot_twice(
-    cluster: Cluster,
+    cluster: VirtualCluster,
     data_source: str,
     *,
     keeps_data_source: bool,

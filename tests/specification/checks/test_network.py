@@ -444,6 +444,7 @@ result = is_disabled_cfg(config.get("network", config))
 """
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("cloud_init", RELEASES)
 @pytest.mark.parametrize(
     "config",

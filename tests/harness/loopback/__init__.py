@@ -1,0 +1,1 @@
+"""Real etcd on loopback addresses, without privileges."""

@@ -1,0 +1,1 @@
+"""Real etcd on machines from namespaces, with the files of its seeds. Needs root."""

@@ -1,0 +1,1 @@
+"""A cluster in memory: etcd, the network, time and systemd are simulated."""

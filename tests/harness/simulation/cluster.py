@@ -1,0 +1,187 @@
+"""An operator's directory with a simulated cluster, for imagegen's functions and commands."""
+
+from __future__ import annotations
+
+import copy
+import io
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from datetime import datetime
+from functools import partial
+from itertools import takewhile
+from pathlib import Path
+from subprocess import CompletedProcess
+from typing import Self
+
+import pytest
+
+from imagegen.cli.entry import main
+from imagegen.cluster.cluster import Cluster
+from imagegen.live import handshake, probe
+from imagegen.live.client import Caller, CallerFactory, SystemClock
+from imagegen.output.build import build_cluster
+from imagegen.output.load import LoadedSpec, load_spec
+from imagegen.output.options import Options
+from imagegen.store.identity import determine_identity
+from imagegen.store.record import ClusterRecord
+from imagegen.store.store import Store
+from tests.conftest import NOW
+from tests.harness.base import BaseCluster
+from tests.harness.simulation.client import SimulatedClock, caller_for, fetch_certificates, simulate
+from tests.harness.simulation.etcd import Simulated
+from tests.harness.simulation.machine import SimulatedMachine
+from tests.harness.simulation.scripts import run_script
+from tests.harness.simulation.ssh import SimulatedHosts
+from tests.live.builders import SPEC
+
+
+class SimulatedCluster(BaseCluster):
+    """A spec, its build, and the simulated etcd of that build.
+
+    Until `install_seeds` gives the members their disks, they have no certificates and cannot run
+    scripts. Commands and scripts use the real time, so a test of them has to pass it as ``now``.
+    """
+
+    def __init__(
+        self, folder: Path, spec: str = SPEC, *, now: datetime = NOW, version: str = "3.5.33"
+    ) -> None:
+        self.folder, self.now = folder, now
+        folder.mkdir(exist_ok=True)
+        self.path.write_text(spec)
+        self.spec = self.loaded.spec
+        self.etcd = Simulated(build_cluster(self.loaded, self.options).cluster, version=version)
+
+    def copy_to(self, folder: Path) -> Self:
+        """Return the same situation, with files and members of its own."""
+        shutil.copytree(self.folder, folder, symlinks=True, dirs_exist_ok=True)
+        copied = copy.copy(self)
+        copied.folder, copied.etcd = folder, copy.deepcopy(self.etcd)
+        for server in copied.etcd.servers:
+            server.disk = server.disk and folder / server.disk.relative_to(self.folder)
+        return copied
+
+    # --- the operator's files -------------------------------------------------------------
+
+    @property
+    def path(self) -> Path:
+        return self.folder / "cluster.yaml"
+
+    @property
+    def pki(self) -> Path:
+        return self.folder / "pki"
+
+    @property
+    def output(self) -> Path:
+        return self.folder / "out" / self.spec.cluster
+
+    @property
+    def options(self) -> Options:
+        return Options(now=self.now, output=self.output.parent, pki=self.pki)
+
+    @property
+    def loaded(self) -> LoadedSpec:
+        return load_spec(self.path, now=self.now)
+
+    def write_spec(self, text: str) -> LoadedSpec:
+        self.path.write_text(text)
+        return self.loaded
+
+    @property
+    def record(self) -> ClusterRecord:
+        return Store(self.pki, self.spec.cluster).load_existing().record
+
+    def load_model(self) -> Cluster:
+        """Return the cluster that the present spec and store describe."""
+        spec, record = self.loaded.spec, self.record
+        return Cluster(spec=spec, identity=determine_identity(spec, record, now=record.created))
+
+    # --- members --------------------------------------------------------------------------
+
+    def __getitem__(self, name: str) -> SimulatedMachine:
+        return SimulatedMachine(self.etcd, self.etcd.server(name))
+
+    @property
+    def names(self) -> list[str]:
+        return [server.name for server in self.etcd.servers]
+
+    def install_seeds(self, *names: str) -> Self:
+        """Give these members, by default all, a disk with the files of their present seeds."""
+        for name in names or self.names:
+            self[name].install_seed(self.output / "members" / name, self.folder / "disks" / name)
+        return self
+
+    def start(self, name: str) -> None:
+        if self[name].server.disk:
+            self[name].start()
+        else:
+            self.etcd.start(name)
+
+    def stop(self, name: str) -> None:
+        self.etcd.stop(name)
+
+    def power_off(self, name: str) -> None:
+        self.stop(name)
+        self[name].server.reachable = False
+
+    def power_on(self, name: str) -> None:
+        self[name].server.reachable = True
+        self.start(name)
+
+    def run(self, name: str, *command: str) -> CompletedProcess[str]:
+        """Run a script of imagegen or a simulated program. Variables may precede it."""
+        variables = dict(word.split("=", 1) for word in takewhile(lambda w: "=" in w, command))
+        match command[len(variables) :]:
+            case "sh", script, *arguments if script != "-c":
+                done = run_script(self[name], Path(script), *arguments, environment=variables)
+            case words:
+                done = CompletedProcess(command, *self[name].run(*words), "")
+        self._form_restored_cluster()
+        return done
+
+    def _form_restored_cluster(self) -> None:
+        """Switch to the store's new cluster once a majority runs with its data."""
+        ids = [server.foreign for server in self.etcd.servers if server.foreign and server.running]
+        if 2 * len(ids) > len(self.names) and set(ids) == {self.record.cluster_id}:
+            self.etcd.restart_as(self.load_model())
+
+    # --- imagegen -------------------------------------------------------------------------
+
+    @property
+    def who(self) -> CallerFactory:
+        """Return the argument with which imagegen's functions ask this cluster."""
+        return caller_for(self.etcd)
+
+    def try_imagegen(self, *arguments: str, typed: str | None = None) -> CompletedProcess[str]:
+        """Run a command in this process. With ``typed``, it has a terminal with this input."""
+        out, err = io.StringIO(), io.StringIO()
+        with self._replace_network() as patch, redirect_stdout(out), redirect_stderr(err):
+            patch.chdir(self.folder)
+            patch.setattr("gc.freeze", lambda: None)
+            patch.setattr(sys, "argv", ["imagegen", *arguments])
+            patch.setattr(sys, "stdin", io.StringIO() if typed is None else _Terminal(typed))
+            with pytest.raises(SystemExit) as end:
+                main()
+        return CompletedProcess(arguments, end.value.code, out.getvalue(), err.getvalue())
+
+    @contextmanager
+    def _replace_network(self) -> Iterator[pytest.MonkeyPatch]:
+        """Let every client connect to this cluster, and wait by its clock."""
+        etcd, clock = self.etcd, SimulatedClock(self.etcd)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Caller, "connect", lambda real, url: simulate(real, etcd).connect(url))
+            patch.setattr(Caller, "fetch", lambda real, *what: simulate(real, etcd).fetch(*what))
+            for method in ("now", "sleep", "run_concurrently"):
+                patch.setattr(SystemClock, method, getattr(clock, method))
+            for module in (handshake, probe):
+                patch.setattr(module, "fetch_certificates", partial(fetch_certificates, etcd))
+            patch.setattr("imagegen.cli.rollout.SshHosts", partial(SimulatedHosts, self))
+            # `status --wait` waits by the real clock, so it checks only once.
+            patch.setattr("imagegen.cli.status.CHECK_INTERVAL", 3600)
+            yield patch
+
+
+class _Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True

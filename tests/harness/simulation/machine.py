@@ -1,0 +1,163 @@
+"""A simulated member's machine: a disk, and the programs that imagegen's scripts call."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+from pathlib import Path
+
+import yaml
+
+from imagegen.base.yaml import LOADER
+from imagegen.documents import guest
+from imagegen.etcd.ids import compute_cluster_id, compute_member_id
+from imagegen.inspection.seed.write_files import decode_content
+from imagegen.on_member.data import read_wal_owner
+from imagegen.on_member.restore import BARRIER
+from tests.harness.simulation.etcd import Server, Simulated
+from tests.harness.simulation.wal import encode_wal
+
+PACKAGED_ETCD = "/usr/bin/etcd"
+#: The etcd in the package source.
+PACKAGED_VERSION = "3.5.36"
+#: These programs succeed, and change nothing that matters here.
+_HARMLESS = ("apt-mark", "useradd")
+
+
+class SimulatedMachine:
+    """The machine of a server. A program `etcd` is a file that contains its version."""
+
+    def __init__(self, etcd: Simulated, server: Server) -> None:
+        self.etcd, self.server = etcd, server
+
+    def install_seed(self, documents: Path, disk: Path) -> None:
+        """Create the disk as first boot leaves it, with the running etcd's data."""
+        server = self.server
+        shutil.rmtree(disk, ignore_errors=True)
+        server.disk, server.version = disk, server.version or self.etcd.version
+        for entry in yaml.load((documents / "user-data").read_text(), LOADER)["write_files"]:
+            if entry["path"].startswith(("/etc/etcd/", guest.ETCD_DEFAULTS, guest.CONFIG)):
+                self.write(entry["path"], decode_content(entry))
+        self.write(PACKAGED_ETCD, server.version.encode())
+        server.read_startup_files()
+        self._write_data(self.data, b"a database", server.member_id, self.etcd.cluster_id)
+        self._describe_process()
+
+    def write(self, path: str | Path, content: bytes) -> None:
+        """Write a file, and create its directories."""
+        file = self.server.locate(path)
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(content)
+
+    @property
+    def data(self) -> Path:
+        """Return etcd's data directory."""
+        return self.server.locate(self.server.settings["ETCD_DATA_DIR"])
+
+    @property
+    def database(self) -> bytes:
+        return (self.data / "member/snap/db").read_bytes()
+
+    def _write_data(self, folder: Path, database: bytes, member_id: int, cluster_id: int) -> None:
+        self.write(folder / "member/snap/db", database)
+        self.write(folder / "member/wal/0.wal", encode_wal(member_id, cluster_id))
+
+    def _describe_process(self) -> None:
+        variables = (f"{name}={value}" for name, value in self.server.settings.items())
+        self.write("/proc/1/environ", "\0".join(variables).encode())
+        self.write("/proc/1/exe", self.server.version.encode())
+
+    # --- etcd's unit ----------------------------------------------------------------------
+
+    def restart(self) -> None:
+        self.etcd.stop(self.server.name)
+        self.start()
+
+    def start(self) -> None:
+        """Start etcd with the files and the release on the disk."""
+        server = self.server
+        if server.running or server.locate(BARRIER).exists():
+            return
+        release = server.locate(f"{guest.RELEASES}/current/etcd")
+        program = release if release.exists() else server.locate(PACKAGED_ETCD)
+        server.version, server.starts = program.read_text(), server.starts + 1
+        server.read_startup_files()
+        if server.fails_with & {server.version, *server.settings}:
+            return
+        self._describe_process()
+        _, cluster_id = read_wal_owner(self.data / "member/wal/0.wal")
+        server.foreign = cluster_id if cluster_id != self.etcd.cluster_id else 0
+        if not server.has_valid_peer_certificate:
+            server.connected, server.is_rejected = False, True
+        self.etcd.start(server.name)
+        self.reconnect()
+        self.etcd.pass_time(10)
+        self.etcd.agree_on_version()
+
+    def reconnect(self) -> None:
+        """Connect to the others if a new certificate allows it; etcd reads it at each handshake."""
+        server = self.server
+        if server.is_rejected and server.has_valid_peer_certificate:
+            server.connected, server.is_rejected = True, False
+            self.etcd.pass_time(10)
+
+    # --- programs -------------------------------------------------------------------------
+
+    def run(self, program: str, *arguments: str) -> tuple[int, str]:
+        """Run a program; return its exit status and its output."""
+        match Path(program).name, *arguments:
+            case "sh", "-c", line:
+                return self.run(*shlex.split(line))
+            case "systemctl", *_:
+                return self._run_systemctl(*arguments)
+            case "journalctl", *_:
+                return 0, json.dumps({"level": "fatal", "msg": "simulated failure"})
+            case "etcd", "--version":
+                return 0, f"etcd Version: {self.server.locate(program).read_text()}"
+            case "etcdutl", "snapshot", "restore", file, *flags:
+                return self._restore(Path(file), dict(flag.split("=", 1) for flag in flags))
+            case "dpkg-query", "--search", path:
+                return 0, f"etcd-server: {path}"
+            case "apt-get", *_:
+                return self._run_apt_get(*arguments)
+            case name, *_ if name in _HARMLESS:
+                return 0, ""
+        raise AssertionError(f"not simulated: {program} {shlex.join(arguments)}")
+
+    def _run_systemctl(self, *arguments: str) -> tuple[int, str]:
+        server = self.server
+        verb, *units = (word for word in arguments if not word.startswith("-"))
+        if units not in (["etcd"], ["etcd.service"]):
+            return 0, ""
+        if verb == "show":
+            state = "active" if server.running else "failed"
+            prefix = (
+                "" if "--value" in arguments else f"ActiveState={state}\nMainPID=1\nInvocationID="
+            )
+            return 0, f"{prefix}{server.starts}\n"
+        if verb in ("stop", "restart"):
+            self.etcd.stop(server.name)
+        if verb in ("start", "restart"):
+            self.start()
+            return int(not server.running and "--no-block" not in arguments), ""
+        return 0, ""
+
+    def _run_apt_get(self, *arguments: str) -> tuple[int, str]:
+        if "--simulate" in arguments:
+            is_current = self.server.locate(PACKAGED_ETCD).read_text() == PACKAGED_VERSION
+            return 0, "" if is_current else f"Inst etcd-server ({PACKAGED_VERSION}-1 stable)\n"
+        if f"etcd-server={PACKAGED_VERSION}-1" in arguments:
+            self.write(PACKAGED_ETCD, PACKAGED_VERSION.encode())
+        return 0, ""
+
+    def _restore(self, file: Path, flags: dict[str, str]) -> tuple[int, str]:
+        """Create a data directory whose database is the whole snapshot."""
+        if "etcdutl" in self.server.fails_with:
+            return 1, "simulated failure"
+        token, members = flags["--initial-cluster-token"], flags["--initial-cluster"].split(",")
+        urls = dict(member.split("=") for member in members)
+        ids = {name: compute_member_id([url], token) for name, url in urls.items()}
+        owner = ids[flags["--name"]], compute_cluster_id([*ids.values()])
+        self._write_data(Path(flags["--data-dir"]), file.read_bytes(), *owner)
+        return 0, ""

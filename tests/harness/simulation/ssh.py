@@ -1,0 +1,64 @@
+"""Reach simulated machines in place of imagegen.day2.ssh, whose own tests use a real sshd."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Self
+
+from imagegen.base.callbacks import do_nothing
+from imagegen.cluster.cluster import Cluster
+from imagegen.day2.ssh import SshError
+from imagegen.live.client import CallerFactory
+
+if TYPE_CHECKING:
+    from tests.harness.simulation.cluster import SimulatedCluster
+
+Say = Callable[[str], object]
+
+
+class SimulatedHost:
+    """The connection to one member."""
+
+    def __init__(self, cluster: SimulatedCluster, name: str) -> None:
+        self._cluster, self._name = cluster, name
+
+    def connect(self, say: Say = do_nothing) -> None:
+        if not self._cluster.etcd.server(self._name).reachable:
+            raise SshError("Connection timed out", where=self._name)
+
+    def run(self, program: str, data: bytes = b"", say: Say = do_nothing) -> int:
+        return self._run(("sh", "-c", program), say)
+
+    def run_script(
+        self, folder: Path, command: Sequence[str], say: Say, files: Iterable[Path] = ()
+    ) -> int:
+        return self._run([str(folder / w) if w.endswith(".sh") else w for w in command], say)
+
+    def _run(self, command: Sequence[str], say: Say) -> int:
+        done = self._cluster.run(self._name, *command)
+        for line in (done.stdout + done.stderr).splitlines():
+            say(line)
+        return done.returncode
+
+    def upload(self, file: Path, path: str) -> None:
+        self._cluster[self._name].write(path, file.read_bytes())
+
+
+class SimulatedHosts(dict[str, SimulatedHost]):
+    """The connections to all members, by name."""
+
+    def __init__(self, simulated: SimulatedCluster, cluster: Cluster, **_: object) -> None:
+        super().__init__({m.name: SimulatedHost(simulated, m.name) for m in cluster.members})
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        pass
+
+    def forward_ports(self, say: Say) -> None:
+        pass
+
+    def route(self, who: CallerFactory) -> CallerFactory:
+        return who

@@ -1,0 +1,34 @@
+"""Package the documents of a spec for a target."""
+
+from __future__ import annotations
+
+from functools import cache
+
+from imagegen.cluster.cluster import Cluster
+from imagegen.documents.node_documents import NodeDocuments
+from imagegen.documents.render import render_node
+from imagegen.documents.templates import Templates
+from imagegen.pki.issue import issue_pki
+from imagegen.pki.model import Pki
+from imagegen.targets.target import (
+    Payload,
+    PayloadOptions,
+    load_target,
+)
+from tests.conftest import EXAMPLES, NOW, make_cluster
+
+
+@cache
+def build_example(example: str) -> tuple[Cluster, Pki]:
+    cluster = make_cluster((EXAMPLES / f"{example}.yaml").read_text())
+    return cluster, issue_pki(cluster, stored=None, now=NOW).pki
+
+
+@cache
+def documents(example: str, secrets: str = "embed", index: int = 0) -> NodeDocuments:
+    cluster, pki = build_example(example)
+    return render_node(cluster, cluster.members[index], pki, Templates(), secrets=secrets)
+
+
+def package(target: str, node: NodeDocuments) -> Payload:
+    return load_target(target).package(node, PayloadOptions())
