@@ -102,6 +102,13 @@ def test_a_damaged_snapshot_changes_nothing(cluster):
     assert tree(cluster.folder) == before
 
 
+def test_a_revision_is_not_raised_with_etcd_3_4(cluster):
+    """Its etcdctl would fail on the members, after they have stopped etcd."""
+    edit(cluster.path, "debian-13", "debian-12")
+    output = cluster.imagegen(*RESTORE, "--yes", "--bump-revision", "5", status=1)
+    assert "etcd 3.4 cannot raise the revision" in output
+
+
 def test_a_planned_member_has_no_machine_to_restore(cluster):
     edit(cluster.path, "members:\n", "members:\n  - {name: d, address: 192.0.2.14}\n")
     before = tree(cluster.folder)

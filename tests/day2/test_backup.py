@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import timedelta
 
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.day2.backup import Backup, choose_backup
+from imagegen.day2.backup import Backup, choose_backup, restore_backup
+from imagegen.output.load import load_spec
 from tests.conftest import NOW
+from tests.harness.simulation.client import SNAPSHOT
+from tests.live.builders import SPEC
 
 
 def _make_backup(backup_id: str, hours: int, cluster_id: str = "a") -> Backup:
@@ -43,3 +48,24 @@ def test_the_default_is_the_backup_that_was_made_last() -> None:
     misdated = replace(_make_backup("misdated", 0), number=1)
     last = replace(_make_backup("last", -1), number=250)
     assert choose_backup([last, misdated], now=NOW, cluster_id="a").id == "last"
+
+
+@pytest.mark.parametrize(
+    ("script", "error"),
+    [
+        ("cat snapshot", ""),
+        ("cat snapshot; echo a pack is damaged >&2; exit 1", "restic failed: a pack is damaged"),
+        ("head -c 100 snapshot", "is damaged"),
+    ],
+)
+def test_only_a_complete_backup_is_restored(tmp_path, script, error) -> None:
+    spec = tmp_path / "cluster.yaml"
+    spec.write_text(f"{SPEC}backup: {{repository: 'rest:http://backups/', password_file: word}}\n")
+    (tmp_path / "word").write_text("correct horse\n")
+    (tmp_path / "snapshot").write_bytes(SNAPSHOT)
+    (tmp_path / "restic").write_text(f"#!/bin/sh\ncd '{tmp_path}'\n{script}\n")
+    (tmp_path / "restic").chmod(0o755)
+    environment, file = {"PATH": f"{tmp_path}:{os.defpath}"}, tmp_path / "saved.db"
+    with pytest.raises(ImagegenError, match=error) if error else nullcontext():
+        restore_backup(load_spec(spec, now=NOW), environment, _make_backup("one", -1), file)
+        assert file.read_bytes() == SNAPSHOT

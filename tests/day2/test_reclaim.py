@@ -60,3 +60,19 @@ def test_current_keys_that_fill_the_quota_are_an_error(built: SimulatedCluster) 
     built.etcd.quota = built.etcd.compacted_size = 2**20
     with pytest.raises(ImagegenError, match=r"next write exceeds its quota of 1\.0 MiB"):
         reclaim(built)
+
+
+def test_the_history_is_kept_during_the_alarm_corrupt(built: SimulatedCluster) -> None:
+    built.etcd.raise_alarm(built.etcd.server("b").member_id, "CORRUPT")
+    with pytest.raises(ImagegenError, match="different data"):
+        reclaim(built)
+
+
+def test_no_member_pauses_after_another_has_failed(built: SimulatedCluster) -> None:
+    def fail_after_defragmenting(line: str) -> None:
+        if line.startswith("b: "):
+            built.stop("b")
+
+    with pytest.raises(ImagegenError, match="is down"):
+        reclaim_space(built.spec, built.pki, who=built.who, say=fail_after_defragmenting)
+    assert built.etcd.defragmented == [("b", False)]

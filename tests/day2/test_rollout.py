@@ -11,7 +11,7 @@ import pytest
 from imagegen.base.problems import ImagegenError, ProblemsError
 from imagegen.day2.reboot import NEEDS_REBOOT, reboot_member
 from imagegen.day2.rollout import Event, Progress, Rollout
-from imagegen.day2.ssh import LOST, SshError
+from imagegen.day2.ssh import LOST, LockedError, SshError
 from imagegen.live.expected import ExpectedCluster
 from tests.conftest import NOW
 from tests.harness.simulation.cluster import SimulatedCluster
@@ -220,3 +220,39 @@ def test_a_newer_kernel_of_the_same_flavour_needs_a_reboot(tmp_path, running, in
     assert (root.run(NEEDS_REBOOT).returncode == 0) is needed
     root.write("/run/reboot-required", "")
     assert root.run(NEEDS_REBOOT).returncode == 0
+
+
+def test_no_machine_reboots_while_another_member_is_down(cluster: ScriptedCluster) -> None:
+    cluster.stop(cluster.names[2])
+    with pytest.raises(ProblemsError, match="does not answer"):
+        reboot(cluster)
+    assert not any(host.boots for host in cluster.hosts.values())
+
+
+def test_a_locked_member_stops_the_rollout_even_if_its_etcd_is_down(cluster, monkeypatch) -> None:
+    """Another run may be restarting it."""
+
+    def refuse(*_: object) -> None:
+        raise LockedError("is locked by another operator")
+
+    cluster.stop("c")
+    monkeypatch.setattr(cluster.hosts["c"], "connect", refuse)
+    with pytest.raises(LockedError):
+        cluster.roll_out()
+    assert not cluster.ran
+
+
+def test_members_have_to_be_healthy_at_the_end_if_not_in_between(cluster: ScriptedCluster) -> None:
+    def stop(name: str) -> bool:
+        cluster.stop(name)
+        return True
+
+    with pytest.raises(ImagegenError, match="unhealthy"):
+        cluster.rollout.run(cluster.names, stop, healthy_within=5)
+    assert not cluster.etcd.together
+
+
+def test_a_lost_connection_is_not_a_failure_of_the_script(cluster: ScriptedCluster) -> None:
+    cluster.on_script = lambda name: (LOST, "")
+    with pytest.raises(ImagegenError, match="connection was lost"):
+        cluster.roll_out()

@@ -50,3 +50,9 @@ def test_a_follower_of_a_consistent_cluster(built: SimulatedCluster) -> None:
     source = choose(built)
     assert source.status.member_id != built.etcd.leader
     assert source.data.is_good
+
+
+def test_the_data_of_another_cluster_is_not_saved(built: SimulatedCluster) -> None:
+    built.etcd.server("b").foreign = 0xF
+    with pytest.raises(ImagegenError, match="belongs to cluster f"):
+        choose(built, "b")

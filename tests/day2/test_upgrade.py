@@ -17,6 +17,8 @@ from imagegen.day2.upgrade import (
     split_upgrade,
 )
 from imagegen.documents.templates import Templates
+from imagegen.etcd.versions import Version
+from imagegen.live.cluster_state import ClusterState
 from imagegen.output.load import load_spec
 from imagegen.output.options import Options
 from imagegen.store.record import MemberAdded, MemberRemoved
@@ -127,3 +129,36 @@ def test_script_checks_the_current_members():
         {"name": name, "member_id": f"{number}", "peer_url": url}
         for number, (name, url) in enumerate(listed.items(), start=1)
     ]
+
+
+@pytest.mark.parametrize(
+    ("install", "down", "reason"),
+    [
+        (install_section("3.5.36"), "b", "b: does not answer"),
+        (install_section("3.7.3"), "", "must come first"),
+        (install_section("3.4.44"), "", "the cluster is already at 3.5"),
+        ("install: {mode: preinstalled}\n", "", "cannot install another etcd"),
+    ],
+    ids=["unhealthy", "two minors", "older", "preinstalled"],
+)
+def test_no_script_is_written_for_an_unsafe_upgrade(simulated, install, down, reason):
+    simulated.write_spec(simulated.path.read_text() + install)
+    for name in down:
+        simulated.stop(name)
+    assert reason in simulated.imagegen("upgrade", "cluster.yaml", status=1)
+    assert not (simulated.output / "upgrade").exists()
+
+
+def test_the_next_minor_waits_until_the_members_have_agreed_on_theirs(simulated):
+    simulated.write_spec(simulated.path.read_text() + install_section("3.6.16"))
+    simulated.etcd.version = "3.4.0"
+    assert "version is still 3.4" in simulated.imagegen("upgrade", "cluster.yaml", status=1)
+
+
+def test_a_downgrade_in_progress_allows_only_its_target(simulated, monkeypatch):
+    monkeypatch.setattr(ClusterState, "downgrade_target", Version(3, 5, 0))
+    spec = simulated.path.read_text()
+    simulated.write_spec(spec + install_section("3.6.16"))
+    assert "being downgraded to 3.5" in simulated.imagegen("upgrade", "cluster.yaml", status=1)
+    simulated.write_spec(spec + install_section("3.5.36"))
+    simulated.imagegen("upgrade", "cluster.yaml")

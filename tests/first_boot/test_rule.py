@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from imagegen.on_member.rule import list_missing
+from imagegen.on_member.errors import RefusedError
+from imagegen.on_member.rule import is_accepted, list_missing
 from tests.first_boot.model import Data, Empty, LostError, Model, State
 
 #: Original members a, b and c have formed a cluster of five and acknowledged a write (bit 5).
@@ -116,3 +117,10 @@ def test_only_a_stable_list_with_this_member_is_an_answer(answer, is_missing):
     """While etcd replays its WAL, it lists members that have started as not started."""
     config = {"member_id": "1", "others": [{"name": "b"}]}
     assert list_missing(config, {"b": answer}) == ["b"] * is_missing
+
+
+def test_a_removed_member_is_refused_only_by_a_quorum():
+    config, others = {"member_id": "1", "member": "a"}, [{"id": 2}]
+    assert not is_accepted(config, "b", {"members": others, "quorum": False})
+    with pytest.raises(RefusedError, match="was removed"):
+        is_accepted(config, "b", {"members": others, "quorum": True})

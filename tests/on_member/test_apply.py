@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from itertools import count
 
 import pytest
 
+from imagegen.cluster.cluster import TOKEN_KEY
 from imagegen.documents import guest
 from imagegen.on_member.openssl import is_key_of
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import parse_leaf
 from tests.harness.simulation.scripts import run_script
 from tests.helpers.command import edit, tree
+from tests.helpers.releases import install_section
 
 QUOTA = "ETCD_QUOTA_BACKEND_BYTES"
 
@@ -86,6 +89,18 @@ def test_a_killed_script_still_restarts_and_checks_the_others_first(cluster, tmp
     assert steps > 3
 
 
+def test_the_others_are_checked_again_just_before_the_restart(cluster, monkeypatch):
+    rename = os.rename
+
+    def rename_and_lose_a_member(*arguments: object, **options: object) -> None:
+        rename(*arguments, **options)
+        cluster.stop("c")
+
+    monkeypatch.setattr(os, "rename", rename_and_lose_a_member)
+    assert "is unhealthy" in cluster.run_script("b", "apply").stderr
+    assert not cluster.etcd.lost_quorum
+
+
 def test_the_old_settings_return_if_etcd_does_not_start(cluster):
     server = cluster["b"].server
     server.fails_with, before = frozenset({QUOTA}), server.settings
@@ -130,6 +145,15 @@ def test_a_script_runs_only_on_its_own_member(cluster):
     settings = cluster["a"].server.locate(guest.ETCD_DEFAULTS)
     cluster["b"].write(guest.ETCD_DEFAULTS, settings.read_bytes())
     check_refused(cluster, "b", "apply", "ETCD_NAME in /etc/default/etcd is not b")
+
+
+def test_a_script_does_not_run_on_an_adopted_machine_with_the_same_name(cluster):
+    edit(
+        cluster.get_script("b", "apply"),
+        ' "member": "b",',
+        ' "member": "b", "token": "of-the-new-one",',
+    )
+    check_refused(cluster, "b", "apply", "the machine of an old member")
 
 
 # --- certificates ---------------------------------------------------------------------
@@ -199,3 +223,34 @@ def test_a_crl_from_another_store_is_refused(simulated, tmp_path):
     other.imagegen("certs", "revoke", "cluster.yaml", "--client", "app")
     shutil.copytree(other.output / "revoke", simulated.output / "revoke")
     check_refused(simulated, "b", "revoke", "the CRL is not signed by the CA")
+
+
+def test_a_certificate_that_etcd_does_not_present_is_not_done(simulated):
+    server = simulated["b"].server
+    simulated["b"].write("/etc/etcd/other.pem", server.locate("/etc/etcd/server.pem").read_bytes())
+    server.settings["ETCD_CERT_FILE"] = "/etc/etcd/other.pem"
+    simulated.imagegen("certs", "renew", "cluster.yaml")
+    assert "does not use /etc/etcd/server.pem" in simulated.run_script("b", "renew").stderr
+
+
+def test_etcd_does_not_restart_without_its_key_for_tokens(simulated):
+    settings = "authentication: true\n" + install_section("3.5.36")
+    simulated.write_spec(simulated.path.read_text() + settings)
+    simulated.imagegen("build", "cluster.yaml", "--force")
+    simulated.imagegen("apply", "cluster.yaml")
+    simulated.get_script("b", "apply").with_name(TOKEN_KEY).unlink()
+    check_refused(simulated, "b", "apply", "is missing next to this script")
+
+
+def test_older_settings_do_not_return_once_etcd_has_run_with_newer_ones(simulated):
+    """A script was killed after its restart. Its saved settings would undo the revocation."""
+    server = simulated["b"].server
+    without_crl = server.locate(guest.ETCD_DEFAULTS).read_bytes()
+    simulated.imagegen("certs", "revoke", "cluster.yaml", "--client", "app")
+    simulated.run_scripts("revoke", order="b")
+    simulated["b"].write(guest.KEPT_DEFAULTS, without_crl)
+    server.fails_with = frozenset({QUOTA})
+    simulated.write_spec(f"{simulated.path.read_text()}etcd: {{quota: 4GiB}}\n")
+    simulated.imagegen("apply", "cluster.yaml")
+    assert "with the previous settings" in simulated.run_script("b", "apply").stdout
+    assert "ETCD_CLIENT_CRL_FILE" in server.settings

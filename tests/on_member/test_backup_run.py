@@ -271,3 +271,29 @@ def test_retention_keeps_the_proven_backup_and_the_newest(world, monkeypatch):
     listing = world.read_listing()
     assert [backup.id for backup in listing.backups] == [proven.id, list(world.made)[-1]]
     assert listing.find_proven()[0] is proven
+
+
+def test_only_one_member_creates_the_repository(world):
+    """Two at the same time could each write their own key into it."""
+    world.repository_id = ""
+    for member in MEMBERS:
+        (world.folder / member / "memory.json").unlink()
+    assert (world.run("b"), world.repository_id) == ("repository", "")
+    assert world.run("a") == ""
+
+
+def test_a_test_that_has_crashed_the_machine_is_not_repeated(world, monkeypatch):
+    def crash(*_: object) -> None:
+        raise MemoryError
+
+    world.saved = [item for item in world.saved if item.id in world.made]
+    monkeypatch.setattr(backup_run, "count_restored_keys", crash)
+    with pytest.raises(MemoryError):
+        world.run("a")
+    assert world.run("a") == "proof"
+
+
+def test_a_test_does_not_fill_the_disk(world):
+    world.saved = [item for item in world.saved if item.id in world.made]
+    world.cause("full", "a", days=1)
+    assert world.run("a") == "disk"

@@ -89,3 +89,11 @@ def test_renewal_reports_a_full_disk(config, files, tmp_path: Path, monkeypatch)
     monkeypatch.setattr(renewal, "is_time", is_time)
     renewal.renew(config, tmp_path)
     assert 'reason="disk"} 1' in (tmp_path / "imagegen_renewal.prom").read_text()
+
+
+def test_a_certificate_that_has_failed_is_reported_until_its_next_attempt(tmp_path, monkeypatch):
+    monkeypatch.setattr("random.uniform", lambda *_: 3600)
+    arguments = (tmp_path / "schedule.json", "server.pem", b"new")
+    assert renewal.is_time(*arguments, expiry=0)
+    with pytest.raises(RejectedError, match="connection"):
+        renewal.is_time(*arguments, expiry=time.time() + 1e6)

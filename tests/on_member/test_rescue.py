@@ -15,6 +15,7 @@ import pytest
 from imagegen.on_member import rescue
 from imagegen.on_member.errors import FailedError
 from imagegen.on_member.rescue import DATABASE
+from imagegen.on_member.rescue_wal import HARD_STATE
 from imagegen.on_member.wal import read_fields, read_records
 from tests.helpers.command import tree
 from tests.on_member.wal_records import entry, format_wal, state
@@ -29,7 +30,8 @@ class Etcd(AbstractContextManager):
         assert {"--force-new-cluster", f"--data-dir={cwd}"} <= set(command)
         assert all("=unix://" in flag for flag in command if "-urls" in flag)
         assert env.keys() == {"PATH", "ETCD_NAME"}
-        *_, (_, last) = read_records(max(cwd.glob("member/wal/*.wal")))
+        records = read_records(max(cwd.glob("member/wal/*.wal")))
+        *_, last = (data for kind, data in records if kind == HARD_STATE)
         with (cwd / DATABASE).open("ab") as database:
             database.write(b" up to entry %d" % read_fields(last)[3])
 

@@ -10,9 +10,11 @@ from pathlib import Path
 import pytest
 
 from imagegen.day2.upgrade import render_upgrade_script
+from imagegen.documents import guest
 from imagegen.documents.templates import Templates
 from imagegen.on_member.rescue_wal import encode_fields
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.scripts import run_script
 from tests.harness.simulation.wal import encode_wal
 from tests.helpers.releases import install_section
@@ -131,3 +133,44 @@ def test_a_killed_script_continues(cluster, tmp_path):
         copy.run_scripts("upgrade", "back", order="b")
         assert copy["b"].server.version == OLD
     assert steps > 4
+
+
+def test_a_killed_script_returns_to_the_old_release_if_the_new_one_does_not_start(cluster):
+    cluster.run_scripts("upgrade", order="b")
+    server = cluster["b"].server
+    server.fails_with = frozenset({NEW})
+    cluster.stop("b")
+    assert cluster.run_script("b", "upgrade").returncode == 1
+    assert (server.running, server.version) == (True, OLD)
+
+
+def test_a_member_without_a_quorum_is_not_restarted(cluster):
+    cluster["b"].server.connected = False
+    check_refused(cluster, "etcd is not healthy")
+
+
+def test_an_etcd_that_is_still_the_old_release_is_not_done(cluster):
+    cluster["b"].write(f"{guest.RELEASES}/{NEW}/etcd", OLD.encode())
+    done = cluster.run_script("b", "upgrade")
+    assert f"runs etcd {OLD}, not {NEW}" in done.stderr
+
+
+def test_the_others_are_checked_again_after_the_restart_for_a_snapshot(cluster, monkeypatch):
+    machine, start = cluster["b"], SimulatedMachine.start
+    ids, wal = (
+        (machine.server.member_id, cluster.etcd.cluster_id),
+        machine.data / "member/wal/0.wal",
+    )
+    machine.write(wal, encode_wal(*ids, encode_fields({2: b"QGET", 3: b"/health"})))
+
+    def take_a_snapshot_and_lose_a_member(_: SimulatedMachine) -> None:
+        start(machine)
+        machine.write(machine.data / "member/snap/1-1.snap", b"")
+        machine.write(wal, encode_wal(*ids))
+        cluster.stop("c")
+
+    monkeypatch.setattr(SimulatedMachine, "start", take_a_snapshot_and_lose_a_member)
+    done = cluster.run_script("b", "upgrade")
+    assert "has taken a snapshot" in done.stdout
+    assert "c is unhealthy" in done.stderr
+    assert not cluster.etcd.lost_quorum

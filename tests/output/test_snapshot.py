@@ -6,12 +6,14 @@ import hashlib
 import shutil
 import stat
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.output.snapshot import read_snapshot, write_snapshot
+from imagegen.etcd.versions import Version
+from imagegen.output.snapshot import check_snapshot_version, read_snapshot, write_snapshot
 from tests.conftest import EXAMPLES
 from tests.harness.loopback.cluster import LoopbackCluster
 from tests.harness.waiting import eventually
@@ -131,3 +133,12 @@ def test_a_snapshot_of_a_newer_etcd(tmp_path: Path) -> None:
     spec.write_text(text + install_section("3.7.3"))
     built = Run(*build, cwd=tmp_path)
     assert built.status == 0, built.err
+
+
+@pytest.mark.parametrize(("etcd", "is_refused"), [("3.6.16", True), ("3.7.3", False)])
+def test_etcd_cannot_start_with_the_snapshot_of_a_newer_minor(
+    etcd, is_refused, monkeypatch
+) -> None:
+    monkeypatch.setattr("imagegen.output.snapshot.read_storage_version", lambda _: Version(3, 7, 0))
+    with pytest.raises(ImagegenError, match="cannot start") if is_refused else nullcontext():
+        check_snapshot_version(Path("saved.db"), Version.parse(etcd))

@@ -22,7 +22,8 @@ from tests.harness.namespaces.cluster import (
 from tests.harness.namespaces.machine import Member
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
-from tests.real_etcd.published import fetch, publish, serve, sign_again
+from tests.pki.signing import sign_again
+from tests.real_etcd.published import fetch, publish, serve
 
 from .prometheus import Prometheus, export_metrics
 

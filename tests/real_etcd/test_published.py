@@ -28,7 +28,8 @@ from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.systemd import Packaged
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
-from tests.real_etcd.published import fetch, publish, serve, sign_again
+from tests.pki.signing import sign_again
+from tests.real_etcd.published import fetch, publish, serve
 from tests.real_etcd.specs import spec_of_debian
 
 pytestmark = pytest.mark.etcd

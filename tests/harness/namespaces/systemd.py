@@ -22,8 +22,8 @@ from tests.conftest import require_program
 from tests.harness.namespaces.machine import PATH, PATIENCE, Member
 from tests.harness.waiting import eventually
 
-#: The machine shares /usr with the host. It hides the units that are enabled there, and the programs
-#: that generate more of them from the host's disks and services.
+#: The machine shares /usr with the host. It hides the units that are enabled there, and the
+#: programs that generate more of them from the host's disks and services.
 _INIT = """
     mount --make-rshared / # as systemd does on a real machine, or units have no credentials
     mount -t tmpfs tmpfs /run

@@ -50,6 +50,12 @@ class SimulatedMachine:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_bytes(content)
 
+    def download(self, release: str) -> None:
+        """Put a release where a script finds it, because downloads are not simulated."""
+        program = self.server.locate(f"{guest.RELEASES}/{release}/etcd")
+        if not program.exists():
+            self.write(program, release.encode())
+
     @property
     def data(self) -> Path:
         """Return etcd's data directory."""

@@ -26,7 +26,6 @@ from typing import Any
 
 import pytest
 
-from imagegen.documents import guest
 from imagegen.on_member import apply, restore, script, upgrade
 from tests.harness.simulation.etcd import Killed, Server
 from tests.harness.simulation.machine import SimulatedMachine
@@ -60,8 +59,8 @@ def run_script(
         json.loads(text.partition("<<'END'\n")[2].partition("\nEND\n")[0]), machine
     )
     command, option = _COMMANDS[re.findall(r"sys\.exit\(run_script\((\w+)", text)[-1]]
-    if release := config.get("install", {}).get("version"):  # downloads are not simulated
-        machine.write(f"{guest.RELEASES}/{release}/etcd", release.encode())
+    if release := config.get("install", {}).get("version"):
+        machine.download(release)
     shutil.rmtree(folder, ignore_errors=True)
     shutil.copytree(path.parent, folder)
     (folder / "config.json").write_text(json.dumps(config))

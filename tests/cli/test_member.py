@@ -1,0 +1,114 @@
+"""`imagegen member` refuses a change before it touches the cluster or the store."""
+
+from __future__ import annotations
+
+import pytest
+
+from imagegen.base.problems import ImagegenError
+from imagegen.store.store import Store
+from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.etcd import FAILED, UNAVAILABLE, RefusalError, Simulated
+from tests.helpers.command import edit, tree
+from tests.helpers.releases import install_section
+
+NEW = "members:\n  - {name: d, address: 192.0.2.14}\n"
+
+
+def check_refused(cluster: SimulatedCluster, command: str, reason: str) -> None:
+    verb, *arguments = command.split()
+    before = cluster.etcd.state.members, tree(cluster.pki)
+    assert reason in cluster.imagegen("member", verb, "cluster.yaml", *arguments, status=1)
+    assert (cluster.etcd.state.members, tree(cluster.pki)) == before
+
+
+@pytest.mark.parametrize(
+    ("edits", "command", "reason"),
+    [
+        ({}, "add x", "is not in the spec"),
+        ({}, "add a", "is already in the store's member list"),
+        ({}, "remove x", "is not a member of the cluster"),
+        ({"members:\n": NEW}, "replace d", "is not in the store's member list"),
+        ({"2.12": "2.22", "2.13": "2.23"}, "replace b", "have other addresses in the spec"),
+        ({"members:\n": f"etcd: {{quota: 1GiB}}\n{NEW}"}, "add d", "would have a quota"),
+        ({"members:\n": install_section("3.7.3") + NEW}, "add d", "etcd.version"),
+    ],
+)
+def test_a_request_that_does_not_fit_the_cluster(simulated, edits, command, reason):
+    simulated.etcd.quota = 2 << 30
+    for old, new in edits.items():
+        edit(simulated.path, old, new)
+    check_refused(simulated, command, reason)
+
+
+def test_the_only_member_is_not_removed(simulated, tmp_path):
+    spec = "cluster: one\nmembers: [{name: a, address: 192.0.2.11}]\n"
+    check_refused(SimulatedCluster(tmp_path / "one", spec), "remove a", "the only voting member")
+
+
+def test_no_member_is_removed_if_the_store_cannot_record_it(simulated, monkeypatch):
+    def refuse(_: Store) -> None:
+        raise ImagegenError("is read-only")
+
+    monkeypatch.setattr(Store, "check_writable", refuse)
+    simulated.stop("c")
+    check_refused(simulated, "replace c", "is read-only")
+
+
+@pytest.fixture
+def learner(simulated: SimulatedCluster) -> SimulatedCluster:
+    """Return a cluster whose new member d has started, and has caught up."""
+    edit(simulated.path, "members:\n", NEW)
+    simulated.imagegen("member", "add", "cluster.yaml", "d")
+    simulated.etcd.boot(next(m for m in simulated.load_model().members if m.name == "d"))
+    simulated.etcd.pass_time(30)
+    return simulated
+
+
+@pytest.mark.parametrize("options", ["", " --wait 5s"])
+def test_a_learner_that_is_down_does_not_get_a_vote(learner, options):
+    learner["d"].server.rejects = True
+    check_refused(learner, f"add d{options}", "d does not answer")
+
+
+def refuse_change(*_: object) -> None:
+    raise RefusalError(FAILED, "etcdserver: request is too large")
+
+
+def test_a_promotion_that_etcd_refuses_is_not_recorded(learner, monkeypatch):
+    monkeypatch.setattr(Simulated, "promote", refuse_change)
+    check_refused(learner, "add d", "request is too large")
+
+
+def test_a_removal_that_etcd_refuses_is_not_recorded_or_repeated(simulated, monkeypatch):
+    monkeypatch.setattr(Simulated, "remove", refuse_change)
+    calls: list[str] = []
+    simulated.etcd.on_call = calls.append
+    simulated.stop("c")
+    check_refused(simulated, "remove c", "request is too large")
+    assert calls.count("before remove") == 1
+
+
+def test_the_leader_is_not_removed_while_it_leads(simulated, monkeypatch):
+    monkeypatch.setattr(Simulated, "lead", lambda *_: None)
+    leader = simulated["a"].server.member_id
+    check_refused(simulated, f"replace a --id {leader:x}", "did not become leader")
+
+
+def test_no_member_is_added_with_certificates_that_the_others_reject(simulated, tmp_path):
+    """This store has the cluster's IDs, but other CAs for its members."""
+    other = SimulatedCluster(tmp_path / "other", simulated.path.read_text(), now=simulated.now)
+    for name in simulated.names:
+        peer = (other.pki / "made/members" / name / "peer.pem").read_bytes()
+        simulated[name].write("/etc/etcd/peer.pem", peer)
+    edit(simulated.path, "members:\n", NEW)
+    check_refused(simulated, "add d", "no CA of this store has signed")
+
+
+def test_a_removal_that_etcd_keeps_postponing_ends(simulated, monkeypatch):
+    def postpone(*_: object) -> None:
+        assert simulated.etcd.time < 600
+        raise RefusalError(UNAVAILABLE, "etcdserver: unhealthy cluster")
+
+    monkeypatch.setattr(Simulated, "remove", postpone)
+    simulated.stop("c")
+    check_refused(simulated, "remove c", "unhealthy cluster")
