@@ -112,3 +112,26 @@ def test_a_removal_that_etcd_keeps_postponing_ends(simulated, monkeypatch):
     monkeypatch.setattr(Simulated, "remove", postpone)
     simulated.stop("c")
     check_refused(simulated, "remove c", "unhealthy cluster")
+
+
+def test_no_member_is_removed_while_another_may_be_down(simulated):
+    """Only this machine fails to reach b, so b is neither lost nor known to be healthy."""
+    simulated["b"].server.reachable = False
+    check_refused(simulated, "remove c", "would lose quorum")
+
+
+def test_a_member_that_leaves_while_it_is_awaited_is_not_promoted(learner):
+    etcd, member_id = learner.etcd, learner["d"].server.member_id
+    learner["d"].server.behind = 10**9
+
+    def remove_by_hand(call: str) -> None:
+        if call == "before promote" and etcd.state.lists(member_id):
+            etcd.on_call = remove_at_the_next_call
+
+    def remove_at_the_next_call(_: str) -> None:
+        etcd.on_call = lambda _: None
+        etcd.remove(etcd.servers[0], member_id)
+
+    etcd.on_call = remove_by_hand
+    output = learner.imagegen("member", "add", "cluster.yaml", "d", "--wait", "20s", status=1)
+    assert "was removed from the cluster" in output

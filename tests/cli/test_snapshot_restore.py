@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from hashlib import sha256
+
 import pytest
 
+from imagegen.output.start import DEFAULT_BUMP
 from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import edit, tree
@@ -92,6 +95,10 @@ def test_only_the_same_restore_continues_an_unfinished_one(cluster):
     assert cluster.record.cluster_id == begun
     cluster.imagegen(*RESTORE, "--yes", "--bump-revision", "5")
     assert cluster.record.cluster_id != begun
+    begun, other = cluster.record.cluster_id, b"\1" * 2048
+    (cluster.folder / "saved.db").write_bytes(other + sha256(other).digest())
+    cluster.imagegen(*RESTORE, "--yes", "--bump-revision", "5")
+    assert cluster.record.cluster_id != begun
     assert list_restored(cluster) == []
 
 
@@ -100,6 +107,18 @@ def test_a_damaged_snapshot_changes_nothing(cluster):
     before = tree(cluster.folder)
     assert "saved.db" in cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
     assert tree(cluster.folder) == before
+
+
+@pytest.mark.parametrize("sign", ["none", "client", "build"])
+def test_the_revision_is_raised_for_kubernetes(cluster, sign):
+    if sign == "client":
+        edit(cluster.path, "{name: app}", "{name: app}, {name: k, for: kube-apiserver}")
+    if sign == "build":
+        cluster.imagegen("build", "cluster.yaml", "--force", "--for", "kubeadm")
+    cluster.imagegen(*RESTORE, "--ssh", "--yes")
+    for server in cluster.etcd.servers:
+        flags = [server.restore_flags.get(name) for name in ("--bump-revision", "--mark-compacted")]
+        assert flags == ([None, None] if sign == "none" else [str(DEFAULT_BUMP), "true"])
 
 
 def test_a_revision_is_not_raised_with_etcd_3_4(cluster):

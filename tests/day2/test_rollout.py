@@ -256,3 +256,9 @@ def test_a_lost_connection_is_not_a_failure_of_the_script(cluster: ScriptedClust
     cluster.on_script = lambda name: (LOST, "")
     with pytest.raises(ImagegenError, match="connection was lost"):
         cluster.roll_out()
+
+
+def test_a_reboot_that_is_blocked_stops_the_others(cluster: ScriptedCluster, monkeypatch) -> None:
+    monkeypatch.setattr(Host, "run", lambda _, program, **__: int("systemctl" in program))
+    with pytest.raises(ImagegenError, match="cannot reboot"):
+        reboot(cluster)

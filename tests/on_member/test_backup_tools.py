@@ -88,3 +88,14 @@ def test_a_proof_needs_an_etcd_that_starts(prove, install, program):
     install(program, "exit 1")
     with pytest.raises(BackupError, match=f"^proof: {program}"):
         prove(0)
+
+
+def test_restic_removes_nothing_by_itself_and_sees_only_this_cluster(install, tmp_path):
+    """Other clusters may share the repository."""
+    install("restic", 'echo " $* " >>calls; echo "[]"')
+    repository = Repository(CONFIG)
+    repository.read_listing()
+    repository.list_expired(["--keep-daily=7"])
+    listing, retention = (tmp_path / "calls").read_text().splitlines()
+    assert " --tag=cluster-id=c1 " in listing
+    assert {"--tag=cluster-id=c1", "--dry-run", "--keep-daily=7"} <= set(retention.split())

@@ -29,6 +29,7 @@ class Etcd(AbstractContextManager):
     def __init__(self, command: tuple[str, ...], *, cwd: Path, env: dict, **_: object) -> None:
         assert {"--force-new-cluster", f"--data-dir={cwd}"} <= set(command)
         assert all("=unix://" in flag for flag in command if "-urls" in flag)
+        assert {path.name for path in cwd.glob("member/*/*")} == {"db", "1.snap", "0.wal", "1.wal"}
         assert env.keys() == {"PATH", "ETCD_NAME"}
         records = read_records(max(cwd.glob("member/wal/*.wal")))
         *_, last = (data for kind, data in records if kind == HARD_STATE)
@@ -55,6 +56,7 @@ class Member:
         for name in ("member/snap", "member/wal"):
             (self.data / name).mkdir(parents=True)
         (self.data / DATABASE).write_bytes(b"a database")
+        (self.data / "member/snap/1.snap").touch()
         (self.data / "member/wal/0.wal").write_bytes(format_wal(entry(1), state(1)))
         (self.data / "member/wal/1.wal").write_bytes(format_wal(state(1), entry(2), entry(3)))
         self.settings.write_text(f"ETCD_NAME=b\nETCD_DATA_DIR={self.data}\nETCD_CERT_FILE=/x\n")

@@ -10,8 +10,8 @@ from imagegen.on_member.rescue_wal import (
     commit_all_entries,
     update_checksum,
 )
-from imagegen.on_member.wal import read_fields, read_records
-from tests.on_member.wal_records import entry, format_wal, state
+from imagegen.on_member.wal import ENTRY, read_fields, read_records
+from tests.on_member.wal_records import TERM, VOTE, entry, format_wal, state
 
 
 def test_the_checksum_is_crc_32c() -> None:
@@ -36,3 +36,11 @@ def test_the_last_intact_entry_is_committed(tmp_path: Path, log: bytes, commit: 
     commit_all_entries(path)
     *_, (kind, data) = read_records(path)
     assert (kind, read_fields(data)) == state(commit)
+
+
+def test_the_term_is_not_older_than_the_last_entry(tmp_path: Path) -> None:
+    path = tmp_path / "0.wal"
+    path.write_bytes(format_wal(entry(1), state(1), (ENTRY, {2: TERM + 1, 3: 2})))
+    commit_all_entries(path)
+    *_, (_, data) = read_records(path)
+    assert read_fields(data) == {1: TERM + 1, 2: VOTE, 3: 2}

@@ -91,3 +91,12 @@ def check_refused(cluster: SimulatedCluster, reason: str) -> None:
     assert reason in done.stderr
     assert (tree(machine.data), tree(machine.server.locate("/etc"))) == before
     assert machine.server in cluster.etcd.voting
+
+
+def test_a_separate_wal_is_kept_too(simulated, tmp_path):
+    spec = simulated.path.read_text() + "etcd: {wal_directory: /var/lib/etcd/wal}\n"
+    cluster = SimulatedCluster(tmp_path / "other", spec, now=simulated.now).install_seeds()
+    (cluster.folder / "saved.db").write_bytes(SNAPSHOT)
+    wal, old_wal = cluster["b"].wal, tree(cluster["b"].wal)
+    cluster.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--ssh", "--yes")
+    assert tree(wal / f"before-{cluster.record.cluster_id:x}") == old_wal != {}

@@ -116,6 +116,8 @@ class Server:
     authorities: dict[str, bytes] = field(default_factory=dict)
     #: How often systemd has started its etcd again.
     starts: int = 0
+    #: The flags with which etcdutl has last restored a snapshot there.
+    restore_flags: dict[str, str] = field(default_factory=dict)
     #: The releases and settings with which its etcd does not start, and programs that fail.
     fails_with: frozenset[str] = frozenset()
 

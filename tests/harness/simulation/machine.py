@@ -41,7 +41,8 @@ class SimulatedMachine:
                 self.write(entry["path"], decode_content(entry))
         self.write(PACKAGED_ETCD, server.version.encode())
         server.read_startup_files()
-        self._write_data(self.data, b"a database", server.member_id, self.etcd.cluster_id)
+        self.write(self.data / "member/snap/db", b"a database")
+        self.write(self.wal / "0.wal", encode_wal(server.member_id, self.etcd.cluster_id))
         self._describe_process()
 
     def write(self, path: str | Path, content: bytes) -> None:
@@ -62,12 +63,15 @@ class SimulatedMachine:
         return self.server.locate(self.server.settings["ETCD_DATA_DIR"])
 
     @property
+    def wal(self) -> Path:
+        """Return the directory of etcd's WAL."""
+        return self.server.locate(
+            self.server.settings.get("ETCD_WAL_DIR", self.data / "member/wal")
+        )
+
+    @property
     def database(self) -> bytes:
         return (self.data / "member/snap/db").read_bytes()
-
-    def _write_data(self, folder: Path, database: bytes, member_id: int, cluster_id: int) -> None:
-        self.write(folder / "member/snap/db", database)
-        self.write(folder / "member/wal/0.wal", encode_wal(member_id, cluster_id))
 
     def _describe_process(self) -> None:
         variables = (f"{name}={value}" for name, value in self.server.settings.items())
@@ -92,7 +96,7 @@ class SimulatedMachine:
         if server.fails_with & {server.version, *server.settings}:
             return
         self._describe_process()
-        _, cluster_id = read_wal_owner(self.data / "member/wal/0.wal")
+        _, cluster_id = read_wal_owner(self.wal / "0.wal")
         server.foreign = cluster_id if cluster_id != self.etcd.cluster_id else 0
         if not server.has_valid_peer_certificate:
             server.connected, server.is_rejected = False, True
@@ -164,6 +168,8 @@ class SimulatedMachine:
         token, members = flags["--initial-cluster-token"], flags["--initial-cluster"].split(",")
         urls = dict(member.split("=") for member in members)
         ids = {name: compute_member_id([url], token) for name, url in urls.items()}
-        owner = ids[flags["--name"]], compute_cluster_id([*ids.values()])
-        self._write_data(Path(flags["--data-dir"]), file.read_bytes(), *owner)
+        wal = encode_wal(ids[flags["--name"]], compute_cluster_id([*ids.values()]))
+        self.write(Path(flags["--data-dir"], "member/snap/db"), file.read_bytes())
+        self.write(Path(flags["--data-dir"], "member/wal/0.wal"), wal)
+        self.server.restore_flags = flags
         return 0, ""
