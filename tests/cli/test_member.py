@@ -135,3 +135,9 @@ def test_a_member_that_leaves_while_it_is_awaited_is_not_promoted(learner):
     etcd.on_call = remove_by_hand
     output = learner.imagegen("member", "add", "cluster.yaml", "d", "--wait", "20s", status=1)
     assert "was removed from the cluster" in output
+
+
+def test_a_member_that_has_joined_and_only_seems_down_is_not_replaced(learner):
+    learner.imagegen("member", "add", "cluster.yaml", "d", "--wait", "1m")
+    learner["d"].server.reachable = False
+    check_refused(learner, "replace d", "may still be running")

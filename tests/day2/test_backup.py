@@ -1,17 +1,19 @@
-"""Choose the backup to restore; tests/real_etcd/test_backup.py makes and restores backups."""
+"""List, choose and download backups; tests/real_etcd/test_backup.py makes and restores backups."""
 
 from __future__ import annotations
 
+import json
 import os
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.day2.backup import Backup, choose_backup, restore_backup
-from imagegen.output.load import load_spec
+from imagegen.day2.backup import Backup, choose_backup, list_backups, restore_backup
+from imagegen.output.load import LoadedSpec, load_spec
 from tests.conftest import NOW
 from tests.harness.simulation.client import SNAPSHOT
 from tests.live.builders import SPEC
@@ -28,6 +30,16 @@ def _make_backup(backup_id: str, hours: int, cluster_id: str = "a") -> Backup:
         size=1,
         keys=None,
     )
+
+
+def _install_restic(folder: Path, script: str) -> tuple[LoadedSpec, dict[str, str]]:
+    """Return a spec with backups, and an environment in which restic is this shell script."""
+    spec = folder / "cluster.yaml"
+    spec.write_text(f"{SPEC}backup: {{repository: 'rest:http://backups/', password_file: word}}\n")
+    (folder / "word").write_text("correct horse\n")
+    (folder / "restic").write_text(f"#!/bin/sh\ncd '{folder}'\n{script}\n")
+    (folder / "restic").chmod(0o755)
+    return load_spec(spec, now=NOW), {"PATH": f"{folder}:{os.defpath}"}
 
 
 def test_the_default_is_the_newest_backup_with_a_right_clock() -> None:
@@ -59,13 +71,21 @@ def test_the_default_is_the_backup_that_was_made_last() -> None:
     ],
 )
 def test_only_a_complete_backup_is_restored(tmp_path, script, error) -> None:
-    spec = tmp_path / "cluster.yaml"
-    spec.write_text(f"{SPEC}backup: {{repository: 'rest:http://backups/', password_file: word}}\n")
-    (tmp_path / "word").write_text("correct horse\n")
     (tmp_path / "snapshot").write_bytes(SNAPSHOT)
-    (tmp_path / "restic").write_text(f"#!/bin/sh\ncd '{tmp_path}'\n{script}\n")
-    (tmp_path / "restic").chmod(0o755)
-    environment, file = {"PATH": f"{tmp_path}:{os.defpath}"}, tmp_path / "saved.db"
+    (loaded, environment), file = _install_restic(tmp_path, script), tmp_path / "saved.db"
     with pytest.raises(ImagegenError, match=error) if error else nullcontext():
-        restore_backup(load_spec(spec, now=NOW), environment, _make_backup("one", -1), file)
+        restore_backup(loaded, environment, _make_backup("one", -1), file)
         assert file.read_bytes() == SNAPSHOT
+
+
+def test_each_backup_is_listed_with_its_own_proof(tmp_path) -> None:
+    tags = ["cluster-id=a", "member=m", "revisions=1-1", "size=1"]
+    entries = [
+        {"id": name * 64, "time": f"2026-12-01T0{hour}:00:00Z", "paths": ["/etcd.db"], "tags": own}
+        for hour, (name, own) in enumerate(
+            [("1", tags), ("2", ["proof-of=11111111", "keys=7"]), ("3", tags)]
+        )
+    ]
+    loaded, environment = _install_restic(tmp_path, f"echo '{json.dumps(entries)}'")
+    listed = [(backup.id, backup.keys) for backup in list_backups(loaded, environment)]
+    assert listed == [("11111111", 7), ("33333333", None)]

@@ -262,3 +262,13 @@ def test_a_reboot_that_is_blocked_stops_the_others(cluster: ScriptedCluster, mon
     monkeypatch.setattr(Host, "run", lambda _, program, **__: int("systemctl" in program))
     with pytest.raises(ImagegenError, match="cannot reboot"):
         reboot(cluster)
+
+
+@pytest.mark.parametrize("healthy_within", [0, 5])
+def test_a_member_that_answers_without_a_quorum_is_unhealthy(cluster, healthy_within) -> None:
+    def cut_off_the_last(name: str) -> bool:
+        cluster.etcd.server(name).connected = name != "c"
+        return True
+
+    with pytest.raises(ImagegenError, match="c: etcd is unhealthy"):
+        cluster.rollout.run(cluster.names, cut_off_the_last, healthy_within=healthy_within)

@@ -164,3 +164,26 @@ def test_an_older_store_cannot_bring_back_the_replaced_ca(tmp_path: Path) -> Non
     assert "older than the cluster" in refused.stderr
     assert "FORCE" not in refused.stderr
     rotation.check()
+
+
+@pytest.mark.parametrize("ca", ["client-ca", "peer-ca"])
+def test_force_is_not_suggested_before_another_member_has_the_new_ca(tmp_path, ca) -> None:
+    rotation = start(tmp_path, ca)
+    cluster = rotation.cluster
+    rotation.advance()
+    for _ in range(2):
+        cluster.now += timedelta(minutes=1)
+        rotate_ca(cluster.loaded, cluster.options, None, go_on=True, offline=True)
+    refused = cluster.run_script("c", "rotate-ca")
+    assert "does not contain the CA of" in refused.stderr
+    assert "FORCE" not in refused.stderr
+
+
+def test_a_killed_script_does_not_skip_the_check_of_the_others(tmp_path: Path) -> None:
+    """It does that only if the CA had expired."""
+    rotation = start(tmp_path, "ca")
+    rotation.advance()
+    rotation.apply("a", steps=1)
+    rotation.cluster.stop("c")
+    assert "is unhealthy" in rotation.cluster.run_script("a", "rotate-ca").stderr
+    assert not rotation.cluster.etcd.lost_quorum

@@ -56,3 +56,9 @@ def test_the_data_of_another_cluster_is_not_saved(built: SimulatedCluster) -> No
     built.etcd.server("b").foreign = 0xF
     with pytest.raises(ImagegenError, match="belongs to cluster f"):
         choose(built, "b")
+
+
+def test_the_follower_with_the_newest_data_is_chosen(built: SimulatedCluster, monkeypatch) -> None:
+    monkeypatch.setattr("tests.harness.simulation.etcd.RATE", 0)
+    built.etcd.server("b").behind = 2
+    assert choose(built).name == "c"

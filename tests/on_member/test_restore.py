@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from itertools import count
 
 import pytest
@@ -97,6 +98,14 @@ def test_a_separate_wal_is_kept_too(simulated, tmp_path):
     spec = simulated.path.read_text() + "etcd: {wal_directory: /var/lib/etcd/wal}\n"
     cluster = SimulatedCluster(tmp_path / "other", spec, now=simulated.now).install_seeds()
     (cluster.folder / "saved.db").write_bytes(SNAPSHOT)
-    wal, old_wal = cluster["b"].wal, tree(cluster["b"].wal)
+    wal = cluster["b"].wal
+    shutil.copy(wal / "0.wal", wal / "1.wal")
+    old_wal = tree(wal)
     cluster.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--ssh", "--yes")
     assert tree(wal / f"before-{cluster.record.cluster_id:x}") == old_wal != {}
+
+
+def test_the_right_snapshot_is_found_among_others(cluster):
+    cluster.get_script("b", "restore").with_name("older.db").write_bytes(b"another snapshot")
+    cluster.run_scripts("restore", order="b")
+    assert cluster["b"].database == SNAPSHOT
