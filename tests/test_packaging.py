@@ -189,6 +189,7 @@ def test_every_imported_library_is_declared(home):
     assert {canonicalize_name(distributions[name][0]) for name in libraries} == declared
 
 
+@pytest.mark.full
 @pytest.mark.programs
 def test_offline_install(tmp_path):
     """Install from the wheels that `make airgap` collects, without a package index."""

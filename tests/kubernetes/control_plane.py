@@ -1,4 +1,4 @@
-"""A control-plane machine on the LAN of a lab, with sshd and a stand-in for the kubelet."""
+"""A control-plane machine on the LAN of a cluster, with sshd and a stand-in for the kubelet."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Run Prometheus and node exporter beside a lab, with alerts that wait seconds instead of hours."""
+"""Run Prometheus and node exporter beside a cluster, with alerts that wait only seconds."""
 
 from __future__ import annotations
 

@@ -142,7 +142,7 @@ def test_certificates_and_settings_with_authentication(etcd: str, tmp_path: Path
         assert ": replaced" in output
 
 
-#: A client of each kind. `app` writes the keys of the lab's writer.
+#: A client of each kind. `app` writes the keys of the test's writer.
 USERS = """
 authentication: true
 clients:

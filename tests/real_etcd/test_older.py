@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from imagegen import __version__
 from imagegen.documents import guest
 from tests.conftest import ROOT, require_program
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
@@ -76,9 +77,10 @@ def test_members_of_a_released_version(commit, releases, tmp_path):
 
     with built_by(source, tmp_path, releases) as cluster:
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
-        assert program.read_text().startswith("#!/usr/bin/python3\n")
+        current = f"#!/usr/bin/python3 -I\n# imagegen {__version__};"
+        assert not program.read_text().startswith(current)
         change_renew_and_upgrade(cluster, tmp_path, releases)
-        assert program.read_text().startswith("#!/usr/bin/python3 -I\n")
+        assert program.read_text().startswith(current)
 
 
 @pytest.mark.parametrize("version", ["0.2.0", "0.2.0+457a81a", "frozen"])

@@ -531,6 +531,7 @@ result = merged(found, folder)
 """
 
 
+@pytest.mark.full
 @pytest.mark.programs
 @pytest.mark.parametrize(
     ("example", "secrets"), [("icc-etcd", "embed"), ("icc-etcd", "split"), ("hardened", "split")]

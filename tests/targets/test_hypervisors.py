@@ -497,6 +497,7 @@ def change_owner(directory: Path) -> None:
             os.chown(path, 65534, 65534)
 
 
+@pytest.mark.full
 @pytest.mark.programs
 @pytest.mark.parametrize("secrets", ["embed", "split", "external"])
 @pytest.mark.parametrize("example", ["icc-etcd", "hardened"])

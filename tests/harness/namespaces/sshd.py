@@ -1,4 +1,4 @@
-"""Run a real sshd on the members of a lab, with generated keys and configuration only."""
+"""Run a real sshd on the members of a cluster, with generated keys and configuration only."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ GROUP = 4321
 
 
 class Ssh:
-    """The operator's ssh, which reaches all members of a lab."""
+    """The operator's ssh, which reaches all members of a cluster."""
 
     def __init__(self, cluster: NamespaceCluster, folder: Path) -> None:
         self.cluster, self.folder = cluster, folder

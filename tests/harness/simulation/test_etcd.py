@@ -347,7 +347,9 @@ def create_clusters(
 
 
 @pytest.mark.programs
-@pytest.mark.parametrize("etcd", ["3.4", "3.5", "3.7"])
+@pytest.mark.parametrize(
+    "etcd", ["3.5", *(pytest.param(etcd, marks=pytest.mark.full) for etcd in ("3.4", "3.7"))]
+)
 @pytest.mark.parametrize(
     "scenario",
     [losing_one, a_learner, a_new_machine, one_of_four_is_down, losing_the_quorum, alarms, rights],

@@ -48,6 +48,7 @@ def corpus(tmp_path_factory: pytest.TempPathFactory) -> list[Case]:
     return build_cases(tmp_path_factory.mktemp("corpus"))
 
 
+@pytest.mark.full
 @pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
 def test_reports_agree_with_cloud_init(version: str, corpus: list[Case], tmp_path: Path) -> None:
