@@ -32,6 +32,8 @@ from imagegen.specification.setting_types import SIZE
 from tests.conftest import NOW, make_cluster, require_program
 from tests.helpers.cloud_init import VERSIONS, run_in
 
+pytestmark = pytest.mark.programs
+
 TEMPLATES = Templates()
 TEXT = st.text(st.characters(exclude_categories=["Cs"]))
 #: Text that can be an argument of a program.
@@ -123,7 +125,6 @@ def test_text_for_etcd_and_ssh_survives(value, token, comment):
     assert config["ssh_authorized_keys"] == [f"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAAA== {comment}"]
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @very_few
 @example(TRICKY)

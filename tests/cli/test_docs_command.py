@@ -13,6 +13,8 @@ from tests.conftest import ROOT
 from tests.docs.pages import list_anchors, list_shell_lines
 from tests.helpers.command import Run
 
+pytestmark = pytest.mark.programs
+
 every_page = pytest.mark.parametrize("name", manual.find_pages())
 
 

@@ -33,6 +33,7 @@ def test_each_step_names_the_files_of_the_api_server_before_the_next_step(built)
         assert out.index("build c.yaml --force") < out.index(task) < out.index("--next")
 
 
+@pytest.mark.programs
 def test_on_a_terminal_the_next_step_waits_for_the_clients(built):
     Run(*ROTATE, "--client", cwd=built)
     status, output = run_on_terminal(*ROTATE, "--next", cwd=built, typed="n\n")

@@ -18,6 +18,8 @@ import pytest
 from imagegen.cli.terminal import colour_text, wrap_text
 from tests.helpers.command import Run, spec_of
 
+pytestmark = pytest.mark.programs
+
 IMAGEGEN = ("-m", "imagegen")
 STYLE = re.compile(r"\x1b\[[\d;]*m")
 

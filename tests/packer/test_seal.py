@@ -9,6 +9,8 @@ import pytest
 from tests.packer.images import create_system, run_in_system, write_files
 from tests.packer.leftovers import LEFTOVERS
 
+pytestmark = pytest.mark.programs
+
 SEAL_AND_VERIFY = "/scripts/seal.sh; /scripts/verify.sh"
 
 

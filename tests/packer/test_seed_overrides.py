@@ -13,6 +13,8 @@ import yaml
 from tests.helpers.cloud_init import VERSIONS, run_in
 from tests.packer.images import run_script, write_files
 
+pytestmark = pytest.mark.programs
+
 CONFIG = "etc/cloud/cloud.cfg.d/80-site.cfg"
 GRUB = "boot/grub/grub.cfg"
 DS_IDENTIFY = "etc/cloud/ds-identify.cfg"
@@ -147,7 +149,6 @@ def run_command(command: str, root: Path, **env: str) -> str:
     return done.stdout
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("case", OVERRIDES)
 def test_only_the_override_is_removed(root: Path, case: str) -> None:
     name, before, after = OVERRIDES[case]
@@ -158,7 +159,6 @@ def test_only_the_override_is_removed(root: Path, case: str) -> None:
     assert not run_command("list", root)
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("case", OVERRIDES)
 def test_cloud_init_uses_the_seed_only_after_the_removal(root: Path, case: str, version: str):
@@ -170,7 +170,6 @@ def test_cloud_init_uses_the_seed_only_after_the_removal(root: Path, case: str, 
     assert seed_applies(version, root)
 
 
-@pytest.mark.sampled(3)
 @pytest.mark.parametrize("case", HARMLESS)
 def test_other_settings_are_kept(root: Path, case: str) -> None:
     name, text = HARMLESS[case]
@@ -179,7 +178,6 @@ def test_other_settings_are_kept(root: Path, case: str) -> None:
     assert (root / name).read_text() == text
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("case", HARMLESS)
 def test_cloud_init_uses_the_seed_with_other_settings(root: Path, case: str, version: str) -> None:
@@ -211,7 +209,6 @@ def test_the_settings_of_grub_remain_valid(root: Path, assigned: str, remaining:
     assert [option for option in shlex.split(options) if option] == remaining
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("name", "text"),
     [

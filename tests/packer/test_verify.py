@@ -17,6 +17,8 @@ from tests.packer.images import (
 )
 from tests.packer.leftovers import LEFTOVERS
 
+pytestmark = pytest.mark.programs
+
 SNAKEOIL = "/etc/ssl/private/ssl-cert-snakeoil.key"
 USER = {"etc/passwd": f"{PASSWD}ops:x:1001:1001::/home/ops:/bin/sh\n", "home/ops/.profile": ""}
 
@@ -31,7 +33,6 @@ def test_verify_accepts_a_clean_image(image: Path) -> None:
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.sampled(5)
 @pytest.mark.parametrize("leftover", LEFTOVERS)
 def test_verify_reports_a_leftover_file(image: Path, leftover: str) -> None:
     """Each file is reported with its path and kind."""

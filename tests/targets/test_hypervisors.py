@@ -44,6 +44,8 @@ from tests.conftest import EXAMPLES, ROOT, make_cluster, require_program
 from tests.helpers.cloud_init import VERSIONS, run_in
 from tests.targets.packaging import build_example, documents, package
 
+pytestmark = pytest.mark.programs
+
 HYPERVISORS = ("qemu", "libvirt", "proxmox", "vsphere")
 RENDERED = ("icc-etcd", "smallest", "three-members-ipv6", "hardened")
 
@@ -135,7 +137,6 @@ def test_only_embedded_keys_are_in_payloads(target, example):
         assert has_key is expected, secrets
 
 
-@pytest.mark.sampled(5)
 @pytest.mark.parametrize("target", HYPERVISORS)
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 @pytest.mark.parametrize("example", ["smallest", "hardened"])
@@ -155,7 +156,6 @@ def test_default_for_private_keys():
     }  # fmt: skip
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(("example", "secrets"), READ)
 @pytest.mark.parametrize("target", ["qemu", "libvirt"])
@@ -498,7 +498,6 @@ def change_owner(directory: Path) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.programs
 @pytest.mark.parametrize("secrets", ["embed", "split", "external"])
 @pytest.mark.parametrize("example", ["icc-etcd", "hardened"])
 def test_libvirt_starts_the_uploaded_member(example, secrets, libvirt, work, image):
@@ -630,7 +629,6 @@ def test_domain_xml_is_valid(example, secrets, tmp_path):
     assert cards == list(assign_mac_addresses(node.cluster, node.member))
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 def test_virt_install_accepts_the_options(secrets, tmp_path):
     """--print-xml shows the machine, on libvirt's test driver."""
@@ -755,7 +753,6 @@ def build_proxmox_iso(settings: Mapping[str, str], work: Path) -> Path:
     return iso
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(("example", "secrets"), READ)
 def test_cloud_init_reads_the_proxmox_iso(example, secrets, version, tmp_path):
@@ -818,7 +815,6 @@ def test_the_directories_of_the_storages_can_be_named(tmp_path):
     assert len(list((tmp_path / "isos").iterdir())) == 1
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("image", ["debian-13-etcd", "9000", "local-lvm:base-9000-disk-1"])
 def test_a_proxmox_machine_starts_from_a_template_or_a_volume(image, tmp_path):
     """The template's disk is the first in its boot order that is not a CD."""
@@ -930,7 +926,6 @@ def set_guestinfo(
     return done, [json.loads(line) for line in (work / "told").read_text().splitlines()]
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(("example", "secrets"), READ)
 def test_cloud_init_reads_guestinfo(example, secrets, version, tmp_path):
@@ -969,7 +964,6 @@ def test_settings_remain_after_keys_are_deleted_from_guestinfo():
 CHOWNS = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to networkd")
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("renderer", ["netplan", "eni", pytest.param("networkd", marks=CHOWNS)])
 def test_renderers_configure_the_vsphere_network(renderer, version, tmp_path):
@@ -990,7 +984,6 @@ def test_renderers_configure_the_vsphere_network(renderer, version, tmp_path):
     assert "10.240.0.1\n" in written
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("secrets", ["embed", "split", "external"])
 def test_documents_are_not_on_the_command_line(secrets, tmp_path):
     """govc reads the values from files. Only with split keys is a CD inserted."""
@@ -1038,7 +1031,6 @@ def render_for_distribution(distribution: str | None) -> NodeDocuments:
     return render_node(cluster, cluster.members[0], pki, Templates(), secrets="split")
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("machine", _VAPP_OPTIONS, ids=["new", "old"])
 @pytest.mark.parametrize("distribution", ["debian-12", None])
 def test_vapp_options_are_refused_for_old_cloud_init(distribution, machine, tmp_path):
@@ -1056,7 +1048,6 @@ def test_vapp_options_can_be_allowed(tmp_path):
     assert (tmp_path / "settings/guestinfo.userdata").exists()
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize(
     ("distribution", "version"), [("debian-12", "22.4"), ("debian-13", "25.1")]
 )

@@ -36,6 +36,8 @@ from tests.conftest import EXAMPLES, NOW, make_cluster, require_program
 from tests.documents.rendered import RENDERED, built
 from tests.helpers.cloud_init import VERSIONS, merged, run_in
 
+pytestmark = pytest.mark.programs
+
 MODES = ["embed", "split", "external"]
 #: An instance-id of the server, which cloud-init must not use.
 SERVER_INSTANCE_ID = "af6a01c7-f847-4688-a2a4-37fddd744625"
@@ -155,7 +157,6 @@ def build_kubevirt_seed(documents: NodeDocuments, work: Path) -> Path:
     return image
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("example", RENDERED)
 def test_cloud_init_reads_kubevirts_disk(example, version, tmp_path):
@@ -188,7 +189,6 @@ def test_the_kubevirt_instance_id():
     assert get_machine(raised)["spec"]["domain"]["firmware"]["uuid"] not in ids
 
 
-@pytest.mark.sampled(5)
 @pytest.mark.parametrize("secrets", MODES)
 @pytest.mark.parametrize("example", RENDERED)
 def test_references_in_kubevirt_manifests(example, secrets):
@@ -286,7 +286,6 @@ def test_which_manifest_has_the_keys(secrets):
     )
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("size", "severity"),
     [(1_048_577, Severity.ERROR), (1_048_576, Severity.WARNING), (900_000, None)],
@@ -329,7 +328,6 @@ def format_disk_meta_data(server: str, documents: NodeDocuments) -> str:
     )
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("server", ["incus", "lxd"])
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("example", RENDERED)
@@ -398,7 +396,6 @@ result = {"id": ds.get_instance_id(), "host": ds.metadata["local-hostname"],
 """
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("server", ["incus", "lxd"])
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("example", RENDERED)
@@ -622,7 +619,6 @@ def applied(tmp_path_factory) -> tuple[Path, dict[str, Any]]:
     return root, {name: output["value"] for name, output in result["outputs"].items()}
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize(("example", "secrets"), CASES)
 def test_terraform_outputs_the_documents(example, secrets, applied):
     """The outputs contain the documents unchanged. Without network settings, that field is null."""
@@ -648,7 +644,6 @@ def test_terraform_outputs_the_documents(example, secrets, applied):
         assert disk.read_bytes() == render_plain_files(documents)[f"{documents.folder}/keys.iso"]
 
 
-@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("field", ["user_data", "user_data_base64"])
 def test_cloud_init_reads_the_terraform_outputs(field, version, applied):
