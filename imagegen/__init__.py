@@ -83,7 +83,12 @@ if TYPE_CHECKING:
 
     from imagegen.base.problems import ImagegenError, Problem
     from imagegen.day2.apply import apply_settings
-    from imagegen.day2.certificate_selection import RevocationRequest as RevocationRequest
+    from imagegen.day2.certs.certificate_selection import RevocationRequest as RevocationRequest
+    from imagegen.day2.certs.renew import RenewalRequest as RenewalRequest
+    from imagegen.day2.certs.renew import plan_renewal, renew
+    from imagegen.day2.certs.revoke import plan_revocation, revoke
+    from imagegen.day2.certs.rotate_ca import plan_rotation, rotate_ca
+    from imagegen.day2.data.snapshot import save_snapshot
     from imagegen.day2.member.change import (
         add_member,
         plan_addition,
@@ -92,26 +97,21 @@ if TYPE_CHECKING:
         remove_member,
         replace_member,
     )
-    from imagegen.day2.renew import RenewalRequest as RenewalRequest
-    from imagegen.day2.renew import plan_renewal, renew
-    from imagegen.day2.revoke import plan_revocation, revoke
-    from imagegen.day2.rotate_ca import plan_rotation, rotate_ca
-    from imagegen.day2.snapshot import save_snapshot
     from imagegen.day2.status import status
     from imagegen.day2.upgrade import plan_upgrade, upgrade
     from imagegen.documents.output_names import Software
     from imagegen.documents.render import render_node
     from imagegen.documents.templates import Templates
+    from imagegen.inputs.load import load_spec
+    from imagegen.inputs.options import Options, Start
+    from imagegen.inputs.snapshot import read_snapshot
     from imagegen.inspection.path_check import check_path
     from imagegen.inspection.seed.inspect import inspect_seed
     from imagegen.live.client import caller_as
     from imagegen.media.encodings import Encoding
     from imagegen.output.build import build_cluster, build_fleet
     from imagegen.output.comparison import compare_cluster as compare
-    from imagegen.output.load import load_spec
-    from imagegen.output.options import Options, Start
     from imagegen.output.prepare import prepare
-    from imagegen.output.snapshot import read_snapshot
     from imagegen.specification.read import parse_spec
     from imagegen.specification.reference import spec_schema
     from imagegen.specification.secrets import Secrets
@@ -125,11 +125,11 @@ _SOURCES = {
     "build_cluster": ("output.build", "build_cluster"),
     "build_fleet": ("output.build", "build_fleet"),
     "compare": ("output.comparison", "compare_cluster"),
-    "load_spec": ("output.load", "load_spec"),
-    "Options": ("output.options", "Options"),
-    "Start": ("output.options", "Start"),
+    "load_spec": ("inputs.load", "load_spec"),
+    "Options": ("inputs.options", "Options"),
+    "Start": ("inputs.options", "Start"),
     "prepare": ("output.prepare", "prepare"),
-    "read_snapshot": ("output.snapshot", "read_snapshot"),
+    "read_snapshot": ("inputs.snapshot", "read_snapshot"),
     "apply_settings": ("day2.apply", "apply_settings"),
     "add_member": ("day2.member.change", "add_member"),
     "plan_addition": ("day2.member.change", "plan_addition"),
@@ -137,15 +137,15 @@ _SOURCES = {
     "remove_member": ("day2.member.change", "remove_member"),
     "plan_replacement": ("day2.member.change", "plan_replacement"),
     "replace_member": ("day2.member.change", "replace_member"),
-    "RenewalRequest": ("day2.renew", "RenewalRequest"),
-    "plan_renewal": ("day2.renew", "plan_renewal"),
-    "renew": ("day2.renew", "renew"),
-    "RevocationRequest": ("day2.certificate_selection", "RevocationRequest"),
-    "plan_revocation": ("day2.revoke", "plan_revocation"),
-    "revoke": ("day2.revoke", "revoke"),
-    "plan_rotation": ("day2.rotate_ca", "plan_rotation"),
-    "rotate_ca": ("day2.rotate_ca", "rotate_ca"),
-    "save_snapshot": ("day2.snapshot", "save_snapshot"),
+    "RenewalRequest": ("day2.certs.renew", "RenewalRequest"),
+    "plan_renewal": ("day2.certs.renew", "plan_renewal"),
+    "renew": ("day2.certs.renew", "renew"),
+    "RevocationRequest": ("day2.certs.certificate_selection", "RevocationRequest"),
+    "plan_revocation": ("day2.certs.revoke", "plan_revocation"),
+    "revoke": ("day2.certs.revoke", "revoke"),
+    "plan_rotation": ("day2.certs.rotate_ca", "plan_rotation"),
+    "rotate_ca": ("day2.certs.rotate_ca", "rotate_ca"),
+    "save_snapshot": ("day2.data.snapshot", "save_snapshot"),
     "status": ("day2.status", "status"),
     "plan_upgrade": ("day2.upgrade", "plan_upgrade"),
     "upgrade": ("day2.upgrade", "upgrade"),

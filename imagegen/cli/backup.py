@@ -23,7 +23,7 @@ def list_(spec: parameters.Spec) -> None:
     This uses the restic on this machine. Clusters that had the same name earlier have another
     cluster ID.
     """
-    from imagegen.day2.backup import list_backups
+    from imagegen.day2.data.backup import list_backups
 
     loaded, _ = load_spec_and_options(spec, None)
     print_table(
@@ -57,7 +57,7 @@ def now(
 ) -> None:
     """Let a member make a backup now, even if a recent one exists."""
     from imagegen.cli.rollout import open_rollout
-    from imagegen.day2.backup_request import request_backup
+    from imagegen.day2.data.backup_request import request_backup
 
     if not ssh:
         raise typer.BadParameter(
@@ -81,7 +81,7 @@ def restore(
 
     This uses the restic on this machine, and does not change the running cluster.
     """
-    from imagegen.day2.backup import choose_backup, list_backups, restore_backup
+    from imagegen.day2.data.backup import choose_backup, list_backups, restore_backup
     from imagegen.etcd.ids import format_id
     from imagegen.store.store import Store
 

@@ -24,9 +24,9 @@ from imagegen.documents.output_names import Software
 from imagegen.media.encodings import Encoding
 
 if TYPE_CHECKING:
+    from imagegen.inputs.load import LoadedSpec
+    from imagegen.inputs.options import Options, Start
     from imagegen.output.build import BuiltCluster, FailedBuild
-    from imagegen.output.load import LoadedSpec
-    from imagegen.output.options import Options, Start
 
 
 def build(
@@ -101,8 +101,8 @@ def build(
     The first build of a cluster also creates its store, which holds the CAs and keys.
     Back up the store: it cannot be regenerated.
     """
-    from imagegen.output.load import check_exposed_keys, load_specs
-    from imagegen.output.options import Options
+    from imagegen.inputs.load import check_exposed_keys, load_specs
+    from imagegen.inputs.options import Options
     from imagegen.targets.target import PayloadOptions
 
     if offline and not new_cluster:
@@ -212,7 +212,7 @@ def _check_old_clusters_stopped(
     loaded: "list[LoadedSpec]", options: "Options", *, has_run: bool
 ) -> None:
     """Raise an error if members of any of the old clusters still answer."""
-    from imagegen.day2.old_cluster_check import check_old_cluster_stopped
+    from imagegen.day2.data.old_cluster_check import check_old_cluster_stopped
 
     problems: list[Problem] = []
     for item in loaded:

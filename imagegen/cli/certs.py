@@ -17,10 +17,10 @@ from imagegen.cli.parameters import format_command, format_rebuild
 from imagegen.documents.output_names import CLIENT, RENEW, SCRIPT
 
 if TYPE_CHECKING:
-    from imagegen.day2.certificates import StoredCertificate
-    from imagegen.day2.renew import RenewalPlan
-    from imagegen.day2.revoke import RevocationPlan
-    from imagegen.output.options import Options
+    from imagegen.day2.certs.certificates import StoredCertificate
+    from imagegen.day2.certs.renew import RenewalPlan
+    from imagegen.day2.certs.revoke import RevocationPlan
+    from imagegen.inputs.options import Options
 
 COLUMNS = ("CERTIFICATE", "COMMON NAME", "EXPIRES", "DAYS", "SERIAL", "ISSUER", "")
 
@@ -52,10 +52,10 @@ def list_(
     Exit status 1 means that a certificate that is in use has expired. A client's certificate in the
     build output also counts, because the client gets a newer one only with the next build.
     """
-    from imagegen.day2.certificates import list_certificates
-    from imagegen.day2.handover import Handover
-    from imagegen.output.load import load_specs
-    from imagegen.output.options import Options
+    from imagegen.day2.certs.certificates import list_certificates
+    from imagegen.day2.certs.handover import Handover
+    from imagegen.inputs.load import load_specs
+    from imagegen.inputs.options import Options
     from imagegen.store.store import Store
 
     options = Options(now=parse_now(now), pki=pki)
@@ -157,7 +157,7 @@ def renew(
     Without --member and --client, this renews all certificates. It also renews a CA that has
     expired or will expire within 60 days; the CA keeps its key.
     """
-    from imagegen.day2 import renew as renewal
+    from imagegen.day2.certs import renew as renewal
 
     check_ssh_options(ssh, yes or dry_run, as_json)
     if publish and (ssh or new_keys or directory):
@@ -312,8 +312,8 @@ def revoke(
 
     With --serial and --certificate, you can also revoke certificates that are not in the store.
     """
-    from imagegen.day2 import revoke as revocation
-    from imagegen.day2.certificate_selection import RevocationRequest
+    from imagegen.day2.certs import revoke as revocation
+    from imagegen.day2.certs.certificate_selection import RevocationRequest
 
     check_ssh_options(ssh, yes or dry_run, as_json)
     request = RevocationRequest(

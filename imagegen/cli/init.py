@@ -107,7 +107,7 @@ def init(
             arguments += [f"--{name.replace('_', '-')}", str(answer)] if answer else []
     install = ""
     if etcd:
-        from imagegen.output.pinned_files import format_install_section, pin_file
+        from imagegen.inputs.pinned_files import format_install_section, pin_file
 
         install = format_install_section([pin_file(path) for path in etcd], bundle=False)
     text = build_starter_spec(

@@ -16,9 +16,9 @@ from imagegen.base.timestamps import parse_timestamp
 from imagegen.cli.output import print_problems
 
 if TYPE_CHECKING:
+    from imagegen.inputs.load import LoadedSpec
+    from imagegen.inputs.options import Options
     from imagegen.live.client import CallerFactory
-    from imagegen.output.load import LoadedSpec
-    from imagegen.output.options import Options
     from imagegen.specification.model import Spec
     from imagegen.specification.secrets import Secrets
 
@@ -70,8 +70,8 @@ def load_spec_and_options(
     Warnings that are errors for new seeds are printed here, because not every command prints the
     warnings about its spec.
     """
-    from imagegen.output.load import load_specs
-    from imagegen.output.options import Options
+    from imagegen.inputs.load import load_specs
+    from imagegen.inputs.options import Options
 
     options = Options(
         passphrase=read_passphrase(ca_passphrase_file),
@@ -93,7 +93,7 @@ def load_spec_and_options(
 
 def read_spec(path: Path, *, quiet: bool = False) -> "Spec":
     """Return a spec, without reading the files that it imports."""
-    from imagegen.output.load import read_spec_text
+    from imagegen.inputs.load import read_spec_text
     from imagegen.specification.read import parse_spec
 
     spec, warnings = parse_spec(read_spec_text(path), source=str(path))

@@ -16,8 +16,8 @@ from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_probl
 if TYPE_CHECKING:
     from imagegen.day2.member.change import JoinResult
     from imagegen.day2.member.planner import MembershipPlan
-    from imagegen.output.load import LoadedSpec
-    from imagegen.output.options import Options
+    from imagegen.inputs.load import LoadedSpec
+    from imagegen.inputs.options import Options
 
 PromotionOption = Annotated[
     str | None,
@@ -146,7 +146,7 @@ def add(
 
 def _check_exposed_keys(loaded: "LoadedSpec", options: "Options") -> None:
     """Check that a new target or key delivery does not expose keys without consent."""
-    from imagegen.output.load import check_exposed_keys
+    from imagegen.inputs.load import check_exposed_keys
 
     if options.targets or options.secrets:
         raise_errors(check_exposed_keys(loaded.spec, options))

@@ -25,9 +25,9 @@ from imagegen.documents.output_names import (
     Software,
     get_member_folder,
 )
+from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.build import BuiltCluster
 from imagegen.output.manifest import read_manifest
-from imagegen.output.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.previous_options import read_previous_options
 from imagegen.pki.model import DEFAULT_CLIENT
 from imagegen.specification.secrets import Secrets

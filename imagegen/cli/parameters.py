@@ -18,7 +18,7 @@ from imagegen.cli.inputs import OUT, PKI, read_spec
 from imagegen.specification.secrets import Secrets
 
 if TYPE_CHECKING:
-    from imagegen.output.options import Options
+    from imagegen.inputs.options import Options
     from imagegen.specification import model
 
 

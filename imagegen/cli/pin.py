@@ -30,7 +30,7 @@ def pin(
     digest with the one published by the etcd project.
     """
     from imagegen.base.problems import raise_errors
-    from imagegen.output.pinned_files import PinnedFile, format_install_section, pin_file
+    from imagegen.inputs.pinned_files import PinnedFile, format_install_section, pin_file
 
     pinned: list[PinnedFile] = []
     problems: list[Problem] = []

@@ -28,7 +28,7 @@ def reclaim(
     another member becomes the leader before that. If authentication is enabled in etcd, this
     requires a --user with the root role.
     """
-    from imagegen.day2.reclaim import reclaim_space
+    from imagegen.day2.data.reclaim import reclaim_space
 
     caller = choose_caller(user, password_file)
     reclaim_space(read_spec(spec), pki, keep=keep, who=caller, say=partial(print, flush=True))

@@ -41,7 +41,7 @@ def render(
     """
     from imagegen.documents.render import render_node
     from imagegen.documents.templates import Templates
-    from imagegen.output.options import resolve_secrets, resolve_targets
+    from imagegen.inputs.options import resolve_secrets, resolve_targets
     from imagegen.output.prepare import prepare_without_signing
     from imagegen.store.store import Store
     from imagegen.targets.target import choose_document_secrets

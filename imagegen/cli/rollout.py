@@ -22,13 +22,13 @@ from imagegen.cli.parameters import format_rebuild
 from imagegen.cli.terminal import escape_controls
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.resume import UnfinishedRun
-from imagegen.day2.rollout import Event, Progress, Rollout
-from imagegen.day2.ssh import SshHosts, describe_owner, list_secrets
+from imagegen.day2.rollout.runner import Event, Progress, Rollout
+from imagegen.day2.rollout.ssh import SshHosts, describe_owner, list_secrets
 from imagegen.documents.output_names import SCRIPT
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
-from imagegen.output.load import LoadedSpec
-from imagegen.output.options import Options
 from imagegen.store.identity import determine_identity
 
 _WARNING = "warning: "

@@ -16,9 +16,9 @@ from imagegen.cli.parameters import format_command, format_rebuild
 from imagegen.documents.output_names import CLIENT, SCRIPT, Software
 
 if TYPE_CHECKING:
-    from imagegen.day2.rotate_ca import RotationPlan
-    from imagegen.output.load import LoadedSpec
-    from imagegen.output.options import Options
+    from imagegen.day2.certs.rotate_ca import RotationPlan
+    from imagegen.inputs.load import LoadedSpec
+    from imagegen.inputs.options import Options
 
 #: What clients need after each step, before the next one.
 _CLIENT_TASKS = {
@@ -73,7 +73,7 @@ def rotate_ca(
     The first run starts step 1. Later runs show the current step, or start the next one with
     --next. Each step says what clients need before the next one.
     """
-    from imagegen.day2 import rotate_ca as rotation
+    from imagegen.day2.certs import rotate_ca as rotation
 
     check_ssh_options(ssh, yes or dry_run, as_json)
     if peer and client:
@@ -144,7 +144,7 @@ def _rotate_over_ssh(
 
 
 def _print_step(plan: "RotationPlan", ssh: bool) -> None:
-    from imagegen.day2.rotate_ca import STEPS
+    from imagegen.day2.certs.rotate_ca import STEPS
 
     print_problems(plan.problems)
     if plan.step is None:

@@ -28,8 +28,8 @@ class SchemaName(StrEnum):
     TARGETS = "targets", "targets/target"
     STATUS = "status", "live/status"
     UPGRADE = "upgrade", "day2/upgrade"
-    ROLLOUT = "rollout", "day2/rollout"
-    CERTS_LIST = "certs-list", "day2/certificates"
+    ROLLOUT = "rollout", "day2/rollout/rollout"
+    CERTS_LIST = "certs-list", "day2/certs/certificates"
     STORE_HISTORY = "store-history", "store/history"
     LAB_IMAGES = "lab-images", "lab/images"
 

@@ -39,9 +39,9 @@ def save(
     is enabled in etcd, pass a --user with the root role. The file contains everything that
     clients have written, but none of imagegen's private keys.
     """
-    from imagegen.day2.snapshot import save_snapshot
+    from imagegen.day2.data.snapshot import save_snapshot
     from imagegen.etcd.ids import format_id
-    from imagegen.output.snapshot import read_storage_version
+    from imagegen.inputs.snapshot import read_storage_version
 
     loaded, _ = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)
@@ -85,8 +85,8 @@ def rescue(
     snapshot has every write on that disk, including those that are only in the WAL. The script
     does not change the member's data, and needs neither a quorum nor the store.
     """
-    from imagegen.day2.rescue import fetch_rescued_snapshot, write_rescue_script
-    from imagegen.day2.ssh import describe_owner
+    from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
+    from imagegen.day2.rollout.ssh import describe_owner
 
     if file.exists():
         raise ImagegenError("already exists", where=str(file), hint="choose another file")

@@ -17,9 +17,9 @@ from imagegen.cli.parameters import format_command
 from imagegen.documents.output_names import SCRIPT
 
 if TYPE_CHECKING:
-    from imagegen.day2.restore import RestoreScripts
-    from imagegen.output.load import LoadedSpec
-    from imagegen.output.options import Options, Start
+    from imagegen.day2.data.restore import RestoreScripts
+    from imagegen.inputs.load import LoadedSpec
+    from imagegen.inputs.options import Options, Start
 
 
 def restore(
@@ -39,7 +39,7 @@ def restore(
     need a quorum. Writes after the snapshot are lost. Each machine keeps its old data until you
     delete it. If this command is interrupted, run it again.
     """
-    from imagegen.day2.restore import prepare_restore
+    from imagegen.day2.data.restore import prepare_restore
     from imagegen.output.start import read_start
 
     if not (yes or dry_run or sys.stdin.isatty()):
@@ -68,7 +68,7 @@ def restore(
 def _restore_over_ssh(loaded: "LoadedSpec", options: "Options", start: "Start") -> None:
     """Connect to all machines first, so that nothing changes if one of them is unreachable."""
     from imagegen.cli.rollout import open_rollout
-    from imagegen.day2.restore import FORM_TIMEOUT, prepare_restore, restore_member
+    from imagegen.day2.data.restore import FORM_TIMEOUT, prepare_restore, restore_member
     from imagegen.day2.upgrade import check_health
     from imagegen.live.expected import ExpectedCluster
     from imagegen.live.report import save_observation

@@ -171,7 +171,7 @@ def _complete_report(
     report: "StatusReport", spec: Path, output: Path, caller: "CallerFactory", *, compare_all: bool
 ) -> "StatusReport":
     """Add the checks that are not repeated while waiting: data, clients and backups."""
-    from imagegen.day2.backup import add_backup_ages
+    from imagegen.day2.data.backup import add_backup_ages
     from imagegen.day2.status import add_clients, compare_data
     from imagegen.live.hash_check import HASHED_SIZE
 

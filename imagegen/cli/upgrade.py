@@ -19,8 +19,8 @@ from imagegen.documents.output_names import BUNDLE_DISC
 if TYPE_CHECKING:
     from imagegen.cli.rollout import InteractiveRollout
     from imagegen.day2.upgrade import UpgradePlan
-    from imagegen.output.load import LoadedSpec
-    from imagegen.output.options import Options
+    from imagegen.inputs.load import LoadedSpec
+    from imagegen.inputs.options import Options
 
 
 def upgrade(

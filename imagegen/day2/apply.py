@@ -16,9 +16,9 @@ from pathlib import Path
 from imagegen.base.problems import ResultWithProblems
 from imagegen.base.values import frozen
 from imagegen.cluster.adopted import note_skipped_members
-from imagegen.day2 import scripts
-from imagegen.day2.member_update import MemberUpdate
-from imagegen.day2.revoke import CRL_SETTINGS
+from imagegen.day2.certs.revoke import CRL_SETTINGS
+from imagegen.day2.rollout import scripts
+from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.documents.contents import Sources, compose_etcd_settings
 from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import APPLY
@@ -26,11 +26,11 @@ from imagegen.documents.template_faults import check_templates, find_template_fa
 from imagegen.documents.templates import Templates
 from imagegen.etcd.variable_combinations import find_renamed_variables
 from imagegen.etcd.variables import SETTINGS
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
 from imagegen.output import changes
 from imagegen.output.applied_settings import find_unchangeable_settings
 from imagegen.output.changes import Change
-from imagegen.output.load import LoadedSpec
-from imagegen.output.options import Options
 from imagegen.output.prepare import prepare_without_signing
 from imagegen.store.member_programs import record_applied_programs
 from imagegen.store.store import Store

@@ -27,6 +27,8 @@ from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.documents.templates import Templates
 from imagegen.etcd.advisories import SAFE_AUTHENTICATION, SAFE_AUTHENTICATION_HINT
 from imagegen.etcd.versions import Version
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
 from imagegen.live import messages
 from imagegen.live.client import PATIENCE, Caller, CallerFactory, MemberClient, create_caller
 from imagegen.live.errors import DeniedError
@@ -34,8 +36,6 @@ from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.expected import ExpectedCluster
 from imagegen.output.artifacts import write_artifacts
 from imagegen.output.client_files import render_client_files, select_served_software
-from imagegen.output.load import LoadedSpec
-from imagegen.output.options import Options
 from imagegen.output.prepare import prepare_without_signing
 from imagegen.pki.issue import create_password
 from imagegen.pki.model import Pki, Role

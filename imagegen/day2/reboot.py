@@ -8,8 +8,8 @@ from datetime import datetime
 
 from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.day2.member.executor import MembershipExecutor
-from imagegen.day2.rollout import HEALTH_TIMEOUT, Rollout
-from imagegen.day2.ssh import LOST, SshError
+from imagegen.day2.rollout.runner import HEALTH_TIMEOUT, Rollout
+from imagegen.day2.rollout.ssh import LOST, SshError
 from imagegen.day2.upgrade import check_health, list_errors
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version

@@ -8,8 +8,8 @@ from datetime import datetime
 from pathlib import Path
 
 from imagegen.base.problems import Problem, Severity
-from imagegen.day2.handover import Handover
-from imagegen.day2.old_cluster_check import check_not_running
+from imagegen.day2.certs.handover import Handover
+from imagegen.day2.data.old_cluster_check import check_not_running
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.former_members import find_former_members

@@ -35,14 +35,14 @@ from imagegen.etcd.ids import format_id
 from imagegen.etcd.upgrade_path import UpgradeStep, find_missing_steps, plan_upgrade_path
 from imagegen.etcd.variables import SETTINGS
 from imagegen.etcd.versions import Version
+from imagegen.inputs.load import LoadedSpec, check_etcd_release
+from imagegen.inputs.options import Options
+from imagegen.inputs.pinned_files import pin_file
 from imagegen.live.client import PATIENCE, Caller, CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import LOOK_AGAIN, probe_members
 from imagegen.live.report import StatusReport, create_report
 from imagegen.output.artifacts import Artifact, write_artifacts
-from imagegen.output.load import LoadedSpec, check_etcd_release
-from imagegen.output.options import Options
-from imagegen.output.pinned_files import pin_file
 from imagegen.specification.model import BundledFile
 from imagegen.store.identity import determine_identity
 
@@ -333,7 +333,7 @@ def render_upgrade_script(cluster: Cluster, member: Member, templates: Templates
     sources = MachineSources(cluster=cluster, member=member, templates=templates)
     config = build_upgrade_config(cluster, member, templates)
     if templates.has_old_programs:
-        from imagegen.day2.old_scripts import render_old_upgrade_script
+        from imagegen.day2.rollout.old_scripts import render_old_upgrade_script
 
         text = render_old_upgrade_script(sources, config)
     else:

@@ -30,7 +30,7 @@ class GuestPathStage(IntEnum):
 
     The first three are cloud-init's write_files, mounts, and write_files with ``defer``, in the
     order of /etc/cloud/cloud.cfg in Debian 12 and 13. The others are steps of first boot (``run``
-    in imagegen/on_member/steps.py).
+    in imagegen/on_member/firstboot/steps.py).
     """
 
     WRITTEN = auto()

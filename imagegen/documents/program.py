@@ -49,7 +49,7 @@ def list_modules(entry: str, optional: Collection[str] = OPTIONAL) -> list[str]:
             return
         for line in read_module(name).splitlines():
             if line.startswith(f"from {PACKAGE}."):
-                add(line.removeprefix(f"from {PACKAGE}.").partition(" ")[0])
+                add(line.removeprefix(f"from {PACKAGE}.").partition(" ")[0].rpartition(".")[2])
         modules.append(name)
 
     add(entry)
@@ -62,9 +62,15 @@ def _is_import(line: str) -> bool:
 
 
 @cache
+def list_sources() -> dict[str, Path]:
+    """Return the file of each module by its name, which is unique among all folders."""
+    return {path.stem: path for path in sorted(SOURCES.glob("*/[!_]*.py"))}
+
+
+@cache
 def read_module(name: str) -> str:
     """Return a module without comments, docstrings and annotations."""
-    source = (SOURCES / f"{name}.py").read_text(encoding="utf-8")
+    source = list_sources()[name].read_text(encoding="utf-8")
     if short := _load_shortened().get(_compute_checksum(source)):
         return short
     from imagegen.documents.shorten import shorten
@@ -74,8 +80,7 @@ def read_module(name: str) -> str:
 
 def shorten_all_modules() -> str:
     """Return the content of SHORTENED."""
-    paths = sorted(SOURCES.glob("*.py"))
-    sources = {path.stem: path.read_text(encoding="utf-8") for path in paths}
+    sources = {name: path.read_text(encoding="utf-8") for name, path in list_sources().items()}
     return json.dumps(
         {_compute_checksum(text): read_module(name) for name, text in sources.items()}
     )

@@ -54,7 +54,7 @@ BEFORE_LEAVING: Mapping[int, Version] = {5: Version(3, 5, 32), 6: Version(3, 6, 
 ADDS_AMID_LOSS: Mapping[int, Version] = {5: Version(3, 5, 30), 6: Version(3, 6, 11)}
 
 #: First release that exits on certain log entries of older minor versions, and the first one that
-#: reads everything that its predecessor reads (see imagegen/on_member/wal.py).
+#: reads everything that its predecessor reads (see imagegen/on_member/scripts/wal.py).
 STUMBLING = (Version(3, 6), Version(3, 7, 4))
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from imagegen.base.problems import ImagegenError, Problem, judge_for_seeds, select_warnings
 from imagegen.documents.cloud_config import normalize_extra_user_data
+from imagegen.inputs.load import collect_notes, load_spec, read_spec_text
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.output_directory import check_output, is_output_directory
 from imagegen.inspection.seed.findings import Findings
@@ -27,7 +28,6 @@ from imagegen.inspection.seed.source import (
     read_source,
 )
 from imagegen.inspection.seed.user_data import UserDataReader
-from imagegen.output.load import collect_notes, load_spec, read_spec_text
 from imagegen.specification.document_reader import compose_yaml
 from imagegen.specification.model import Spec
 

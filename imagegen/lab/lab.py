@@ -35,6 +35,8 @@ from imagegen.cluster.hardware import (
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.output_names import BUNDLE_DISC, CLIENT, KEYS_DISC, MEMBERS, SEED, SERVED
 from imagegen.documents.plain_config import check_plain_support
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
 from imagegen.lab import virtualization
 from imagegen.lab.machine import (
     VirtualMachine,
@@ -53,8 +55,6 @@ from imagegen.lab.network import (
 )
 from imagegen.lab.programs import require_programs
 from imagegen.output.build import BuiltCluster, build_cluster
-from imagegen.output.load import LoadedSpec
-from imagegen.output.options import Options
 from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.model import MemberSpec, Spec
 from imagegen.specification.nics import find_addresses, list_nics

@@ -2,18 +2,20 @@
 
 Each command has one module as its entry point:
 
-    firstboot   in every seed: first boot, and the check before each start of etcd
-    backup      in seeds with `backup`
-    renewal     in seeds with `renewal`
-    apply       in the scripts of `imagegen apply` and `imagegen certs`
-    upgrade     in the scripts of `imagegen upgrade`
-    restore     in the scripts of `imagegen snapshot restore`
-    rescue      in the script of `imagegen snapshot rescue`
+    firstboot/firstboot   in every seed: first boot, and the check before each start of etcd
+    timers/backup         in seeds with `backup`
+    timers/renewal        in seeds with `renewal`
+    scripts/apply         in the scripts of `imagegen apply` and `imagegen certs`
+    scripts/upgrade       in the scripts of `imagegen upgrade`
+    scripts/restore       in the scripts of `imagegen snapshot restore`
+    scripts/rescue        in the script of `imagegen snapshot rescue`
+
+A module imports only from its own folder and from common/. Its name is unique among all folders.
 
 `imagegen.documents.program` joins an entry point and the modules that it imports into one file.
 This has three consequences, which tests check:
 
-* Modules import from each other by name, at the top: ``from imagegen.on_member.files import link``.
+* Modules import from each other by name, at the top: ``from MODULE import NAME``.
 * A name at the top level of a module has only one meaning in each joined file.
 * A seed gets an optional module only if its spec needs it. So use the names of an optional module
   only inside functions, and only if the configuration asks for its feature.

@@ -17,6 +17,8 @@ from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.template_faults import check_templates
 from imagegen.documents.templates import Templates
+from imagegen.inputs.load import LoadedSpec, check_exposed_keys, collect_notes
+from imagegen.inputs.options import Options
 from imagegen.output.artifacts import (
     Artifact,
     FileChanges,
@@ -25,9 +27,7 @@ from imagegen.output.artifacts import (
     write_artifacts,
 )
 from imagegen.output.client_files import check_served_software
-from imagegen.output.load import LoadedSpec, check_exposed_keys, collect_notes
 from imagegen.output.manifest import read_manifest
-from imagegen.output.options import Options
 from imagegen.output.packaging import assemble_output, package_members
 from imagegen.output.prepare import PreparedCluster, prepare_with_store
 from imagegen.output.previous_options import add_previous_targets

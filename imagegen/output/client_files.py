@@ -12,8 +12,8 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.documents.output_names import CLIENT, MONITORING, Software
 from imagegen.documents.templates import Templates
 from imagegen.etcd.versions import EXAMPLE_RELEASE, Version
+from imagegen.inputs.options import Options
 from imagegen.output.artifacts import Artifact
-from imagegen.output.options import Options
 from imagegen.pki.model import DEFAULT_CLIENT, Pki
 from imagegen.specification.model import Release, Spec
 

@@ -8,11 +8,11 @@ from typing import Any
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.documents.templates import Templates
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
 from imagegen.output.artifacts import FileChanges, compare_files
 from imagegen.output.changes import Change, compare_client_files, compare_member
-from imagegen.output.load import LoadedSpec
 from imagegen.output.manifest import read_manifest
-from imagegen.output.options import Options
 from imagegen.output.packaging import assemble_output, package_members
 from imagegen.output.prepare import prepare_with_store
 from imagegen.output.previous_options import read_previous_options

@@ -25,6 +25,8 @@ from imagegen.documents.output_names import (
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
+from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
+from imagegen.inputs.pinned_files import read_bundle
 from imagegen.media.iso_writer import build_image
 from imagegen.output.artifacts import Artifact
 from imagegen.output.client_files import render_client_files, select_served_software
@@ -36,8 +38,6 @@ from imagegen.output.manifest import (
     list_files,
 )
 from imagegen.output.monitoring import FILES, render_monitoring
-from imagegen.output.options import Options, resolve_secrets, resolve_targets
-from imagegen.output.pinned_files import read_bundle
 from imagegen.output.prepare import PreparedCluster
 from imagegen.output.previous_options import record_options
 from imagegen.pki.issue import issue_pki

@@ -20,10 +20,10 @@ from imagegen.cluster.adopted import find_adopted_among, note_unbuilt_members
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity, SnapshotRestored
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
-from imagegen.output.load import LoadedSpec
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options, Start
+from imagegen.inputs.snapshot import check_snapshot_version
 from imagegen.output.manifest import read_manifest
-from imagegen.output.options import Options, Start
-from imagegen.output.snapshot import check_snapshot_version
 from imagegen.output.store_guard import check_store_may_be_created
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.leaves import plan_client_leaves

@@ -23,9 +23,9 @@ from imagegen.documents.output_names import (
     SERVED,
     get_member_folder,
 )
+from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
 from imagegen.media.encodings import ENDINGS, Encoding
 from imagegen.output.manifest import HINT, read_manifest
-from imagegen.output.options import Options, resolve_secrets, resolve_targets
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import PayloadOptions, choose_document_secrets, list_targets

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from imagegen.base.problems import ImagegenError
 from imagegen.documents.output_names import CLIENT, Software
-from imagegen.output.options import Options, Start
-from imagegen.output.snapshot import read_snapshot
+from imagegen.inputs.options import Options, Start
+from imagegen.inputs.snapshot import read_snapshot
 from imagegen.specification.model import Spec
 
 #: More revisions than a cluster writes between a snapshot and its restore.

@@ -28,8 +28,8 @@ from imagegen.base.ownership import explain_access_errors
 from imagegen.base.problems import ImagegenError, Problem, create_note, create_warning
 from imagegen.cluster.identity import is_instance_id_of
 from imagegen.documents.output_names import CLIENT, MANIFEST, MEMBERS
-from imagegen.output.load import LoadedSpec
-from imagegen.output.options import Options
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
 from imagegen.store.generation import RECORD
 from imagegen.store.record import ClusterRecord
 from imagegen.store.renamed import check_not_renamed

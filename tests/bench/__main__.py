@@ -26,9 +26,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from imagegen.media import nocloud as seed
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
 from imagegen.output.prepare import prepare_with_store
 from imagegen.store.identity import build_record
 from imagegen.store.store import Store

@@ -7,8 +7,8 @@ from pathlib import Path
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from imagegen.output.prepare import prepare_with_store
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 

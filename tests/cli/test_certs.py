@@ -22,7 +22,9 @@ def test_no_certificate_is_signed_by_a_ca_that_has_expired(simulated):
 def test_a_certificate_that_etcd_would_reject_is_not_saved(simulated, monkeypatch, command):
     simulated.imagegen("certs", "rotate-ca", "cluster.yaml", "--peer")
     faults = [Problem(where="a", what="etcd would reject it")]
-    monkeypatch.setattr("imagegen.day2.certificates.check_credential", lambda *_, **__: faults)
+    monkeypatch.setattr(
+        "imagegen.day2.certs.certificates.check_credential", lambda *_, **__: faults
+    )
     before = tree(simulated.pki)
     output = simulated.imagegen("certs", *command.split(), "cluster.yaml", status=1)
     assert "etcd would reject it" in output

@@ -9,10 +9,10 @@ from unittest.mock import Mock
 import pytest
 
 from imagegen.cli.rollout import InteractiveRollout, open_rollout
-from imagegen.day2.ssh import SshHosts
+from imagegen.day2.rollout.ssh import SshHosts
 from imagegen.day2.upgrade import plan_upgrade
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from tests.conftest import EXAMPLES, NOW
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import Run

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from imagegen import Options, Software, apply_settings, build_cluster, load_spec
-from imagegen.day2.old_scripts import UPGRADE_PROGRAMS as PROGRAMS
+from imagegen.day2.rollout.old_scripts import UPGRADE_PROGRAMS as PROGRAMS
 from imagegen.day2.upgrade import render_upgrade_script
 from imagegen.documents import guest
 from imagegen.documents.old_programs import load_script_programs

@@ -7,8 +7,8 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
-from imagegen.output.load import LoadedSpec, load_spec
-from imagegen.output.options import Options
+from imagegen.inputs.load import LoadedSpec, load_spec
+from imagegen.inputs.options import Options
 from imagegen.output.prepare import prepare
 from imagegen.pki.model import Pki
 from imagegen.store.store import Store

@@ -21,10 +21,10 @@ from imagegen.day2.authentication import (
     plan_changes,
     rotate_password,
 )
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from imagegen.live import messages
 from imagegen.output.build import build_cluster
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
 from imagegen.pki.pem import get_common_name, parse_certificates
 from imagegen.store.store import Store
 from tests.conftest import NOW

@@ -18,6 +18,7 @@ from imagegen.base.problems import ImagegenError, Problem, ProblemsError
 from imagegen.cli import member
 from imagegen.cli.status import status as command
 from imagegen.cluster.identity import RecordedMember, compute_instance_id
+from imagegen.day2.data.snapshot import choose_source
 from imagegen.day2.member.change import (
     add_member,
     list_initial_members,
@@ -35,7 +36,6 @@ from imagegen.day2.member.planner import (
     plan_replace,
 )
 from imagegen.day2.member.safety import find_version_problems
-from imagegen.day2.snapshot import choose_source
 from imagegen.day2.status import status
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates

@@ -28,11 +28,11 @@ import pytest
 
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.day2.data.snapshot import choose_source
 from imagegen.day2.member.change import JoinResult, add_member, remove_member, replace_member
-from imagegen.day2.snapshot import choose_source
+from imagegen.inputs.load import LoadedSpec, load_spec
+from imagegen.inputs.options import Options
 from imagegen.output.build import build_cluster
-from imagegen.output.load import LoadedSpec, load_spec
-from imagegen.output.options import Options
 from imagegen.store.identity import determine_identity
 from imagegen.store.store import Store
 from tests.conftest import NOW

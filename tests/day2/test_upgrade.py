@@ -18,9 +18,9 @@ from imagegen.day2.upgrade import (
 )
 from imagegen.documents.templates import Templates
 from imagegen.etcd.versions import Version
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from imagegen.live.cluster_state import ClusterState
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
 from imagegen.store.record import MemberAdded, MemberRemoved
 from tests.conftest import EXAMPLES, NOW
 from tests.day2.changed_cluster import make_changed_cluster

@@ -14,7 +14,7 @@ from imagegen.documents import guest
 from imagegen.documents.backup_files import compose_sftp_command
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
-from imagegen.output.load import load_spec
+from imagegen.inputs.load import load_spec
 from imagegen.pki.issue import issue_pki
 from tests.conftest import NOW, make_cluster
 from tests.documents.rendered import files_in

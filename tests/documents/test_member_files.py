@@ -7,7 +7,7 @@ import json
 import pytest
 import yaml
 
-from imagegen.day2.member_update import MemberUpdate
+from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.documents import guest, member_files
 from imagegen.documents.contents import Sources
 from imagegen.documents.member_files import MemberFile, Requires

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.day2.old_scripts import UPGRADE_PROGRAMS
+from imagegen.day2.rollout.old_scripts import UPGRADE_PROGRAMS
 from imagegen.documents.old_programs import load_script_programs, prepare_firstboot
 from imagegen.documents.templates import Templates
 from tests.conftest import TEMPLATES

@@ -14,7 +14,7 @@ from imagegen.documents.path_conflicts import (
     list_guest_paths,
     list_user_data_paths,
 )
-from imagegen.documents.program import SOURCES
+from imagegen.documents.program import list_sources
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.pki.issue import issue_pki
@@ -46,7 +46,7 @@ def test_the_examples_have_no_conflicts(example):
 
 def test_the_list_matches_the_first_boot_program():
     """Compare the list with paths in the first-boot program, which does not import it."""
-    source = "".join(path.read_text() for path in SOURCES.glob("*.py"))
+    source = "".join(path.read_text() for path in list_sources().values())
     created = list_firstboot_paths(
         data_directory="/data", wal_directory="/wal", mount_point="/disk", release=True
     )

@@ -16,12 +16,23 @@ import pytest
 
 from imagegen._version import __version__
 from imagegen.documents import program
-from imagegen.documents.program import OPTIONAL, PACKAGE, SOURCES, join_program, list_modules
+from imagegen.documents.program import (
+    OPTIONAL,
+    PACKAGE,
+    SOURCES,
+    join_program,
+    list_modules,
+    list_sources,
+)
 from tests.conftest import ROOT, require_program
 
-MODULES = {path.stem: path.read_text() for path in SOURCES.glob("[!_]*.py")}
+MODULES = {name: path.read_text() for name, path in list_sources().items()}
 ENTRIES = sorted(name for name, source in MODULES.items() if '__name__ == "__main__"' in source)
 every_entry = pytest.mark.parametrize("entry", ENTRIES)
+
+
+def get_full_name(module: str) -> str:
+    return f"{PACKAGE}.{list_sources()[module].parent.name}.{module}"
 
 
 def list_definitions(module: str) -> Iterator[tuple[str, str]]:
@@ -33,11 +44,11 @@ def list_definitions(module: str) -> Iterator[tuple[str, str]]:
             for alias in node.names:
                 yield alias.asname or alias.name, f"{node.module}.{alias.name}"
         elif isinstance(node, ast.FunctionDef | ast.ClassDef):
-            yield node.name, f"{PACKAGE}.{module}.{node.name}"
+            yield node.name, f"{get_full_name(module)}.{node.name}"
         else:
             names = (item for item in ast.walk(node) if isinstance(item, ast.Name))
             stored = (name.id for name in names if isinstance(name.ctx, ast.Store))
-            yield from ((name, f"{PACKAGE}.{module}.{name}") for name in stored)
+            yield from ((name, f"{get_full_name(module)}.{name}") for name in stored)
 
 
 def list_used_globals(code: CodeType) -> Iterator[str]:
@@ -93,7 +104,7 @@ def test_only_names_of_missing_optional_modules_are_undefined(entry, optional):
         name
         for module in OPTIONAL - optional
         for name, origin in list_definitions(module)
-        if origin.startswith(f"{PACKAGE}.{module}.")
+        if origin.startswith(f"{get_full_name(module)}.")
     }
     assert set(list_used_globals(code)) - names.keys() - vars(builtins).keys() <= left_out
 
@@ -123,3 +134,10 @@ def test_other_versions_of_python_write_the_same_programs(version):
 def test_python_3_10_loads_each_program(entry):
     command = (require_program("python-3.10"), "-I", "-c", "import sys; exec(sys.stdin.read(), {})")
     subprocess.run(command, input=join_program(entry), text=True, check=True)
+
+
+def test_a_program_has_only_modules_of_its_folder_and_of_common():
+    assert len(MODULES) == len([*SOURCES.glob("*/[!_]*.py")]), "two modules have the same name"
+    for module, path in list_sources().items():
+        folders = {list_sources()[name].parent.name for name in list_modules(module)}
+        assert folders <= {path.parent.name, "common"}, module

@@ -7,7 +7,7 @@ import ast
 import pytest
 
 from imagegen.documents import shorten as shortening
-from imagegen.documents.program import SOURCES
+from imagegen.documents.program import list_sources
 from imagegen.documents.shorten import shorten
 
 
@@ -38,7 +38,7 @@ class Untyped(ast.NodeTransformer):
 
 
 @pytest.mark.sampled(19)
-@pytest.mark.parametrize("path", sorted(SOURCES.glob("*.py")), ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", list_sources().values(), ids=lambda path: path.stem)
 def test_a_shortened_module_has_the_same_syntax_tree(path):
     source = path.read_text()
     assert statements(shorten(source)) == statements(source)

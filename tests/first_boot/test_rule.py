@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from imagegen.on_member.errors import RefusedError
-from imagegen.on_member.rule import is_accepted, list_missing
+from imagegen.on_member.common.errors import RefusedError
+from imagegen.on_member.firstboot.rule import is_accepted, list_missing
 from tests.first_boot.model import Data, Empty, LostError, Model, State
 
 #: Original members a, b and c have formed a cluster of five and acknowledged a write (bit 5).

@@ -9,7 +9,7 @@ import pytest
 #: Directories, files and single tests, by what they need.
 LINUX_ONLY = {
     "the programs of a member, such as GNU install": (
-        "tests/day2/test_rollout.py",
+        "tests/day2/rollout/test_runner.py",
         "tests/day2/test_upgrade.py",
         "tests/documents/test_cloud_config.py",
         "tests/documents/test_contents.py",
@@ -20,7 +20,7 @@ LINUX_ONLY = {
         "tests/packer/",
     ),
     "namespaces or strace": (
-        "tests/day2/test_ssh.py",
+        "tests/day2/rollout/test_ssh.py",
         "tests/harness/test_base.py::test_namespaces",
         "tests/harness/virtual/",
         "tests/kubernetes/",
@@ -30,9 +30,9 @@ LINUX_ONLY = {
         "tests/test_crashes.py",
     ),
     "loopback addresses other than 127.0.0.1": (
-        "tests/day2/test_old_cluster_check.py",
-        "tests/day2/test_renew.py",
-        "tests/day2/test_revoke.py",
+        "tests/day2/data/test_old_cluster_check.py",
+        "tests/day2/certs/test_renew.py",
+        "tests/day2/certs/test_revoke.py",
         "tests/harness/test_base.py::test_loopback",
         "tests/live/test_probe.py",
         "tests/store/test_history.py::test_history_commands",
@@ -42,7 +42,7 @@ LINUX_ONLY = {
     "/proc or /dev/full": (
         "tests/cli/test_cli.py::test_full_standard_output_is_reported",
         "tests/day2/test_membership.py::test_no_member_is_removed_if_its_seed_cannot_be_written",
-        "tests/output/test_pinned_files.py::test_memory_for_a_large_bundle",
+        "tests/inputs/test_pinned_files.py::test_memory_for_a_large_bundle",
         "tests/store/test_store.py::test_directory_that_is_not_writable",
         "tests/store/test_store.py::test_files_are_synced_before_they_become_current",
     ),

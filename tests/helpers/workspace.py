@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from imagegen.output.build import build_cluster
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
 from imagegen.pki.certificate_checks import check_authority, check_credential
 from imagegen.pki.model import Leaf, Role
 from imagegen.pki.pem import parse_certificates, parse_private_key

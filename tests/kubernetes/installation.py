@@ -11,7 +11,7 @@ from pathlib import Path
 
 import yaml
 
-from imagegen.output.pinned_files import format_install_section, pin_file
+from imagegen.inputs.pinned_files import format_install_section, pin_file
 from tests.conftest import ROOT
 from tests.harness.namespaces.cluster import NamespaceCluster
 from tests.harness.namespaces.sshd import Ssh

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from imagegen.media.encodings import Encoding
 from imagegen.output.artifacts import FileChanges
 from imagegen.output.build import build_cluster
 from imagegen.output.comparison import compare_cluster
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
 from imagegen.output.previous_options import guess_options
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import PayloadOptions as Payload

@@ -12,9 +12,9 @@ import pytest
 
 from imagegen.base.problems import Problem, Severity
 from imagegen.base.timestamps import parse_timestamp
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from imagegen.output.build import build_cluster
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
 from imagegen.output.store_guard import report_new_store
 from imagegen.store.store import Store
 from tests.conftest import EXAMPLES, require_program

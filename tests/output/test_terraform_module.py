@@ -16,9 +16,9 @@ import pytest
 
 from imagegen.base.problems import Problem
 from imagegen.day2.member.change import remove_member, replace_member
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from imagegen.output.build import build_cluster
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
 from imagegen.targets.terraform import LIFECYCLE_LINES
 from tests.conftest import EXAMPLES, ROOT
 from tests.fixtures import older

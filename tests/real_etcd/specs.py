@@ -6,7 +6,7 @@ from pathlib import Path
 
 import yaml
 
-from imagegen.output.pinned_files import format_install_section, pin_file
+from imagegen.inputs.pinned_files import format_install_section, pin_file
 from tests.conftest import EXAMPLES
 from tests.harness.versions import spec_for
 

@@ -155,7 +155,7 @@ ONE_CHANGE = """
 import os, sys
 from datetime import UTC, datetime
 from pathlib import Path
-from imagegen.output.load import load_spec
+from imagegen.inputs.load import load_spec
 from imagegen.day2.authentication import apply_authentication
 now = datetime.now(UTC)
 spec = load_spec(Path("cluster.yaml"), now=now).spec

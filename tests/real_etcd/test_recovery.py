@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from imagegen.documents import guest
-from imagegen.output.snapshot import read_snapshot
+from imagegen.inputs.snapshot import read_snapshot
 from tests.fixtures.older import FIXTURES
 from tests.fixtures.older import VERSIONS as RELEASES
 from tests.harness.namespaces.cluster import NamespaceCluster, booted, build, require_namespaces

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.output.pinned_files import format_install_section, pin_file
+from imagegen.inputs.pinned_files import format_install_section, pin_file
 from tests.conftest import EXAMPLES
 from tests.harness.namespaces.cluster import NamespaceCluster, booted
 from tests.harness.namespaces.sshd import GROUP, Ssh

@@ -15,7 +15,7 @@ import pytest
 
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version
-from imagegen.output.pinned_files import pin_file
+from imagegen.inputs.pinned_files import pin_file
 from tests.conftest import ROOT
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.packages import offer, package, repacked

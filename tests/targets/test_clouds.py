@@ -26,11 +26,11 @@ from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options as BuildOptions
 from imagegen.media.encodings import Encoding
 from imagegen.media.iso_reader import read_seed
 from imagegen.output.build import build_cluster
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options as BuildOptions
 from imagegen.output.packaging import render_plain_files
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.pem import KEY_MAKERS

@@ -40,6 +40,8 @@ from imagegen.day2.member.safety import (
 from imagegen.documents.output_names import get_member_folder
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.clock_check import find_early_signing
 from imagegen.live.errors import DeniedError, RefusedError, UnreachableError
@@ -49,9 +51,7 @@ from imagegen.live.hash_check import hash_members
 from imagegen.live.messages import ListedMember
 from imagegen.output.artifacts import check_output_space
 from imagegen.output.build import BuiltCluster, build_cluster
-from imagegen.output.load import LoadedSpec
 from imagegen.output.manifest import read_manifest
-from imagegen.output.options import Options
 from imagegen.output.packaging import package_members
 from imagegen.output.prepare import PreparedCluster, prepare_with_store
 from imagegen.output.previous_options import read_previous_member_options

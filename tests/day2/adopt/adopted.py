@@ -15,9 +15,9 @@ from imagegen.day2.member.change import JoinResult, add_member, replace_member
 from imagegen.day2.status import status
 from imagegen.etcd.quota import DEFAULT_QUOTA
 from imagegen.etcd.versions import Version
+from imagegen.inputs.load import LoadedSpec, load_spec
+from imagegen.inputs.options import Options
 from imagegen.live.report import StatusReport
-from imagegen.output.load import LoadedSpec, load_spec
-from imagegen.output.options import Options
 from imagegen.pki.issue import issue_pki
 from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClusterRecord

@@ -14,21 +14,21 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli import member
 from imagegen.cli.rollout import open_rollout
 from imagegen.day2.apply import apply_settings
-from imagegen.day2.certificate_selection import RevocationRequest
+from imagegen.day2.certs.certificate_selection import RevocationRequest
+from imagegen.day2.certs.renew import RenewalRequest, renew
+from imagegen.day2.certs.revoke import revoke
+from imagegen.day2.certs.rotate_ca import rotate_ca
+from imagegen.day2.data.reclaim import reclaim_space
+from imagegen.day2.data.rescue import write_rescue_script
+from imagegen.day2.data.restore import prepare_restore
+from imagegen.day2.data.snapshot import choose_source
 from imagegen.day2.member.change import (
     plan_addition,
     plan_replacement,
     remove_member,
     replace_member,
 )
-from imagegen.day2.reclaim import reclaim_space
-from imagegen.day2.renew import RenewalRequest, renew
-from imagegen.day2.rescue import write_rescue_script
-from imagegen.day2.restore import prepare_restore
-from imagegen.day2.revoke import revoke
-from imagegen.day2.rotate_ca import rotate_ca
-from imagegen.day2.snapshot import choose_source
-from imagegen.day2.ssh import SshHosts
+from imagegen.day2.rollout.ssh import SshHosts
 from imagegen.day2.upgrade import upgrade
 from imagegen.etcd.ids import format_id
 from imagegen.live.report import save_observation

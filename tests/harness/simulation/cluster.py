@@ -19,11 +19,11 @@ import pytest
 
 from imagegen.cli.entry import main
 from imagegen.cluster.cluster import Cluster
+from imagegen.inputs.load import LoadedSpec, load_spec
+from imagegen.inputs.options import Options
 from imagegen.live import handshake, probe
 from imagegen.live.client import Caller, CallerFactory, SystemClock
 from imagegen.output.build import build_cluster
-from imagegen.output.load import LoadedSpec, load_spec
-from imagegen.output.options import Options
 from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store

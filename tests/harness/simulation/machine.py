@@ -13,8 +13,8 @@ from imagegen.base.yaml import LOADER
 from imagegen.documents import guest
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id
 from imagegen.inspection.seed.write_files import decode_content
-from imagegen.on_member.data import read_wal_owner
-from imagegen.on_member.restore import BARRIER
+from imagegen.on_member.common.data import read_wal_owner
+from imagegen.on_member.scripts.restore import BARRIER
 from tests.harness.simulation.etcd import Server, Simulated
 from tests.harness.simulation.wal import encode_wal
 

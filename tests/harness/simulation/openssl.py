@@ -1,4 +1,4 @@
-"""Answer the calls of imagegen.on_member.openssl. The real program takes 25 ms for each."""
+"""Answer the calls of imagegen.on_member.common.openssl. The real program takes 25 ms for each."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ from typing import Any
 
 import pytest
 
-from imagegen.on_member import apply, restore, script, upgrade
+from imagegen.on_member.scripts import apply, restore, script, upgrade
 from tests.harness.simulation.etcd import Killed, Server
 from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.member_network import Connection, TlsContext

@@ -1,4 +1,4 @@
-"""Reach simulated machines in place of imagegen.day2.ssh, whose own tests use a real sshd."""
+"""Reach simulated machines in place of the module `ssh`, whose own tests use a real sshd."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Self
 
 from imagegen.base.callbacks import do_nothing
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2.ssh import SshError
+from imagegen.day2.rollout.ssh import SshError
 from imagegen.live.client import CallerFactory
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from datetime import timedelta
 
-from imagegen.on_member import openssl
+from imagegen.on_member.common import openssl
 from tests.conftest import require_program
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.openssl import run_openssl

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from imagegen.on_member.rescue_wal import encode_fields
-from imagegen.on_member.wal import ENTRY
+from imagegen.on_member.scripts.rescue_wal import encode_fields
+from imagegen.on_member.scripts.wal import ENTRY
 
 _METADATA = 1
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from imagegen.base.problems import Severity
-from tests.day2.years import RENEWAL, Years
+from tests.day2.certs.years import RENEWAL, Years
 
 SHORT_CA = "pki: {ca_days: 400, leaf_days: %d}\n"
 

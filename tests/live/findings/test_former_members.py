@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.day2.snapshot import choose_source
+from imagegen.day2.data.snapshot import choose_source
 from imagegen.day2.status import status
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
 from imagegen.live.report import StatusReport, save_observation
 from imagegen.output.build import build_cluster
-from imagegen.output.load import load_spec
-from imagegen.output.options import Options
 from tests.conftest import NOW
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import Simulated

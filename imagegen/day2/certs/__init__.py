@@ -1,0 +1,1 @@
+"""Renew, revoke and publish certificates, and replace a CA."""

@@ -1,0 +1,290 @@
+"""Renew the certificates of a running cluster.
+
+An expiring CA is renewed too, and keeps its key. Until the old CA certificate expires, members with
+the old and with the new CA certificate accept each other. So renewal takes one restart of each
+member, in any order; replacing the CA's key takes the steps of the module `rotate_ca`.
+After a CA has expired, members accept no new connections from one another. The scripts then skip
+the check of the other members, and the cluster works again as soon as a majority has run them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import field, replace
+from datetime import datetime, timedelta
+from functools import partial
+from pathlib import Path
+
+from cryptography import x509
+
+from imagegen.base.callbacks import do_nothing
+from imagegen.base.problems import Problem, ResultWithProblems, create_warning, raise_errors
+from imagegen.base.timestamps import SOON
+from imagegen.base.values import frozen
+from imagegen.cluster.adopted import find_adopted_among, note_skipped_members
+from imagegen.cluster.cluster import TOKEN_KEY, Cluster
+from imagegen.day2.certs import certificates
+from imagegen.day2.certs.publish import check_published_directory, publish
+from imagegen.day2.rollout import scripts
+from imagegen.day2.rollout.member_update import MemberUpdate
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import FileKind
+from imagegen.documents.output_names import RENEW
+from imagegen.documents.templates import Templates
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.output.artifacts import check_output_space
+from imagegen.pki.issue import create_token_key, issue_pki
+from imagegen.pki.leaves import plan_client_leaves
+from imagegen.pki.model import (
+    DEFAULT_CLIENT,
+    CertificateAuthority,
+    ImportedPki,
+    Pki,
+    RenewedLeaves,
+    Role,
+)
+from imagegen.pki.pem import parse_certificates
+from imagegen.pki.sign import renew_authority, resign_crls
+from imagegen.store.earlier import list_earlier_authorities
+from imagegen.store.identity import determine_identity
+from imagegen.store.store import Store
+
+
+@frozen
+class RenewalRequest:
+    """The certificates to renew: of the named members and clients, or all if none is named.
+
+    ``before`` limits this to certificates that expire within this many days.
+    """
+
+    members: tuple[str, ...] = ()
+    clients: tuple[str, ...] = ()
+    before: int | None = None
+    new_keys: bool = False
+    #: The directory for the members' folders; None means OUT/CLUSTER/renew.
+    directory: Path | None = None
+    #: Write certificates and CRLs to this directory instead of scripts. Without ``before``, renew
+    #: only certificates in the last third of their lifetime, at most 60 days before they expire.
+    publish: Path | None = None
+
+    def is_due(self, certificate: certificates.StoredCertificate, now: datetime) -> bool:
+        """Tell whether to renew a certificate, if its owner was requested."""
+        if self.before is not None:
+            limit = timedelta(days=self.before)
+        elif self.publish:
+            limit = min(SOON, (certificate.not_after - certificate.not_before) / 3)
+        else:
+            return True
+        return certificate.not_after - now < limit
+
+
+@frozen
+class RenewalPlan(ResultWithProblems):
+    """The certificates and scripts of a renewal, whether planned or done."""
+
+    cluster: Cluster
+    pki: Pki = field(repr=False)
+    #: Messages about the new certificates, one for each.
+    signed: tuple[str, ...]
+    #: Whether members also get the CA certificates, which etcd reads only at startup.
+    with_cas: bool
+    #: Whether a CA has expired, so that members cannot connect to one another.
+    ended: bool
+    directory: Path
+    #: The members that get a script, and the members that also get new keys.
+    members: tuple[str, ...]
+    with_keys: tuple[str, ...]
+    #: The clients with a new certificate, and the clients with a new key.
+    clients: tuple[str, ...]
+    new_keys: tuple[str, ...]
+    #: The published files that changed.
+    published: tuple[Path, ...] = ()
+    #: Whether members also get the key for etcd's tokens, which etcd reads only at startup.
+    with_token_key: bool = False
+
+
+def plan_renewal(loaded: LoadedSpec, options: Options, request: RenewalRequest) -> RenewalPlan:
+    """Return what :func:`renew` would sign and write. Save nothing."""
+    with _open_plan(loaded, options, request) as (plan, _):
+        return plan
+
+
+def renew(
+    loaded: LoadedSpec,
+    options: Options,
+    request: RenewalRequest,
+    *,
+    announce: Callable[[RenewalPlan], object] = do_nothing,
+) -> RenewalPlan:
+    """Sign new certificates, save them as one generation of the store, and write the scripts.
+
+    ``announce`` receives the plan before anything is saved. If a run is interrupted after signing,
+    run it again with ``before=0``: it signs nothing more and writes the scripts from the store.
+    If a certificate cannot be signed, or etcd would reject it, the store does not change.
+    """
+    with _open_plan(loaded, options, request) as (plan, save):
+        announce(plan)
+        if plan.members and not request.publish:
+            check_output_space(plan.directory, 0)
+        save()
+        cluster, pki = plan.cluster, plan.pki
+        if request.publish:
+            return replace(plan, published=publish(cluster, pki, request.publish))
+        templates = Templates(options.templates)
+        updates = [
+            MemberUpdate(
+                purpose="New certificates",
+                sources=Sources(cluster=cluster, member=member, pki=pki, templates=templates),
+                kinds=(
+                    FileKind.CERTIFICATE,
+                    *([FileKind.KEY] if member.name in plan.with_keys else []),
+                    *([FileKind.CA, FileKind.CRL] if plan.with_cas else []),
+                    *([FileKind.TOKEN_KEY] if plan.with_token_key else []),
+                ),
+            )
+            for member in cluster.members
+            if member.name in plan.members
+        ]
+        if updates:
+            scripts.write_scripts(updates, plan.directory)
+    return plan
+
+
+@contextmanager
+def _open_plan(
+    loaded: LoadedSpec, options: Options, request: RenewalRequest
+) -> Iterator[tuple[RenewalPlan, Callable[[], object]]]:
+    """Lock the store. Yield the plan, and a function that saves its PKI."""
+    now, spec = options.now, loaded.spec
+    if request.publish:
+        check_published_directory(request.publish, options, spec.cluster)
+    store = Store(options.pki, spec.cluster)
+    with store.open_locked() as stored:
+        identity = determine_identity(spec, stored.record, now=now)
+        cluster = Cluster(spec=spec, identity=identity)
+        owners = _choose_owners(cluster, loaded, request)
+        members = tuple(name for kind, name in owners if kind == "member")
+        due_leaves = frozenset(
+            (Role(item.role), item.owner)
+            for item in certificates.list_certificates(stored.pki, now=now)
+            if (item.kind, item.owner) in owners and request.is_due(item, now)
+        )
+        pki, authorities = _renew_authorities(loaded, stored.pki, request, options)
+        issued = issue_pki(
+            cluster,
+            stored=pki,
+            imported=loaded.imported,
+            now=now,
+            renewal=RenewedLeaves(leaves=due_leaves, new_keys=request.new_keys),
+            passphrase=options.passphrase,
+        )
+        pki, token_lines, token_warnings = _renew_token_key(cluster, issued.pki, request, members)
+        raise_errors(certificates.find_certificate_faults(cluster, stored.pki, pki, now))
+        old, new = stored.pki.client_credentials, pki.client_credentials
+        changed = tuple(name for name in new if new[name] != old.get(name))
+        with_older_keys = scripts.find_members_with_older_keys(store, pki)
+        plan = RenewalPlan(
+            cluster=cluster,
+            pki=pki,
+            signed=(*authorities, *issued.notes, *token_lines),
+            # After a renewal, every later run includes the CAs for members that do not have them
+            # yet.
+            with_cas=any(list_earlier_authorities(store, ca) for ca in pki.authorities),
+            with_token_key=spec.authentication
+            and bool(store.read_file_history(TOKEN_KEY) - {pki.token_key}),
+            ended=any(_get_signer(ca).not_valid_after_utc < now for ca in stored.pki.authorities),
+            problems=(
+                *loaded.problems,
+                *stored.warnings,
+                *issued.warnings,
+                *token_warnings,
+                *note_skipped_members(cluster),
+            ),
+            directory=request.directory or options.output / cluster.name / RENEW,
+            members=members,
+            with_keys=tuple(n for n in members if request.new_keys or n in with_older_keys),
+            clients=changed,
+            new_keys=tuple(n for n in changed if n not in old or new[n].key_pem != old[n].key_pem),
+        )
+        yield plan, partial(store.save, stored.record, pki)
+
+
+def _renew_authorities(
+    loaded: LoadedSpec, pki: Pki, request: RenewalRequest, options: Options
+) -> tuple[Pki, list[str]]:
+    """Renew each CA that expires soon. Return the new PKI and a line for each renewed CA."""
+    now, passphrase = options.now.replace(microsecond=0), options.passphrase
+    threshold = SOON if request.before is None else timedelta(days=request.before)
+    imported = loaded.imported
+    imported_authorities = (imported.ca, imported.peer_ca) if imported else ()
+    imported_texts = {authority.certificate_pem for authority in imported_authorities if authority}
+    lines, problems = [], []
+    for authority in pki.authorities:
+        expiry, hint = _get_signer(authority).not_valid_after_utc, ""
+        if authority.certificate_pem in imported_texts:
+            hint = "Set a new CA in pki.imports, then run `imagegen build SPEC --reissue --force`"
+        elif request.members or request.clients:
+            hint = "Renew all certificates together: run `imagegen certs renew SPEC`"
+        if hint and expiry < now:
+            finding = f"expired on {expiry:%Y-%m-%d}, and so did all certificates that it signed"
+            problems.append(Problem(where=authority.name, what=finding, hint=hint))
+        elif not hint and expiry - now < threshold:
+            days = loaded.spec.pki.ca_days
+            renewed = renew_authority(authority, days=days, now=now, passphrase=passphrase)
+            new_expiry = _get_signer(renewed).not_valid_after_utc
+            lines.append(f"{renewed.name}: same key, valid until {new_expiry:%Y-%m-%d}")
+            pki = pki.replace_authority(renewed)
+            pki = resign_crls(pki, renewed.name, now=now, passphrase=passphrase)
+    raise_errors(problems)
+    return pki, lines
+
+
+def _get_signer(authority: CertificateAuthority) -> x509.Certificate:
+    """Return the CA certificate that signs. Other trusted CAs can follow it in the file."""
+    return parse_certificates(authority.certificate_pem)[0]
+
+
+def _renew_token_key(
+    cluster: Cluster, pki: Pki, request: RenewalRequest, members: Collection[str]
+) -> tuple[Pki, list[str], list[Problem]]:
+    """Replace the key for tokens if all members get new keys. Return the PKI, lines and warnings.
+
+    Every member has this key, so a stolen seed can sign tokens for any user until then.
+    """
+    if not (request.new_keys and members and cluster.spec.authentication):
+        return pki, [], []
+    if len(members) < len(cluster.members):
+        message = "is not replaced, because all members share it. It signs tokens for any user"
+        hint = "If a member's keys were stolen, run: imagegen certs renew SPEC --new-keys"
+        return pki, [], [create_warning(TOKEN_KEY, message, hint)]
+    line = f"tokens with a new {TOKEN_KEY}: clients with a password have to log in again"
+    return replace(pki, token_key=create_token_key()), [line], []
+
+
+def _choose_owners(
+    cluster: Cluster, loaded: LoadedSpec, request: RenewalRequest
+) -> list[tuple[str, str]]:
+    """Return kind and name of each requested owner of certificates; all if none is named."""
+    raise_errors(find_adopted_among(cluster, request.members))
+    owners = [("member", member.name) for member in cluster.members]
+    owners += [("client", leaf.owner) for leaf in plan_client_leaves(cluster)]
+    imported = loaded.imported or ImportedPki()
+    imported_owners = {("member", name) for name in imported.members}
+    if imported.client:
+        imported_owners.add(("client", DEFAULT_CLIENT))
+    requested = [("member", name) for name in request.members]
+    requested += [("client", name) for name in request.clients]
+    problems = []
+    for kind, name in requested:
+        if (kind, name) not in owners:
+            message = f"{name} is not in the spec"
+            hint = f"Name one of {', '.join(owner for group, owner in owners if group == kind)}"
+            problems.append(Problem(where=f"--{kind}", what=message, hint=hint))
+        elif (kind, name) in imported_owners:
+            message = f"the certificate of {name} comes from pki.imports"
+            hint = "Set the new certificate there, then run `imagegen build SPEC --force`"
+            problems.append(Problem(where=f"--{kind}", what=message, hint=hint))
+    raise_errors(problems)
+    return list(dict.fromkeys(requested)) or owners

@@ -1,0 +1,281 @@
+"""Revoke certificates before they expire.
+
+etcd reads a CRL at every handshake: ETCD_CLIENT_CRL_FILE on the client port, and ETCD_PEER_CRL_FILE
+on the peer port. It compares only the serial number of each certificate that the client presents,
+and ignores the CRL's signature, issuer and dates (client/pkg/transport, listener_tls.go, checkCRL).
+If etcd cannot read or decode the CRL, it rejects every client. etcd reads the file's name only at
+startup.
+
+Open connections are not checked again. They end when either side restarts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import field, replace
+from functools import partial
+from pathlib import Path
+
+from imagegen.base.callbacks import do_nothing
+from imagegen.base.problems import (
+    ImagegenError,
+    Problem,
+    ResultWithProblems,
+    create_warning,
+    raise_errors,
+)
+from imagegen.base.values import frozen
+from imagegen.cluster.adopted import warn_of_missing_crl
+from imagegen.cluster.cluster import Cluster
+from imagegen.day2.certs.certificate_selection import (
+    RevocationEntry,
+    RevocationRequest,
+    select_certificates,
+)
+from imagegen.day2.rollout import scripts
+from imagegen.day2.rollout.member_update import MemberUpdate
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import FileKind
+from imagegen.documents.output_names import REVOKE
+from imagegen.documents.templates import Templates
+from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.live.handshake import fetch_all_certificates
+from imagegen.output.applied_settings import record_applied_settings
+from imagegen.output.artifacts import check_output_space
+from imagegen.output.changes import compare_settings, read_built_settings
+from imagegen.pki.leaves import plan_client_leaves
+from imagegen.pki.model import DEFAULT_CLIENT, Credential, Pki, Role
+from imagegen.pki.pem import KEY_MAKERS, encode_private_key, parse_certificates
+from imagegen.pki.sign import Signer, update_crl
+from imagegen.specification.model import Spec
+from imagegen.store.identity import determine_identity
+from imagegen.store.store import Store
+
+#: The etcd settings that name the CRL of each port.
+CRL_SETTINGS = {Role.SERVER: "ETCD_CLIENT_CRL_FILE", Role.PEER: "ETCD_PEER_CRL_FILE"}
+
+
+@frozen
+class RevocationPlan(ResultWithProblems):
+    """The CRLs and scripts of a revocation, whether planned or done."""
+
+    cluster: Cluster
+    pki: Pki = field(repr=False)
+    #: All requested certificates, and the newly revoked certificates among them.
+    entries: tuple[RevocationEntry, ...]
+    added: tuple[RevocationEntry, ...]
+    #: Whether imagegen's own client certificate is revoked. A new one is then signed.
+    own: bool
+    directory: Path
+
+
+def plan_revocation(
+    loaded: LoadedSpec,
+    options: Options,
+    request: RevocationRequest,
+    *,
+    directory: Path | None = None,
+) -> RevocationPlan:
+    """Return what :func:`revoke` would revoke and write. Save nothing."""
+    with _open_plan(loaded, options, request, directory) as (plan, _):
+        return plan
+
+
+def revoke(
+    loaded: LoadedSpec,
+    options: Options,
+    request: RevocationRequest,
+    *,
+    directory: Path | None = None,
+    announce: Callable[[RevocationPlan], object] = do_nothing,
+) -> RevocationPlan:
+    """Add certificates to the CRLs permanently, and write a script for each member.
+
+    Certificates that are already revoked are not an error: the scripts are written again.
+    """
+    with _open_plan(loaded, options, request, directory) as (plan, save):
+        announce(plan)
+        check_output_space(plan.directory, 0)
+        save()
+        cluster = plan.cluster
+        templates = Templates(options.templates)
+        updates = [
+            MemberUpdate(
+                purpose="Revoked certificates",
+                sources=Sources(cluster=cluster, member=member, pki=plan.pki, templates=templates),
+                kinds=(FileKind.CRL,),
+                settings=_compose_crl_settings(plan),
+            )
+            for member in cluster.members
+        ]
+        scripts.write_scripts(updates, plan.directory)
+    return plan
+
+
+def record_crl_settings(plan: RevocationPlan, options: Options) -> None:
+    """Record that all members have run their scripts, so that the next build does not warn."""
+    directory = options.output / plan.cluster.name
+    for member in plan.cluster.members:
+        built = read_built_settings(directory, member.name)
+        changes = compare_settings(member.name, built, built | _compose_crl_settings(plan))
+        record_applied_settings(directory, changes)
+
+
+def _compose_crl_settings(plan: RevocationPlan) -> dict[str, str]:
+    settings = {CRL_SETTINGS[Role.SERVER]: plan.cluster.crl_path}
+    if plan.pki.peer_crl_pem:
+        settings[CRL_SETTINGS[Role.PEER]] = plan.cluster.peer_crl_path
+    return settings
+
+
+@contextmanager
+def _open_plan(
+    loaded: LoadedSpec, options: Options, request: RevocationRequest, directory: Path | None
+) -> Iterator[tuple[RevocationPlan, Callable[[], object]]]:
+    """Lock the store. Yield the plan, and a function that saves its PKI."""
+    spec, store = loaded.spec, Store(options.pki, loaded.spec.cluster)
+    with store.open_locked() as stored:
+        identity = determine_identity(spec, stored.record, now=options.now)
+        cluster = Cluster(spec=spec, identity=identity)
+        pki = _add_signing_keys(stored.pki, loaded)
+        raise_errors(
+            Problem(
+                where="etcd.settings",
+                what=f"{setting} is set to your own CRL {spec.etcd.settings[setting]}",
+                hint="Add the certificate to that CRL, or remove the setting",
+            )
+            for setting in CRL_SETTINGS.values()
+            if spec.etcd.settings.get(setting)
+        )
+        certificates = store.list_issued_certificates()
+        entries = select_certificates(request, cluster, pki, certificates, options.now)
+        own = _replace_own_certificate(cluster, pki, entries, loaded, options)
+        unconfirmed = []
+        if request.members or request.serials or request.certificates:
+            unconfirmed = list(_find_users(cluster, entries))
+            raise_errors(unconfirmed)
+        added = tuple(
+            entry
+            for entry in entries
+            if any(entry.serial not in pki.get_revoked_at(port) for port in entry.ports)
+        )
+        if added or pki.probe is None:
+            pki = _update_crls(pki, added, options)
+        pki = replace(pki, ca=stored.pki.ca, peer_ca=stored.pki.peer_ca, client=own or pki.client)
+        plan = RevocationPlan(
+            cluster=cluster,
+            pki=pki,
+            entries=entries,
+            added=added,
+            own=own is not None,
+            problems=(
+                *loaded.problems,
+                *stored.warnings,
+                *unconfirmed,
+                *_find_ignored_crl(spec),
+                *warn_of_missing_crl(cluster),
+            ),
+            directory=directory or options.output / cluster.name / REVOKE,
+        )
+        yield plan, partial(store.save, stored.record, pki)
+
+
+def _replace_own_certificate(
+    cluster: Cluster,
+    pki: Pki,
+    entries: Iterable[RevocationEntry],
+    loaded: LoadedSpec,
+    options: Options,
+) -> Credential | None:
+    """Return a new credential for imagegen itself if ``entries`` include its certificate."""
+    serials = {entry.serial for entry in entries}
+    if (
+        pki.client is None
+        or parse_certificates(pki.client.certificate_pem)[0].serial_number not in serials
+    ):
+        return None
+    if loaded.imported and loaded.imported.client:
+        raise ImagegenError(
+            "imagegen connects to the cluster with this certificate, which comes from pki.imports",
+            where=f"client {DEFAULT_CLIENT}",
+            hint="Set a new certificate there and run `imagegen build SPEC --force`. Then revoke "
+            "the old one with --certificate FILE",
+        )
+    leaf, key = plan_client_leaves(cluster)[0], KEY_MAKERS[cluster.spec.pki.algorithm]()
+    now = options.now.replace(microsecond=0)
+    certificate_pem = Signer(pki.ca, options.passphrase).sign(leaf, key, now)
+    return Credential(certificate_pem=certificate_pem, key_pem=encode_private_key(key))
+
+
+def _find_users(cluster: Cluster, entries: Iterable[RevocationEntry]) -> Iterator[Problem]:
+    """Yield members that still use one of the certificates, or cannot be checked."""
+    urls = {url: m.name for m in cluster.members for url in (m.client_url, m.peer_url)}
+    urls |= {
+        url: name
+        for name, old in cluster.identity.adopted.items()
+        for url in (old.client_url, old.peer_url)
+    }
+    serials = {entry.serial for entry in entries}
+    unreachable = {}
+    for url, certificates in fetch_all_certificates(urls).items():
+        if certificates is None:
+            unreachable[urls[url]] = url
+        elif certificates and (serial := certificates[0].serial_number) in serials:
+            yield Problem(
+                where=urls[url],
+                what=f"still uses the certificate with serial {serial:x} at {url}; the other "
+                "members would reject it",
+                hint="Run the member's script from `imagegen certs renew` first. If the machine is "
+                "no longer yours, remove the member first: see `imagegen member --help`",
+            )
+    if unreachable:
+        yield create_warning(
+            ", ".join(unreachable),
+            "does not answer, so it is unknown which certificate it uses",
+            "If `imagegen certs renew` wrote a script for this member, check that it was run. With "
+            "a revoked certificate, the other members would reject the member",
+        )
+
+
+def _add_signing_keys(pki: Pki, loaded: LoadedSpec) -> Pki:
+    """Add the keys of imported CAs, which the store does not keep."""
+    imported = (loaded.imported.ca, loaded.imported.peer_ca) if loaded.imported else ()
+    keys = {authority.certificate_pem: authority.key_pem for authority in imported if authority}
+    for authority in pki.authorities:
+        if key := keys.get(authority.certificate_pem):
+            pki = pki.replace_authority(replace(authority, key_pem=key))
+    return pki
+
+
+def _update_crls(pki: Pki, added: Iterable[RevocationEntry], options: Options) -> Pki:
+    now = options.now.replace(microsecond=0)
+    for port in CRL_SETTINGS:
+        before = pki.get_revoked_at(port)
+        new = [e.serial for e in added if port in e.ports and e.serial not in before]
+        # Each CRL of the client ports revokes a new test certificate, which shows whether a member
+        # uses the latest CRL.
+        if new or port is Role.SERVER:
+            revoked = {**before, **dict.fromkeys(new, now)}
+            pki = update_crl(pki, port, revoked, now=now, passphrase=options.passphrase)
+    return pki
+
+
+def _find_ignored_crl(spec: Spec) -> Iterator[Problem]:
+    """Yield a warning if the spec's etcd version ignores the CRL at one of its ports."""
+    version = spec.etcd_version
+    if CRL_IGNORED.affects(version, spec.etcd.settings):
+        fixed = find_fixed_release([CRL_IGNORED], version)
+        # A branch such as "3.6" does not show whether the members have the fix.
+        affected = (
+            f"etcd {version}" if spec.etcd_release else f"etcd {version.branch} before {fixed}"
+        )
+        exception = ", unless its package has the fix" if spec.package_tracker else ""
+        yield create_warning(
+            CRL_IGNORED.setting,
+            f"with this setting, {affected} ignores the CRL at its gRPC port ({CRL_IGNORED.name}), "
+            f"so revoked clients can still connect there{exception}",
+            f"Upgrade to etcd {fixed} or newer, or remove the setting from every member",
+        )

@@ -1,0 +1,361 @@
+"""Replace a CA of a running cluster without downtime.
+
+etcd reads its trusted CAs only at startup, but its own certificate at every handshake. So a
+rotation takes three steps:
+
+1. Every member and every client trusts both CAs (a rolling restart).
+2. Every member and every client gets a certificate from the new CA (no restart).
+3. Every member trusts only the new CA (a rolling restart).
+
+The store records the current step. The next one starts only after a check that all members have
+completed the current one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import field, replace
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+
+from cryptography import x509
+
+from imagegen.base.callbacks import do_nothing
+from imagegen.base.files import write_new_file
+from imagegen.base.problems import ImagegenError, Problem, ResultWithProblems, raise_errors
+from imagegen.base.values import frozen
+from imagegen.cluster.adopted import find_rotation_obstacles
+from imagegen.cluster.cluster import Cluster, Member
+from imagegen.day2.certs.certificates import find_certificate_faults
+from imagegen.day2.rollout import scripts
+from imagegen.day2.rollout.member_update import MemberUpdate
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import FileKind
+from imagegen.documents.output_names import ROTATE_CA
+from imagegen.documents.templates import Templates
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.live.client import Caller, CallerFactory, create_caller
+from imagegen.live.cluster_state import ClusterState
+from imagegen.live.errors import UnreachableError
+from imagegen.live.expected import ExpectedCluster
+from imagegen.live.probe import probe_members
+from imagegen.live.revocation_check import accepts_certificate
+from imagegen.output.artifacts import check_output_space
+from imagegen.pki import pem
+from imagegen.pki.issue import issue_pki
+from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
+from imagegen.pki.model import CertificateAuthority, Leaf, Pki, RenewedLeaves, Role, Rotation
+from imagegen.pki.sign import PROBE, Signer, create_authority, resign_crls
+from imagegen.store.identity import determine_identity
+from imagegen.store.store import Store, StoreContents
+
+STEPS = {
+    1: "trust both the old and the new CA",
+    2: "use certificates from the new CA",
+    3: "trust only the new CA",
+}
+
+
+@frozen
+class RotationPlan(ResultWithProblems):
+    """The state of a rotation, whether planned or done. ``step`` is None once it is complete."""
+
+    cluster: Cluster
+    pki: Pki = field(repr=False)
+    name: str
+    step: int | None
+    #: Whether this run started the step.
+    moved: bool
+    #: The order in which to update the members. The leader is last.
+    order: tuple[str, ...]
+    leader: str | None
+    #: The members that also get their private keys.
+    with_keys: tuple[str, ...]
+    directory: Path
+
+    @property
+    def concerns_clients(self) -> bool:
+        """Tell whether clients use this CA, and so need new files between the steps."""
+        return self.name == self.pki.ca.name
+
+
+def plan_rotation(
+    loaded: LoadedSpec,
+    options: Options,
+    name: str | None,
+    *,
+    go_on: bool = False,
+    offline: bool = False,
+    directory: Path | None = None,
+    who: CallerFactory = create_caller,
+) -> RotationPlan:
+    """Return the state to which :func:`rotate_ca` would advance the rotation. Save nothing."""
+    with _open_plan(loaded, options, name, go_on, offline, directory, who) as (plan, _):
+        return plan
+
+
+def rotate_ca(
+    loaded: LoadedSpec,
+    options: Options,
+    name: str | None,
+    *,
+    go_on: bool = False,
+    offline: bool = False,
+    directory: Path | None = None,
+    announce: Callable[[RotationPlan], object] = do_nothing,
+    who: CallerFactory = create_caller,
+) -> RotationPlan:
+    """Start the rotation of a CA, show its current step, or advance it to the next step.
+
+    ``name`` is the name of the CA's files. None selects the only CA, or the CA being rotated.
+    Without ``go_on``, a repeated call shows the same step and writes the same scripts.
+    """
+    with _open_plan(loaded, options, name, go_on, offline, directory, who) as (plan, save):
+        announce(plan)
+        check_output_space(plan.directory, 0)
+        save()
+        if plan.step:
+            scripts.write_scripts(_list_updates(plan, Templates(options.templates)), plan.directory)
+    return plan
+
+
+def _list_updates(plan: RotationPlan, templates: Templates) -> Iterator[MemberUpdate]:
+    """Yield what each member needs for the present step."""
+    assert plan.step  # tells mypy that the rotation has not ended
+    # In step 2 the members already trust both CAs; only their order changes.
+    cas = [] if plan.step == 2 else [FileKind.CA]
+    for member in plan.cluster.members:
+        keys = [FileKind.KEY] if member.name in plan.with_keys else []
+        yield MemberUpdate(
+            purpose=f"Rotation of {plan.name}, step {plan.step}: {STEPS[plan.step]}",
+            sources=Sources(cluster=plan.cluster, member=member, pki=plan.pki, templates=templates),
+            # The script verifies a CRL before it installs it, so the current CA signs it.
+            kinds=(FileKind.CERTIFICATE, FileKind.CRL, *keys, *cas),
+        )
+
+
+@contextmanager
+def _open_plan(
+    loaded: LoadedSpec,
+    options: Options,
+    name: str | None,
+    go_on: bool,
+    offline: bool,
+    directory: Path | None,
+    who: CallerFactory,
+) -> Iterator[tuple[RotationPlan, Callable[[], object]]]:
+    """Lock the store. Yield the plan, and a function that saves its PKI."""
+    store = Store(options.pki, loaded.spec.cluster)
+    with store.open_locked() as stored:
+        identity = determine_identity(loaded.spec, stored.record, now=options.now)
+        cluster, pki = Cluster(spec=loaded.spec, identity=identity), stored.pki
+        raise_errors(find_rotation_obstacles(cluster))
+        name = _choose_ca(pki, name, loaded, go_on=go_on)
+        if go_on and not offline:
+            raise_errors(_check_step(cluster, pki, options, store, who))
+        if go_on:
+            pki = _advance_rotation(cluster, pki, options)
+        elif pki.rotation is None:
+            pki = _start_rotation(cluster, pki, name, options)
+        leader = None if offline else _find_leader(cluster, stored, store, who)
+        plan = RotationPlan(
+            cluster=cluster,
+            pki=pki,
+            name=name,
+            step=pki.rotation.step if pki.rotation else None,
+            moved=pki != stored.pki,
+            order=tuple(sorted((m.name for m in cluster.members), key=lambda n: n == leader)),
+            leader=leader,
+            with_keys=scripts.find_members_with_older_keys(store, pki),
+            problems=(*loaded.problems, *stored.warnings),
+            directory=directory or options.output / cluster.name / ROTATE_CA,
+        )
+        yield plan, partial(store.save, stored.record, pki)
+
+
+def _choose_ca(pki: Pki, name: str | None, loaded: LoadedSpec, *, go_on: bool) -> str:
+    names = [authority.name for authority in pki.authorities]
+    rotation = pki.rotation
+    if rotation is not None:
+        if name in names and name != rotation.name:
+            raise ImagegenError(
+                f"cannot be rotated now: {rotation.name} is in step {rotation.step} of its "
+                "rotation",
+                where=name,
+                hint="Finish that rotation first: run `imagegen certs rotate-ca SPEC --next`",
+            )
+        return rotation.name
+    if go_on:
+        raise ImagegenError(
+            "no rotation is in progress", hint="To start one, run `imagegen certs rotate-ca SPEC`"
+        )
+    if loaded.spec.pki.imports:
+        raise ImagegenError(
+            "imagegen cannot rotate a CA that you supply",
+            where="pki.imports",
+            hint="Replace it yourself: pki.imports accepts a CA file with both certificates. Put "
+            "the one that signs first",
+        )
+    if pki.has_one_ca:
+        return pki.ca.name
+    if name is None:
+        hint = "Choose one: --client for clients and servers, or --peer for peers"
+        raise ImagegenError("this cluster has two CAs", hint=hint)
+    return name
+
+
+def _start_rotation(cluster: Cluster, pki: Pki, name: str, options: Options) -> Pki:
+    settings = cluster.spec.pki
+    old = _get_authority(pki, name)
+    old_certificate = Signer(old, None).certificate
+    # Give the new CA its own subject name, because people and programs find an issuer by name.
+    number = re.search(r" ([0-9]+)$", pem.get_common_name(old_certificate))
+    new = create_authority(
+        name,
+        cluster=cluster.name,
+        algorithm=settings.algorithm,
+        days=settings.ca_days,
+        now=options.now.replace(microsecond=0),
+        number=int(number[1]) + 1 if number else 2,
+        passphrase=options.passphrase,
+    )
+    if (expiry := old_certificate.not_valid_after_utc) < options.now:
+        message = f"expired on {expiry:%Y-%m-%d}, so members reject connections from one another"
+        hint = "Renew it first: run `imagegen certs renew SPEC`"
+        raise ImagegenError(message, where=name, hint=hint)
+    # Read the key now, so that a missing key or wrong passphrase does not stop the rotation later.
+    _ = Signer(old, options.passphrase).key
+    # The old file may have further CAs, which members have to trust until step 3.
+    earlier = pem.encode_certificates(pem.parse_certificates(old.certificate_pem))
+    combined = replace(old, certificate_pem=earlier + _get_signing_pem(new))
+    return replace(pki.replace_authority(combined), rotation=Rotation(name=name, step=1, other=new))
+
+
+def _advance_rotation(cluster: Cluster, pki: Pki, options: Options) -> Pki:
+    rotation = pki.rotation
+    assert rotation is not None  # tells mypy that a rotation is in progress
+    if rotation.step == 3:
+        return replace(pki, rotation=None)
+    signer = _get_authority(pki, rotation.name)
+    signer = replace(signer, certificate_pem=_get_signing_pem(signer))  # without the other CA
+    if rotation.step == 2:
+        return replace(pki.replace_authority(signer), rotation=replace(rotation, step=3))
+    combined = _get_signing_pem(rotation.other) + _list_earlier_cas(pki, rotation)
+    new = replace(rotation.other, name=rotation.name, certificate_pem=combined)
+    pki = replace(pki.replace_authority(new), rotation=replace(rotation, step=2, other=signer))
+    now = options.now.replace(microsecond=0)
+    pki = resign_crls(pki, rotation.name, now=now, passphrase=options.passphrase)
+    return _reissue_leaves(cluster, pki, rotation.name, now, options)
+
+
+def _reissue_leaves(cluster: Cluster, pki: Pki, name: str, now: datetime, options: Options) -> Pki:
+    """Sign new certificates for every leaf of this CA, with the same keys."""
+    leaves = [leaf for member in cluster.members for leaf in plan_member_leaves(cluster, member)]
+    leaves += plan_client_leaves(cluster)
+    affected_leaves = frozenset(
+        (leaf.role, leaf.owner) for leaf in leaves if pki.get_authority_of(leaf.role).name == name
+    )
+    renewal = RenewedLeaves(leaves=affected_leaves)
+    issued = issue_pki(cluster, stored=pki, now=now, renewal=renewal, passphrase=options.passphrase)
+    raise_errors(find_certificate_faults(cluster, pki, issued.pki, now))
+    return issued.pki
+
+
+def _get_authority(pki: Pki, name: str) -> CertificateAuthority:
+    return pki.ca if pki.ca.name == name else pki.peer_ca
+
+
+def _get_signing_pem(authority: CertificateAuthority) -> str:
+    return pem.encode_certificates(pem.parse_certificates(authority.certificate_pem)[:1])
+
+
+def _list_earlier_cas(pki: Pki, rotation: Rotation) -> str:
+    """Return the certificates that the members trust in step 1, except that of the new CA."""
+    new = pem.parse_certificates(rotation.other.certificate_pem)[0]
+    trusted = pem.parse_certificates(_get_authority(pki, rotation.name).certificate_pem)
+    return pem.encode_certificates(certificate for certificate in trusted if certificate != new)
+
+
+def _combine_certificates(signer: CertificateAuthority, other: CertificateAuthority) -> str:
+    return _get_signing_pem(signer) + _get_signing_pem(other)
+
+
+def _check_step(
+    cluster: Cluster, pki: Pki, options: Options, store: Store, who: CallerFactory
+) -> Iterator[Problem]:
+    """Yield a problem for each port that has not completed the current step, or gives no answer."""
+    rotation = pki.rotation
+    assert rotation is not None  # tells mypy that a rotation is in progress
+    caller, signer = who(store.path), _get_authority(pki, rotation.name)
+    hint = f"Run the member's script for step {rotation.step}. To skip this check, add --offline"
+    with store.make_scratch_directory() as folder:
+        by_signer = _create_caller(caller, folder / "signer", pki, signer, options)
+        by_other = _create_caller(caller, folder / "other", pki, rotation.other, options)
+        for member in cluster.members:
+            for role, url in ((Role.SERVER, member.client_url), (Role.PEER, member.peer_url)):
+                if pki.get_authority_of(role).name != rotation.name:
+                    continue
+                finding = ""
+                try:
+                    if rotation.step == 2:
+                        finding = _check_served(url, pki, member, role, by_signer)
+                    elif not accepts_certificate(
+                        by_other if rotation.step == 1 else by_signer, url, role
+                    ):
+                        finding = "does not trust the new CA yet"
+                    elif rotation.step == 3 and accepts_certificate(by_other, url, role):
+                        finding = "still trusts the old CA"
+                except UnreachableError as error:
+                    finding = error.problems[0].what
+                if finding:
+                    yield Problem(where=f"{member.name} {url}", what=finding, hint=hint)
+
+
+def _create_caller(
+    caller: Caller, base: Path, pki: Pki, ca: CertificateAuthority, options: Options
+) -> Caller:
+    """Return the caller with a certificate from this CA, in temporary files below ``base``."""
+    assert pki.rotation is not None  # tells mypy that a rotation is in progress
+    # With one CA, members accept only this name at the peer port. The certificate has no SANs,
+    # because etcd would compare them with the address of this machine.
+    name = pki.peer_common_name or PROBE
+    test_leaf = Leaf(owner=PROBE, role=Role.CLIENT, common_name=name, days=1)
+    key = pem.KEY_MAKERS["ecdsa-p256"]()
+    certificate = Signer(ca, options.passphrase).sign(test_leaf, key, options.now)
+    trusted = _combine_certificates(_get_authority(pki, pki.rotation.name), pki.rotation.other)
+    base.mkdir(mode=0o700)
+    files = {
+        "ca.pem": trusted,
+        "certificate.pem": certificate,
+        "key.pem": pem.encode_private_key(key),
+    }
+    for file, text in files.items():
+        write_new_file(base / file, text.encode("ascii"))
+    return replace(
+        caller, ca=base / "ca.pem", certificate=base / "certificate.pem", key=base / "key.pem"
+    )
+
+
+def _check_served(url: str, pki: Pki, member: Member, role: Role, caller: Caller) -> str:
+    """Return how the served certificate differs from the store; an empty text if it matches."""
+    credential = pki.members[member.name].get_credential(role)
+    expected = pem.parse_certificates(credential.certificate_pem)[0].serial_number
+    with caller.connect(url) as etcd:
+        served = x509.load_der_x509_certificate(etcd.certificate).serial_number
+    return "" if served == expected else f"serves certificate {served:x}, not {expected:x}"
+
+
+def _find_leader(
+    cluster: Cluster, stored: StoreContents, store: Store, who: CallerFactory
+) -> str | None:
+    """Return the leader's name; None if no member reports one or there is no client certificate."""
+    if stored.pki.client is None:
+        return None
+    expected = ExpectedCluster.from_stored(cluster.spec, stored, store.path)
+    probes = probe_members(expected, who=who)
+    leader = ClusterState(cluster_id=stored.record.cluster_id, probes=probes).leader
+    return next((m.name for m in cluster.members if m.member_id == leader), None)

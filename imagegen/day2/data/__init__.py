@@ -1,0 +1,1 @@
+"""Save, restore and compact the data of a cluster."""

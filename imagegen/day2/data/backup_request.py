@@ -1,0 +1,57 @@
+"""Ask a member over SSH to make a backup now."""
+
+from __future__ import annotations
+
+from imagegen.base.problems import ImagegenError, Problem, ProblemsError
+from imagegen.day2.rollout.runner import Progress, Rollout
+from imagegen.day2.rollout.ssh import SshError
+from imagegen.documents import guest
+
+#: The programs of imagegen 0.2.0 would take any argument for `publish`.
+_COMMAND = f"""\
+grep -qs start-over {guest.BACKUP_PROGRAM} && exec {guest.BACKUP_PROGRAM} REQUEST
+echo "this member lacks the present backup program; to install it, run: imagegen apply SPEC --ssh"
+exit 1
+"""
+
+
+def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
+    """Ask one member after another, the leader last, until one has made a backup.
+
+    With ``start_over`` all members are asked, because each of them remembers the lost backups.
+    """
+    cluster = rollout.expected.cluster
+    if not cluster.spec.backup:
+        raise ImagegenError("the spec has no section `backup`", where=cluster.name)
+    if not cluster.members:
+        message = "has only old members, which do not make backups"
+        hint = "Save a snapshot instead: imagegen snapshot save SPEC FILE"
+        raise ImagegenError(message, where=cluster.name, hint=hint)
+    problems = []
+    for name in rollout.sort((member.name for member in cluster.members), rollout.probe()):
+        if problem := _ask_member(rollout, name, "start-over" if start_over else "now"):
+            problems.append(problem)
+        elif not start_over:
+            return
+    if problems:
+        raise ProblemsError(problems)
+
+
+def _ask_member(rollout: Rollout, name: str, request: str) -> Problem | None:
+    """Run the backup program on a member, and return its failure."""
+    lines = ["the SSH connection was lost"]
+
+    def say(line: str) -> None:
+        if line:
+            lines.append(line)
+            rollout.report(name, line)
+
+    rollout.report(name, "connecting")
+    try:
+        rollout.hosts[name].connect(say)
+    except SshError as error:
+        return error.problems[0]
+    if rollout.hosts[name].run(_COMMAND.replace("REQUEST", request), say=say):
+        return Problem(where=name, what=lines[-1], hint="Run `journalctl -u imagegen-backup` there")
+    rollout.report(name, "done", Progress.DONE)
+    return None

@@ -1,0 +1,100 @@
+"""Save the data on the disk of a member whose etcd does not answer.
+
+:mod:`imagegen.on_member.scripts.rescue` makes the snapshot. It reads all settings on the member, so
+it also works if the store is lost or already belongs to a new cluster.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path, PurePosixPath
+
+from imagegen.base.problems import ImagegenError
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Cluster
+from imagegen.day2.rollout.ssh import SshHosts
+from imagegen.documents.contents import MachineSources
+from imagegen.documents.launcher import render_launcher
+from imagegen.documents.output_names import RESCUE, SCRIPT
+from imagegen.documents.templates import Templates
+from imagegen.inputs.snapshot import Snapshot, write_snapshot
+from imagegen.output.artifacts import Artifact, write_artifacts
+from imagegen.specification.model import Spec
+from imagegen.store.former_members import list_addresses, list_former_records
+from imagegen.store.identity import create_unbuilt_cluster
+from imagegen.store.record import ClusterRecord, MemberAdded
+from imagegen.store.store import Store
+
+_USAGE = (
+    "It makes a snapshot from a copy of etcd's data directory, and does not change the member.",
+    "The copy and the snapshot are in /var/tmp. TMPDIR selects another directory.",
+)
+#: The script's last line.
+_WROTE = re.compile(r"wrote (/.+) with revision \w+")
+
+
+@frozen
+class RescueScript:
+    """The script for the member with this name, which may have left the cluster."""
+
+    cluster: Cluster
+    name: str
+    path: Path
+
+
+def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> RescueScript:
+    """Write the script for a member of the spec, or for a former member that the store lists."""
+    cluster = create_unbuilt_cluster(spec)
+    names = {member.name for member in cluster.members}
+    records = list(list_former_records(Store(pki, spec.cluster)))
+    names |= set(list_addresses(records).values())
+    if name not in names:
+        hint = f"Name one of {', '.join(sorted(names))}"
+        raise ImagegenError(f"--from: {name} is not a member", hint=hint)
+    if records and records[0].is_adopted and not _was_added(name, records[0]):
+        raise ImagegenError(
+            "imagegen has not built this machine, and does not run scripts on it",
+            where=name,
+            hint="Stop etcd there, and keep a copy of its whole data directory",
+        )
+    # The script needs only the member's name.
+    [member, *_] = cluster.members
+    member = replace(member, plan=replace(member.plan, name=name))
+    sources = MachineSources(cluster=cluster, member=member, templates=Templates())
+    text = render_launcher(sources, "rescue", {}, purpose="Rescue of data", usage=_USAGE)
+    script = Artifact(path=PurePosixPath(name, SCRIPT), data=text.encode(), mode=0o700)
+    write_artifacts([script], output / spec.cluster, RESCUE, force=True)
+    return RescueScript(
+        cluster=cluster, name=name, path=output / spec.cluster / RESCUE / script.path
+    )
+
+
+def _was_added(name: str, record: ClusterRecord) -> bool:
+    return any(isinstance(event, MemberAdded) and event.name == name for event in record.events)
+
+
+def fetch_rescued_snapshot(
+    script: RescueScript, file: Path, *, owner: str, interactive: bool, say: Callable[[str], object]
+) -> Snapshot:
+    """Run the script over SSH, and move its snapshot to ``file``. ``owner`` locks the member."""
+    name, lines = script.name, [""]
+
+    def report(line: str) -> None:
+        lines.append(line)
+        say(line.removeprefix("imagegen: "))
+
+    manually = f"Copy {script.path} to the machine of {name}, and run it there as root"
+    with SshHosts(script.cluster, owner=owner, interactive=interactive) as hosts:
+        if name not in hosts:
+            raise ImagegenError("has no address in the spec", where=name, hint=manually)
+        host = hosts[name]
+        host.connect(say)
+        status = host.run_script(script.path.parent, ("sh", SCRIPT), report)
+        if status or not (wrote := _WROTE.search(lines[-1])):
+            raise ImagegenError("the script has not made a snapshot", where=name, hint=manually)
+        snapshot = write_snapshot(host.read_file(wrote[1]), file, source=f"{name}:{wrote[1]}")
+        host.run(f"rm -- {shlex.quote(wrote[1])}")
+    return snapshot

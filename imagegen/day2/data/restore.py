@@ -1,0 +1,115 @@
+"""Put a snapshot onto the machines of a running cluster.
+
+The machines form a new cluster with new IDs, as new machines would after `imagegen build
+--from-snapshot`. So the store and the seeds change first. Then
+:mod:`imagegen.on_member.scripts.restore` changes one machine after another.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from imagegen.base.problems import ImagegenError, ResultWithProblems
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Cluster, Member
+from imagegen.day2.rollout.runner import Rollout
+from imagegen.documents import guest
+from imagegen.documents.contents import MachineSources
+from imagegen.documents.env_file import quote_env
+from imagegen.documents.firstboot_config import compose_firstboot_config
+from imagegen.documents.launcher import render_launcher
+from imagegen.documents.output_names import RESTORE, SCRIPT
+from imagegen.documents.templates import Templates
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options, Start
+from imagegen.output.artifacts import Artifact, write_artifacts
+from imagegen.output.build import build_cluster
+from imagegen.output.changes import FIRST_START
+from imagegen.output.previous_options import read_previous_member_options
+from imagegen.specification.secrets import Secrets
+from imagegen.store.identity import determine_identity
+from imagegen.store.store import Store
+
+#: Seconds for the new cluster to form. Reading a large database takes etcd minutes.
+FORM_TIMEOUT = 600.0
+#: What a member's first-boot program knows of its cluster.
+_IDENTITY = ("cluster_id", "member_id", "others", "initial_cluster_state")
+_USAGE = (
+    "It replaces etcd's data with the snapshot next to it, whose name has to end in .db.",
+    "The old data stays in etcd's data directory, in a folder whose name begins with before-.",
+)
+
+
+@frozen
+class RestoreScripts(ResultWithProblems):
+    """The new cluster, and the directory with its members' scripts."""
+
+    cluster: Cluster
+    directory: Path
+
+
+def prepare_restore(loaded: LoadedSpec, options: Options, start: Start) -> RestoreScripts:
+    """Record the new cluster, and write its seeds and the scripts for the present machines.
+
+    If the store already has a cluster from this snapshot that was never seen running, continue with
+    that cluster. With ``options.dry_run``, nothing is written.
+    """
+    spec = loaded.spec
+    record = Store(options.pki, spec.cluster).load_existing().record
+    # The scripts change only the data, so the spec has to describe the present machines.
+    if record.adopted_members:
+        raise ImagegenError(
+            "imagegen does not change old members, so it cannot put a snapshot onto them",
+            where=", ".join(record.adopted_members),
+            hint='Restore it on new machines: see "Restore a snapshot" in `imagegen docs recovery`',
+        )
+    if planned := sorted(determine_identity(spec, record, now=options.now).planned):
+        hint = "remove it from the spec, and add it after the restore"
+        raise ImagegenError("is not in the cluster yet", where=planned[0], hint=hint)
+    begun = None if record.has_run else record.restored_snapshot
+    wanted = start.snapshot.sha256, start.bump_revision
+    options = replace(read_previous_member_options(spec, options, spec.members[0].name), members=())
+    if not begun or (begun.sha256, begun.bump_revision) != wanted:
+        options = replace(options, new_cluster=True, start=start)
+    built = build_cluster(loaded, replace(options, force=True, for_running_cluster=True))
+    cluster, templates = built.cluster, Templates(options.templates)
+    scripts = [_render_script(cluster, member, templates) for member in cluster.members]
+    if not options.dry_run:
+        write_artifacts(scripts, built.directory, RESTORE, force=True)
+    return RestoreScripts(
+        cluster=cluster, directory=built.directory / RESTORE, problems=built.problems
+    )
+
+
+def _render_script(cluster: Cluster, member: Member, templates: Templates) -> Artifact:
+    sources = MachineSources(cluster=cluster, member=member, templates=templates)
+    config = _compose_config(cluster, member)
+    text = render_launcher(
+        sources, "restore", config, purpose="Restore of a snapshot", usage=_USAGE
+    )
+    return Artifact(path=PurePosixPath(member.name, SCRIPT), data=text.encode(), mode=0o700)
+
+
+def _compose_config(cluster: Cluster, member: Member) -> dict[str, Any]:
+    """Return the configuration of `restore`, derived from a new machine's configuration."""
+    new = compose_firstboot_config(cluster, member, cluster.identity.created, Secrets.EMBED)
+    settings = cluster.settings(member)
+    return {
+        **{key: new[key] for key in ("cluster_id", "data_dir", "wal_dir", "peer_url", "snapshot")},
+        "lines": {name: f"{name}={quote_env(settings[name])}" for name in FIRST_START},
+        "saved_settings": guest.KEPT_DEFAULTS,
+        # The machine keeps its instance-id, so that first boot does not run again.
+        "fields": {
+            guest.CONFIG: {key: new[key] for key in _IDENTITY} | {"earlier_ids": []},
+            guest.BACKUP_CONFIG: {"cluster_id": new["cluster_id"]},
+        },
+    }
+
+
+def restore_member(rollout: Rollout, name: str, *, directory: Path, file: Path) -> bool:
+    """Copy the snapshot to a member, and run its script. Return whether the script has finished."""
+    rollout.report(name, f"copying {file}")
+    rollout.hosts[name].upload(file, guest.SNAPSHOT)
+    return rollout.run_script(name, directory, ("sh", SCRIPT))

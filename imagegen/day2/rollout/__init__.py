@@ -1,0 +1,1 @@
+"""Write scripts for running members, and bring changes to them over SSH."""

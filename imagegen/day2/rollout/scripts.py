@@ -1,0 +1,148 @@
+"""Write the scripts that update running members, and the secrets next to them.
+
+The operator copies a script to its member and runs it there, or the runner does so over SSH.
+The program in it is :mod:`imagegen.on_member.scripts.apply`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from imagegen.cluster.cluster import TOKEN_KEY, Cluster, Member
+from imagegen.cluster.identity import MemberAdopted
+from imagegen.day2.rollout.member_update import MemberUpdate
+from imagegen.documents import guest
+from imagegen.documents.backup_files import SECRET_NAMES
+from imagegen.documents.env_file import quote_env
+from imagegen.documents.firstboot_config import compose_tls_config
+from imagegen.documents.launcher import render_launcher
+from imagegen.documents.member_files import RenderedFile
+from imagegen.documents.output_names import SCRIPT
+from imagegen.output.artifacts import Artifact, FileChanges, write_artifacts
+from imagegen.pki import pem
+from imagegen.pki.model import Pki
+from imagegen.store.generation import name_member_pair
+from imagegen.store.store import Store
+
+#: Every name that a secret next to a script can have.
+_SECRETS = (*map(pem.name_key_file, ("server", "peer", "member")), *SECRET_NAMES, TOKEN_KEY)
+_USAGE = (
+    "`apply.sh restart` always restarts etcd, which closes all open connections.",
+    "IMAGEGEN_RESTART replaces the restart command. IMAGEGEN_FORCE=1 restarts etcd even if",
+    "other members are unhealthy.",
+)
+
+
+def write_scripts(updates: Iterable[MemberUpdate], directory: Path) -> FileChanges:
+    """Write a folder for each update into ``directory``, and delete outdated secrets there.
+
+    Folders of other members do not change.
+    """
+    artifacts = [artifact for update in updates for artifact in _render_folder(update)]
+    written = {str(artifact.path) for artifact in artifacts}
+    secrets = {f"{artifact.path.parent}/{name}" for artifact in artifacts for name in _SECRETS}
+    return write_artifacts(
+        artifacts, directory.parent, directory.name, obsolete=secrets - written, force=True
+    )
+
+
+def _render_folder(update: MemberUpdate) -> list[Artifact]:
+    """Render the script for one member, with its secrets beside it (mode 0600)."""
+    sources, files = update.sources, update.render_files()
+    folder = PurePosixPath(sources.member.name)
+    secrets = [
+        Artifact(path=folder / update.name_beside(item.file), data=item.data)
+        for item in files
+        if item.file.is_secret
+    ]
+    if sources.templates.has_old_programs:
+        from imagegen.day2.rollout.old_scripts import render_old_apply_script
+
+        script = render_old_apply_script(update, files)
+    else:
+        script = render_launcher(
+            sources,
+            "apply",
+            _compose_config(update, files),
+            purpose=update.purpose,
+            usage=_USAGE,
+            has_secrets=bool(secrets),
+        )
+    return [Artifact(path=folder / SCRIPT, data=script.encode(), mode=0o700), *secrets]
+
+
+def _compose_config(update: MemberUpdate, files: Sequence[RenderedFile]) -> dict[str, Any]:
+    """Return the configuration of the command `apply`."""
+    cluster, member = update.sources.cluster, update.sources.member
+    paths = [item.path for item in files]
+    return {
+        "files": [_describe_file(update, item) for item in files],
+        "obsolete": update.list_obsolete_paths(files),
+        "timers": guest.list_timers(paths),
+        "needs_restic": guest.BACKUP_PROGRAM in paths,
+        "lines": {
+            name: f"{name}={quote_env(value)}" if value else ""
+            for name, value in update.settings.items()
+        },
+        "known_settings": update.known_settings,
+        "named_files": {
+            name: path
+            for name, path in update.settings.items()
+            if name.endswith("_FILE") and path and path not in paths
+        },
+        "restarts": update.may_restart(files),
+        "pending": guest.PENDING,
+        "saved_settings": guest.KEPT_DEFAULTS,
+        "tls": compose_tls_config(cluster),
+        "http_url": cluster.own_http_url(member),
+        "others": [
+            {
+                "name": other.name,
+                "peer_url": other.peer_url,
+                "http_url": _get_http_url(cluster, other),
+            }
+            for other in cluster.list_peers(member)
+        ],
+    }
+
+
+def _get_http_url(cluster: Cluster, member: Member | MemberAdopted) -> str:
+    own_url = cluster.http_url(member) if isinstance(member, Member) else None
+    return own_url or member.client_url
+
+
+def _describe_file(update: MemberUpdate, item: RenderedFile) -> dict[str, Any]:
+    """Return one of the member's files in the format that the script reads."""
+    file = item.file
+    names = ("path", "kind", "owner", "mode", "requires")
+    entry = {name: getattr(file, name) for name in names}
+    optional = {
+        "key": file.key,
+        "ca": file.ca,
+        "urls": update.list_served_urls(file.path),
+        # Members with `first_boot: plain` do not get the program.
+        "only_replace": file.path == guest.PROGRAM,
+    }
+    entry |= {name: value for name, value in optional.items() if value}
+    if file.is_secret:
+        return entry | {"beside": update.name_beside(file)}
+    return entry | {"encoding": file.encoding, "content": item.encoded}
+
+
+def find_members_with_older_keys(store: Store, pki: Pki) -> tuple[str, ...]:
+    """Return members that may still use an older private key than ``pki`` contains.
+
+    The store cannot tell whether a script was run, so every earlier key in the store counts. The
+    script skips a key that is already installed.
+    """
+    return tuple(
+        name
+        for name, member in pki.members.items()
+        if any(
+            store.read_file_history(pem.name_key_file(name_member_pair(name, role)))
+            - {member.get_credential(role).key_pem}
+            for role in pki.roles
+        )
+    )

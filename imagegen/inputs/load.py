@@ -1,0 +1,280 @@
+"""Read spec files, with the files that they refer to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import field, replace
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+from shlex import quote
+
+from imagegen.base.files import detect_encoding
+from imagegen.base.parallel import map_parallel
+from imagegen.base.problems import (
+    ImagegenError,
+    Problem,
+    ResultWithProblems,
+    create_note,
+    create_warning,
+    explain_os_errors,
+    judge_for_seeds,
+    raise_errors,
+)
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Cluster
+from imagegen.cluster.identity import Identity
+from imagegen.documents.cloud_config import FOR_DEFAULT_USER, can_become_root
+from imagegen.documents.contents import check_named_files
+from imagegen.documents.path_conflicts import (
+    find_path_conflicts,
+    list_guest_paths,
+    list_user_data_paths,
+)
+from imagegen.etcd.advisories import check_release
+from imagegen.etcd.variable_combinations import check_settings
+from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
+from imagegen.inputs.pinned_files import check_bundle
+from imagegen.media.encodings import get_file_text
+from imagegen.pki.model import ImportedPki
+from imagegen.specification.first_boot import GUARDED_HINT, PLAIN_LIMITS
+from imagegen.specification.model import Spec
+from imagegen.specification.openpgp import find_expiry
+from imagegen.specification.read import read_spec
+from imagegen.specification.secrets import Secrets
+from imagegen.specification.yaml_nodes import format_path
+from imagegen.targets.target import Exposure, choose_secrets_by_target, load_target
+
+#: Maximum size of a spec in bytes, ten times the size of a spec with 1,000 members.
+MAX_SPEC_SIZE = 2 * 1024 * 1024
+
+
+@frozen
+class LoadedSpec(ResultWithProblems):
+    """A valid spec, with the certificates that it imports."""
+
+    path: Path
+    spec: Spec
+    imported: ImportedPki | None = field(repr=False)
+    backup_secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: Why no seeds can be made from this spec. For a running cluster, these are only warnings.
+    seed_errors: tuple[Problem, ...] = ()
+
+
+def load_specs(paths: Sequence[Path], options: Options, *, jobs: int = 1) -> list[LoadedSpec]:
+    """Read and check every spec and all files that it refers to, before anything is written."""
+    loaded: list[LoadedSpec] = []
+    problems: list[Problem] = []
+    first: dict[str, LoadedSpec] = {}
+    read = partial(_load_or_return_error, now=options.now, passphrase=options.passphrase)
+    for path, item in zip(paths, map_parallel(read, paths, jobs=jobs), strict=True):
+        if isinstance(item, ImagegenError):
+            problems += item.problems
+            continue
+        loaded.append(item)
+        name = item.spec.cluster
+        if first.setdefault(name, item) is not item:
+            message = f"cluster {name} is already defined by {first[name].path}"
+            hint = "give each cluster its own name"
+            problems.append(Problem(where=str(path), what=message, hint=hint))
+    names = {member.name: None for item in loaded for member in item.spec.members}
+    hint = f"members: {', '.join([*names][:9])}{', ...' * (len(names) > 9)}"
+    problems += [
+        Problem(where="--member", what=f"{name} is not in any spec", hint=hint)
+        for name in options.members
+        if name not in names and not problems
+    ]
+    raise_errors(problems)
+    return loaded
+
+
+def check_exposed_keys(spec: Spec, options: Options) -> Iterator[Problem]:
+    """Report targets that expose private keys to others without the operator's consent."""
+    separate = GUARDED_HINT if spec.is_plain else "pass --secrets split or --secrets external"
+    is_encrypted = str(options.payload.seed_url).startswith("https://")
+    for target, secrets in choose_secrets_by_target(
+        resolve_targets(spec, options), resolve_secrets(spec, options)
+    ).items():
+        if target.secrets == Secrets.EMBED or secrets != Secrets.EMBED:
+            continue
+        where = f"{spec.cluster}: target {target.name}"
+        if not options.allow_secrets_over_network:
+            message = f"{target.readers} could read the private keys in user-data"
+            hint = f"{separate}, or accept the risk with --allow-secrets-over-network"
+            yield Problem(where=where, what=message, hint=hint)
+        elif target.readers is Exposure.NETWORK and not is_encrypted:
+            message = "user-data with private keys must be served over HTTPS"
+            hint = f"pass --seed-url https://..., or {separate}"
+            yield Problem(where=where, what=message, hint=hint)
+
+
+def _load_or_return_error(
+    path: Path, *, now: datetime, passphrase: bytes | None
+) -> LoadedSpec | ImagegenError:
+    try:
+        return load_spec(path, now=now, passphrase=passphrase)
+    except ImagegenError as error:
+        return error
+
+
+def read_spec_text(path: Path, data: bytes | None = None) -> str:
+    """Return a spec's text. Pass ``data`` if its file was already read, such as a pipe."""
+    if data is None:
+        hint = "pass the spec, a YAML file" if path.is_dir() else "create it: imagegen init"
+        with explain_os_errors(path, hint=hint), path.open("rb") as file:
+            data = file.read(MAX_SPEC_SIZE + 1)
+    if len(data) > MAX_SPEC_SIZE:
+        raise ImagegenError("is too large for a spec", where=str(path), hint="the limit is 2 MiB")
+    try:
+        return data.decode(detect_encoding(data))
+    except UnicodeDecodeError as error:
+        raise ImagegenError(
+            f"is not UTF-8 text (byte {error.start})",
+            where=str(path),
+            hint="save it as UTF-8; for a file from Windows: iconv -f WINDOWS-1252 -t UTF-8 "
+            f"{quote(str(path))} > cluster-utf8.yaml",
+        ) from None
+
+
+def load_spec(
+    path: Path, data: bytes | None = None, *, now: datetime, passphrase: bytes | None = None
+) -> LoadedSpec:
+    """Read and check a spec and the certificates that it imports.
+
+    ``data`` is as for :func:`read_spec_text`.
+    """
+    spec, reader = read_spec(read_spec_text(path, data), source=str(path))
+    imported, problems = _read_imports(spec, path.parent, now, passphrase)
+    backup_secrets, backup_problems = _read_backup_secrets(spec, path.parent)
+    # These checks do not depend on the cluster's identity, so they use a placeholder.
+    identity = Identity(store_id="", token=spec.token or "token", created=datetime.min)
+    cluster = Cluster(spec=spec, identity=identity)
+    for problem in (
+        *problems,
+        *backup_problems,
+        *_check_settings(cluster),
+        *_check_setting_files(cluster),
+        *find_path_conflicts(list_guest_paths(cluster)),
+        *check_bundle(spec, path.parent),
+        *_check_targets(spec),
+        *_check_source_keys(spec, now),
+    ):
+        reader.add_named_problem(problem)
+    raise_errors(reader.problems)
+    return LoadedSpec(
+        path=path,
+        spec=spec,
+        imported=imported,
+        backup_secrets=backup_secrets,
+        problems=tuple(reader.problems),
+        seed_errors=judge_for_seeds(problem for problem in reader.problems if problem.blocks_seeds),
+    )
+
+
+def _read_imports(
+    spec: Spec, folder: Path, now: datetime, passphrase: bytes | None
+) -> tuple[ImportedPki | None, Sequence[Problem]]:
+    """Read `pki.imports`. A spec without that section does not load its modules."""
+    if spec.pki.imports is None:
+        return None, ()
+    from imagegen.pki.imported_certificates import read_imports
+
+    return read_imports(spec, folder, now=now, passphrase=passphrase)
+
+
+def _read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], Sequence[Problem]]:
+    """Read the secrets of `backup`. A spec without that section does not load their module."""
+    if spec.backup is None:
+        return {}, ()
+    from imagegen.inputs.backup_secrets import read_backup_secrets
+
+    return read_backup_secrets(spec, folder)
+
+
+def _check_targets(spec: Spec) -> Iterator[Problem]:
+    for index, name in enumerate(spec.targets):
+        try:
+            load_target(name)
+        except ImagegenError as error:
+            [problem] = error.problems
+            yield replace(problem, where=f"targets[{index}]")
+
+
+def _check_source_keys(spec: Spec, now: datetime) -> Iterator[Problem]:
+    """Warn about expired keys of APT sources, because apt then rejects the source."""
+    for index, source in enumerate(spec.install.apt.sources if spec.install.apt else ()):
+        if (expiry := find_expiry(source.key)) and expiry <= now:
+            message = f"expired on {expiry:%Y-%m-%d}: apt rejects the source"
+            hint = "download the key again; its publisher has probably extended it"
+            yield create_warning(f"install.apt.sources[{index}].key", message, hint)
+
+
+def _check_settings(cluster: Cluster) -> Iterator[Problem]:
+    """Check the settings that each member passes to etcd, set by the operator or by imagegen."""
+    spec = cluster.spec
+    places = {name: format_path(setting.path) for name, setting in spec.etcd.explicit_settings()}
+    if spec.etcd.metrics:
+        places["ETCD_LISTEN_METRICS_URLS"] = "etcd.metrics"
+    operator_settings, reported = spec.etcd.explicit_variables.keys(), set[str]()
+    # Members differ only in their addresses, and this setting can contain one.
+    differ_by_member = "ETCD_LISTEN_METRICS_URLS" in places
+    for member in cluster.members if differ_by_member else cluster.members[:1]:
+        settings = cluster.settings(member)
+        for names, problem in check_settings(settings, [spec.etcd_version]):
+            if problem.what not in reported and not operator_settings >= set(names):
+                reported.add(problem.what)
+                where = ", ".join(places.get(name, name) for name in names)
+                yield replace(problem, where=where)
+
+
+def _check_setting_files(cluster: Cluster) -> Iterator[Problem]:
+    spec = cluster.spec
+    rendered_paths = {guest_path.path for guest_path in list_user_data_paths(cluster)}
+    # CRLs are written only once a certificate was revoked.
+    rendered_paths -= {cluster.crl_path, cluster.peer_crl_path}
+    extra_files = {
+        file["path"]: get_file_text(file) for file in spec.extra_user_data.get("write_files", ())
+    }
+    files = dict.fromkeys(rendered_paths, "") | extra_files
+    for problem in check_named_files(spec.etcd.settings, files):
+        yield replace(problem, where=f"etcd.settings.{problem.where}")
+
+
+def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
+    """Return notes on a valid spec that the operator should know about."""
+    spec = loaded.spec
+    yield from check_etcd_release(loaded, now)
+    if spec.is_plain:
+        where = f"{loaded.path}: first_boot"
+        yield create_note(where, PLAIN_LIMITS, summary=PLAIN_LIMITS)
+    extra = spec.extra_user_data
+    if not (
+        spec.ssh_authorized_keys
+        or any(user.ssh_authorized_keys and user.sudo for user in spec.users)
+        or extra.keys() & {*FOR_DEFAULT_USER, "chpasswd"}
+        or any(map(can_become_root, extra.get("users", ())))
+        or spec.install.mode == "preinstalled"
+    ):
+        yield create_note(
+            str(loaded.path),
+            "no user has both an SSH key and root access; later maintenance scripts must run "
+            "as root on the members",
+            "add ssh_authorized_keys, or a user with an SSH key and `sudo: true`, unless your "
+            "platform or image provides a key",
+            summary="no user can log in and become root: see ssh_authorized_keys in "
+            "`imagegen docs spec`",
+        )
+
+
+def check_etcd_release(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
+    """Report known faults and the support status of the etcd release in the spec."""
+    spec = loaded.spec
+    if version := spec.etcd_release:
+        setting = "release.version" if spec.install.mode == "release" else spec.install.mode
+        yield from check_release(
+            version,
+            now=now,
+            where=f"{loaded.path}: install.{setting}",
+            tracker=spec.package_tracker,
+            settings=spec.etcd.settings,
+        )

@@ -1,0 +1,64 @@
+"""Format and mount a separate disk for etcd's data."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.progress import ASK_EVERY, Progress
+from imagegen.on_member.common.system import get_last_line, run_program, run_systemctl
+from imagegen.on_member.firstboot.disk_order import name_next_disk
+
+
+def prepare_data_disk(config: dict[str, Any], progress: Progress) -> None:
+    """Format the data disk if it is blank, and mount it; fail if it has other data."""
+    disk = config["data_disk"]
+    device, label = disk["device"], disk["label"]
+    while not Path(device).exists():
+        progress.report("waiting", f"data disk {device} is missing", "attach it")
+        time.sleep(ASK_EVERY)
+    status, listing = run_program("wipefs", "--no-act", "--json", device)
+    if status:
+        raise FailedError(f"cannot read {device}: {get_last_line(listing)}")
+    # Without signatures wipefs prints nothing, not even JSON.
+    signatures = json.loads(listing)["signatures"] if listing.strip() else []
+    if "skip" in disk and disk["skip"] in [s["label"] for s in signatures]:
+        other = disk | {"device": name_next_disk(device)}
+        prepare_data_disk(config | {"data_disk": other}, progress)
+        return
+    mkfs = f"mkfs.{disk['filesystem']}", "-q", "-L", label, device
+    # This file remains if a power cut interrupts mkfs. The disk is then no longer blank, but
+    # may still be formatted.
+    begun = Path(config["state_dir"], "formatting")
+    if not signatures and (begun.exists() or is_zero(Path(device))):
+        progress.report("starting", f"formatting {device}")
+        begun.touch()
+        os.sync()
+        status, output = run_program(*mkfs)
+        begun.unlink()
+        if status:
+            raise FailedError(f"cannot format {device}: {get_last_line(output)}")
+    elif [(s["type"], s["label"]) for s in signatures] != [(disk["filesystem"], label)]:
+        content = ", ".join(f"{s['type']} {s['label'] or ''}".strip() for s in signatures)
+        raise FailedError(
+            f"{device} is neither blank nor {disk['filesystem']} labelled {label}: it contains "
+            f"{content or 'data without a signature'}",
+            f"attach the right disk, or erase this one: wipefs --all {device} && {' '.join(mkfs)}",
+        )
+    begun.unlink(missing_ok=True)
+    run_systemctl("start", disk["unit"])
+
+
+def is_zero(device: Path) -> bool:
+    """Tell whether a disk seems blank: read one MiB in each sixteenth of the disk."""
+    with device.open("rb") as disk:
+        size = disk.seek(0, os.SEEK_END)
+        for place in range(0, size, size // 16 + 1):
+            disk.seek(place)
+            if disk.read(1 << 20).strip(b"\0"):
+                return False
+    return True

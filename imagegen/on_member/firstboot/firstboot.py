@@ -1,0 +1,95 @@
+"""Turn a new machine into a healthy member of its etcd cluster.
+
+    firstboot run           imagegen-firstboot.service: install etcd, give it its keys, start it
+    firstboot start-check   ExecCondition of etcd.service: check whether etcd may start
+    firstboot fetch         during an upgrade: install a release next to the one that is running
+    firstboot without NAME  on a waiting member: continue without NAME, which will never start
+
+All commands read /etc/imagegen/member.json and record their progress in
+result.json. ``run`` is idempotent: after a reboot it continues where it stopped,
+until the member is healthy or refused.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sys
+import traceback
+from pathlib import Path
+
+from imagegen.on_member.common.errors import (
+    FAILED,
+    REFUSED,
+    FailedError,
+    LostError,
+    RefusedError,
+    StrangeDataError,
+)
+from imagegen.on_member.common.files import CONFIG
+from imagegen.on_member.common.progress import Progress, tell
+from imagegen.on_member.common.release import install_files
+from imagegen.on_member.common.system import run_program
+from imagegen.on_member.firstboot.consent import skip_member
+from imagegen.on_member.firstboot.start_check import start_check
+from imagegen.on_member.firstboot.steps import run
+
+UNIT = "imagegen-firstboot.service"
+
+
+def main() -> int:
+    """Run one command, and record the error that ends it."""
+    parser = argparse.ArgumentParser()
+    parser.add_argument("command", choices=("run", "start-check", "fetch", "without"))
+    parser.add_argument("name", nargs="?", help="member that will never start, for `without`")
+    parser.add_argument("--config", type=Path, default=CONFIG)
+    arguments = parser.parse_intermixed_args()
+    try:
+        config = json.loads(arguments.config.read_text())
+    except (OSError, ValueError) as problem:
+        # A power cut can damage this file: see check_files.
+        hint = "reboot with the seed attached: cloud-init then writes it again"
+        tell(f"cannot read {arguments.config}: {problem} ({hint})")
+        return FAILED
+    # etcd's user has to read the installed files, but a caller may have set umask 077.
+    os.umask(0o022)
+    if arguments.command == "without":
+        return skip_member(config, arguments.name or parser.error("without needs a member's name"))
+    try:
+        if arguments.command == "run":
+            progress = Progress(config, "address")
+            run(config, progress)
+        elif arguments.command == "fetch":
+            progress = Progress(config, "fetch")
+            install_files(config, progress)
+        else:
+            progress = Progress(config, "start-check")
+            start_check(config, progress)
+    except RefusedError as refusal:
+        # This file allows etcd to start. Without it, systemd also skips etcd at later boots.
+        Path(config["gate"]).unlink(missing_ok=True)
+        progress.report("refused", str(refusal), refusal.hint, final=True)
+        # First boot, which ends when the member is healthy, has to answer the other members.
+        run_program("systemctl", "start", "--no-block", UNIT)
+        return REFUSED
+    except StrangeDataError as refusal:
+        # Keep the file that allows etcd to start: the right disk may be attached next time.
+        progress.report("refused", str(refusal), refusal.hint)
+        return REFUSED
+    except FailedError as failure:
+        report = progress.say if isinstance(failure, LostError) else progress.report
+        report("failed", str(failure), failure.hint)
+        return FAILED
+    except Exception as bug:
+        traceback.print_exc()
+        progress.report("failed", f"unexpected error: {bug!r}")
+        return FAILED
+    return 0
+
+
+if __name__ == "__main__":
+    status = main()
+    sys.stdout.flush()
+    # sys.exit would release OpenSSL while a thread may still answer a caller.
+    os._exit(status)

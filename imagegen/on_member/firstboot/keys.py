@@ -1,0 +1,76 @@
+"""Wait for private keys that are not in user-data."""
+
+from __future__ import annotations
+
+import ssl
+import time
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.connections import describe
+from imagegen.on_member.common.errors import LaterError
+from imagegen.on_member.common.files import CONFIG, locate, write_file
+from imagegen.on_member.common.mounts import mount
+from imagegen.on_member.common.progress import ASK_EVERY, Progress
+from imagegen.on_member.common.system import run_program, run_systemctl
+
+
+def take_keys(config: dict[str, Any], progress: Progress) -> None:
+    """Wait for private keys that match the certificates in user-data.
+
+    They arrive on a disk, or the operator copies them to the member.
+    """
+    keys, tls = config["keys"], config["tls"]
+    pairs = [(tls[f"{role}_cert"], Path(tls[f"{role}_key"])) for role in ("client", "peer")]
+    disk = keys["disk"] and locate(config, f"dev/disk/by-label/{keys['disk']}")
+    while problem := check_keys(pairs):
+        if disk and disk.exists():
+            problem = copy_keys(disk, pairs, Path(config["state_dir"], "keys"))
+            if not problem:
+                hint = "detach and delete this disk: it contains private keys"
+                progress.report("starting", f"copied the private keys from {disk.name}", hint)
+                break
+        elif disk or not any(key.exists() for _, key in pairs):
+            missing = f"no disk labelled {disk.name}" if disk else f"no {pairs[0][1]}"
+            hint = (
+                "attach this member's keys.iso" if disk else "copy the keys to that path, as root"
+            )
+            raise LaterError(f"private keys are missing: {missing}", hint, keys["unit"])
+        progress.report("waiting", f"private keys: {problem}", "provide the matching keys")
+        time.sleep(ASK_EVERY)
+    while absent := [file["path"] for file in config["owned"] if not Path(file["path"]).exists()]:
+        progress.report("waiting", f"{absent[0]} is missing", "copy it to that path, as root")
+        time.sleep(ASK_EVERY)
+    run_systemctl("stop", keys["unit"])
+
+
+def check_keys(pairs: list[tuple[str, Path]]) -> str:
+    """Return why a private key is unusable with its certificate, or an empty text."""
+    for certificate, key in pairs:
+        if not key.exists():
+            return f"{key} is missing"
+        try:
+            # With an empty password OpenSSL does not prompt for one.
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(certificate, key, password="")
+        except OSError as problem:  # ssl.SSLError is a subclass
+            return f"{key} does not match {certificate}: {describe(problem)}"
+    return ""
+
+
+def copy_keys(disk: Path, pairs: list[tuple[str, Path]], mount_point: Path) -> str:
+    """Copy matching private keys from a disk; return the problem if they do not match."""
+    if problem := mount(disk, mount_point):
+        return problem
+    try:
+        copies = [(certificate, Path(mount_point, key.name)) for certificate, key in pairs]
+        if problem := check_keys(copies):
+            return problem
+        # The other secrets come first, because first boot continues once the keys match.
+        for pattern, neighbour in (("backup-*", Path(CONFIG)), ("jwt-key.pem", pairs[0][1])):
+            for secret in mount_point.glob(pattern):
+                write_file(neighbour.with_name(secret.name), secret.read_text(), 0o600)
+        for _, key in pairs:
+            write_file(key, Path(mount_point, key.name).read_text(), 0o600)
+        return ""
+    finally:
+        run_program("umount", str(mount_point))

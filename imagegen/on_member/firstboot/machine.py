@@ -1,0 +1,90 @@
+"""Check the machine before first boot changes it: its files, its addresses and its clock."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import socket
+import time
+from typing import Any
+
+from imagegen.on_member.common.errors import LostError
+from imagegen.on_member.common.files import locate, write_file
+from imagegen.on_member.common.progress import ASK_EVERY, Progress
+from imagegen.on_member.common.system import parse_time, run_program
+
+
+def check_files(config: dict[str, Any], progress: Progress) -> None:
+    """Flush cloud-init's files to the disk and compare them with the seed.
+
+    cloud-init does not sync. For half a minute a power cut leaves empty files, and marks that
+    say they are complete. Until first boot has a result, the ``bootcmd`` of user-data removes
+    these marks at each boot.
+
+    Raises:
+        LostError: a file is empty, or ends at a page boundary of the disk cache.
+    """
+    os.sync()
+    for path, digest in config.get("files", {}).items():
+        file = locate(config, path.lstrip("/"))
+        data = file.read_bytes() if file.exists() else b""
+        if hashlib.sha256(data).hexdigest().startswith(digest):
+            continue
+        if len(data) % 4096 == 0 or b"\0" in data:
+            raise LostError(
+                f"{path} is incomplete ({len(data)} bytes) after a power cut",
+                "reboot with the seed attached: cloud-init then writes it again",
+            )
+        progress.say("waiting", f"{path} differs from the seed; continuing")
+
+
+def ignore_missing_seed(config: dict[str, Any]) -> None:
+    """Make cloud-init do nothing if the seed is missing at a later boot.
+
+    Some images list one datasource and None. cloud-init then uses the first one without
+    looking for it. Without its seed, it would treat this machine as a new one, and create new
+    host keys and the default network (canonical/cloud-init#3777). If two real datasources are
+    listed, it looks for each of them, and stays off if it finds neither.
+    """
+    if is_seed_detachable(config):
+        path = locate(config, "etc/cloud/cloud.cfg.d/zz-imagegen.cfg")
+        write_file(path, "datasource_list: [ NoCloud, ConfigDrive ]\n")
+
+
+def is_seed_detachable(config: dict[str, Any]) -> bool:
+    """Tell whether cloud-init read its documents from a disk that can be detached."""
+    path = locate(config, "var/lib/cloud/instance/datasource")
+    source = path.read_text() if path.exists() else ""
+    return ("NoCloud" in source or "ConfigDrive" in source) and "/dev/" in source
+
+
+def wait_for_addresses(config: dict[str, Any], progress: Progress) -> None:
+    """Wait until an interface has each advertised address, because etcd binds to them."""
+    while missing := [address for address in config["addresses"] if not can_bind(address)]:
+        present = " ".join(run_program("ip", "-brief", "address")[1].split())
+        progress.report(
+            "waiting",
+            f"no interface has {', '.join(missing)}; found: {present}",
+            "compare network-config with the MAC addresses of this machine",
+        )
+        time.sleep(ASK_EVERY)
+
+
+def can_bind(address: str) -> bool:
+    """Tell whether the address can be used; an IPv6 address that is still tentative cannot."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+            probe.bind((address, 0))
+    except OSError:
+        return False
+    return True
+
+
+def wait_for_clock(config: dict[str, Any], progress: Progress) -> None:
+    """Wait until the certificates are valid; they are backdated, so this is rarely necessary."""
+    not_before = parse_time(config["not_before"])
+    while time.time() < not_before:
+        now = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime())
+        reason = f"certificates are not valid before {config['not_before']}; the clock shows {now}"
+        progress.report("waiting", reason, "set the clock of this machine or its host")
+        time.sleep(ASK_EVERY)

@@ -1,0 +1,30 @@
+"""Delete cloud-init's copies of the private keys (`after_boot: scrub`)."""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.files import locate, write_file
+from imagegen.on_member.common.progress import Progress
+
+# Files in which cloud-init stores user-data (its paths.py), also in a seed directory.
+COPIES = ("user-data", "user-data.txt", "user-data.txt.i", "cloud-config.txt", "obj.pkl")
+
+
+def scrub(config: dict[str, Any], progress: Progress) -> None:
+    """Disable cloud-init, then delete its copies of the private keys."""
+    lock = locate(config, "etc/cloud/cloud-init.disabled")
+    # A running cloud-init could write some of the copies again.
+    while not lock.exists() and not locate(config, "run/cloud-init/result.json").exists():
+        progress.report("starting", "etcd is healthy; waiting for cloud-init to finish")
+        time.sleep(2)
+    write_file(lock, "imagegen removed the private keys. To read a new seed, delete this file.\n")
+    for tree in ("var/lib/cloud", "run/cloud-init"):
+        for folder, _, names in os.walk(locate(config, tree)):
+            for path in (Path(folder, name) for name in names):
+                # Names are checked too, because a copy may be compressed.
+                if path.is_file() and (path.name in COPIES or b"PRIVATE KEY" in path.read_bytes()):
+                    path.unlink()

@@ -1,0 +1,61 @@
+"""Decide before each start of etcd whether it may start."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.data import check_owner, has_data, has_lost_wal
+from imagegen.on_member.common.errors import FailedError, RefusedError, StrangeDataError
+from imagegen.on_member.common.progress import Progress
+from imagegen.on_member.common.snapshot import restore
+from imagegen.on_member.common.system import restart_program
+from imagegen.on_member.firstboot.alone import bootstrap_alone
+from imagegen.on_member.firstboot.consent import ask_others
+from imagegen.on_member.firstboot.twins import find_twin
+
+
+def start_check(config: dict[str, Any], progress: Progress) -> None:
+    """Wait until etcd may start, or raise an error. The module `rule` explains when."""
+    disk = config["data_disk"]
+    if disk and not Path(disk["mount_point"]).is_mount():
+        raise FailedError(f"the data disk is not mounted at {disk['mount_point']}", "attach it")
+    if has_data(config):
+        if twin := find_twin(config):
+            # Fail instead of waiting: an older copy of the data could otherwise replace a newer
+            # copy.
+            raise StrangeDataError(
+                f"another machine uses {twin}",
+                f"stop the copy, then run: systemctl start {config['service']}",
+            )
+        check_owner(config, progress)
+        return
+    if is_refused(config, progress):
+        result = progress.read()
+        raise RefusedError(result["reason"], result["hint"])
+    replace = f"run: imagegen member replace SPEC {config['member']}"
+    if progress.finished.exists():
+        raise RefusedError(f"{config['data_dir']} is empty, but this member had data", replace)
+    if has_lost_wal(config):
+        raise RefusedError(
+            f"{config['data_dir']} contains a database without its WAL",
+            f"restore the WAL, or {replace}",
+        )
+    consent = (ask_others if config["others"] else bootstrap_alone)(config, progress)
+    if twin := find_twin(config):
+        hint = "two machines have the same seed: stop one of them"
+        progress.report("waiting", f"another machine uses {twin}", hint)
+        while find_twin(config):
+            pass  # do not pause: the other machine is only visible during a search
+        # The other machine may have become the member meanwhile, so the old answers do not count.
+        restart_program()
+    if config["snapshot"]:
+        # Restore the snapshot only now: a member that lost its disk must not return with it.
+        restore(config, progress)
+    progress.enter("start")
+    progress.report("starting", f"etcd may start: {consent}", final=True)
+
+
+def is_refused(config: dict[str, Any], progress: Progress) -> bool:
+    """Tell whether this member was refused because of its empty data directory."""
+    return progress.read().get("state") == "refused" and not Path(config["gate"]).exists()

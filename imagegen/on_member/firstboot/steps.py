@@ -1,0 +1,138 @@
+"""Take the steps of first boot, from a new machine to a healthy member."""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.data import hand_over, has_data
+from imagegen.on_member.common.errors import FailedError, LaterError, NotYetError
+from imagegen.on_member.common.files import link, locate, write_file
+from imagegen.on_member.common.health import probe
+from imagegen.on_member.common.progress import ASK_EVERY, Progress
+from imagegen.on_member.common.snapshot import take_snapshot
+from imagegen.on_member.common.system import backoff, restart_program, run_systemctl, show_unit
+from imagegen.on_member.firstboot.data_disk import prepare_data_disk
+from imagegen.on_member.firstboot.install import install
+from imagegen.on_member.firstboot.keys import take_keys
+from imagegen.on_member.firstboot.machine import (
+    check_files,
+    ignore_missing_seed,
+    is_seed_detachable,
+    wait_for_addresses,
+    wait_for_clock,
+)
+from imagegen.on_member.firstboot.peer_port import PeerPort
+from imagegen.on_member.firstboot.scrub import scrub
+from imagegen.on_member.firstboot.start_check import is_refused
+
+
+def run(config: dict[str, Any], progress: Progress) -> None:
+    """Continue first boot where it stopped, until this member is healthy or refused."""
+    if progress.finished.exists():
+        return
+    if is_refused(config, progress):
+        answer_until_data_returns(config, progress)
+    if not progress.read():
+        check_files(config, progress)
+    progress.report("waiting", "first boot has started")
+    ignore_missing_seed(config)
+    steps = {
+        "address": wait_for_addresses,
+        "clock": wait_for_clock,
+        "install": install,
+        # The disk is mounted before anything is created in the data directory, because the
+        # directory would otherwise be on the root disk. A member's program lacks the modules of
+        # steps that it does not need.
+        "data_disk": prepare_data_disk if config["data_disk"] else None,
+        "keys": take_keys if config["keys"]["secrets"] != "embed" else None,
+        "snapshot": take_snapshot if config["snapshot"] else None,
+        "hand_over": hand_over,
+        "start": start,
+        "follow": follow,
+    }
+    for name, step in steps.items():
+        progress.enter(name)
+        try:
+            if step:
+                step(config, progress)
+        except LaterError as later:
+            progress.report("waiting", str(later), later.hint)
+            run_systemctl("start", "--no-block", later.unit)
+            return
+
+
+def answer_until_data_returns(config: dict[str, Any], progress: Progress) -> None:
+    """Keep answering "no data" after a refusal, because other members may need it to start."""
+    port = PeerPort(config, refused=progress.read()["reason"])
+    while not has_data(config):
+        port.open()
+        time.sleep(ASK_EVERY)
+    progress.report("waiting", f"{config['data_dir']} contains data again", final=True)
+    restart_program()
+
+
+def start(config: dict[str, Any], progress: Progress) -> None:
+    """Allow etcd to start, and start it without waiting, because it is ready only with a quorum."""
+    service, gate = config["service"], Path(config["gate"])
+    unit = show_unit(
+        service, "LoadState", "ActiveState", "UnitFileState", "FragmentPath", "NeedDaemonReload"
+    )
+    if unit["LoadState"] != "loaded":
+        raise FailedError(f"{service} is {unit['LoadState']}", f"run: systemctl status {service}")
+    if unit["UnitFileState"] != "enabled":
+        # The same as `systemctl enable`, but without reloading all units.
+        wanted = locate(config, f"etc/systemd/system/multi-user.target.wants/{service}")
+        link(wanted, unit["FragmentPath"])
+    is_running = unit["ActiveState"] in ("active", "activating")
+    if is_running and gate.exists():
+        return
+    if unit["NeedDaemonReload"] == "yes":
+        run_systemctl("daemon-reload")
+    if unit["ActiveState"] == "failed":
+        run_systemctl("reset-failed", service)
+    # The file that allows etcd to start (the gate) is written last, in case of a power cut.
+    os.sync()
+    # Report this before etcd starts, because the start check then writes its own reports.
+    progress.report("starting", f"{service} is starting")
+    write_file(gate, "imagegen: etcd may start\n")
+    # If etcd is already running, it was started without imagegen's settings.
+    run_systemctl("restart" if is_running else "start", "--no-block", service)
+
+
+def follow(config: dict[str, Any], progress: Progress) -> None:
+    """Wait until this member is healthy in its cluster, or refused by the start check."""
+    service = config["service"]
+    for pause in backoff(1, 5):
+        if progress.finished.exists():
+            return
+        if is_refused(config, progress):
+            answer_until_data_returns(config, progress)
+        try:
+            reason, alarm = probe(config)
+        except NotYetError as problem:
+            # Do not replace the reports of the start check, which are more exact.
+            if progress.read().get("step") != "start-check":
+                unit = show_unit(service, "ActiveState", "Result", "ExecMainStatus")
+                state = f"{service} is {unit['ActiveState']}"
+                if unit["Result"] != "success":
+                    state += f" ({unit['Result']}, exit status {unit['ExecMainStatus']})"
+                hint = f"run: journalctl --unit={service}"
+                progress.report("starting", f"{state}; {problem}", hint)
+            time.sleep(pause)
+        else:
+            uptime = float(Path("/proc/uptime").read_text().split()[0])
+            details: dict[str, Any] = {"uptime_seconds": uptime}
+            hint = ""
+            if config["after_boot"] == "scrub":
+                progress.enter("scrub")
+                scrub(config, progress)
+                if is_seed_detachable(config):
+                    hint = "detach the seed: it contains private keys"
+            if alarm:
+                details["alarm"] = alarm
+                reason += f"; etcd has raised an alarm: {alarm}"
+            progress.report("healthy", reason, hint, final=True, **details)
+            return

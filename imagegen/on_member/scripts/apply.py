@@ -1,0 +1,130 @@
+"""Install files and settings on a running member, and restart etcd if they require it.
+
+    sh apply.sh            install what the member lacks; a repeated run skips the rest
+    sh apply.sh restart    the same, and restart etcd in any case
+
+The configuration has a part of the member's list of files. Nothing changes before all checks have
+passed, and each file is replaced by one rename, so the script can be interrupted at any time.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Iterable, Sequence
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from imagegen.on_member.common.certificates import install_certificate
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.openssl import read_field
+from imagegen.on_member.scripts.new_files import (
+    NewFile,
+    check_new_cas,
+    check_new_files,
+    stage_credentials,
+)
+from imagegen.on_member.scripts.questions import check_health, check_served_certificate, wait_until
+from imagegen.on_member.scripts.restart import Restart
+from imagegen.on_member.scripts.script import announce, run_script
+from imagegen.on_member.scripts.settings import (
+    change_settings,
+    check_named_files,
+    drop_outdated_copy,
+    list_changed_settings,
+    report_unknown_settings,
+)
+from imagegen.on_member.scripts.timers import update_timers
+
+
+def apply(config: dict[str, Any], folder: Path, always_restart: bool) -> None:
+    """Check the new files, install them, restart etcd if necessary, and check the result."""
+    if not shutil.which("openssl"):
+        raise FailedError("openssl is not installed")
+    files = [NewFile(entry, folder) for entry in config["files"]]
+    settings = list_changed_settings(config)
+    with TemporaryDirectory() as scratch:
+        staged = stage_credentials(files, Path(scratch))
+        # The script connects to the members with its new files, even before they are installed.
+        tls = {use: staged.get(path, path) for use, path in config["tls"].items()}
+        restart = Restart(config, tls, [file.path for file in files if file.kind == "ca"])
+        may_restart = always_restart or config["restarts"]
+
+        check_named_files(config)
+        check_new_files(files, staged, config["member"])
+        check_new_cas(config, files, tls)
+        must_restart = always_restart or bool(settings) or any(map(needs_restart, files))
+        if must_restart or (may_restart and restart.is_due):
+            restart.check_others()
+
+        if must_restart:
+            restart.request()
+        install_new_files(config, files)
+        if config["lines"]:
+            drop_outdated_copy(config)
+        if settings:
+            change_settings(config, settings)
+        report_unknown_settings(config)
+        if may_restart and restart.is_due and not restart.run():
+            return
+
+        wait_until_served(config, files, tls)
+        if may_restart and (
+            trouble := wait_until(partial(check_health, tls, config["http_url"]), 20)
+        ):
+            raise FailedError(f"etcd is unhealthy: {trouble}", "check its log")
+    update_timers(config)
+    announce(config, "done")
+
+
+def needs_restart(file: NewFile) -> bool:
+    """Tell whether etcd has to restart. After a new key, this closes the old connections."""
+    return file.is_new and (file.requires == "restart" or file.kind == "key")
+
+
+def install_new_files(config: dict[str, Any], files: Sequence[NewFile]) -> None:
+    """Install the files that differ from those of the member."""
+    keys = {str(file.path): file for file in files if file.kind == "key" and file.is_new}
+    for file in files:
+        is_unused = file.entry.get("only_replace") and not file.path.exists()
+        if file.content is None or file.kind == "key" or is_unused:
+            continue
+        key = keys.get(file.entry["key"]) if file.kind == "certificate" else None
+        if not key and not file.is_new:
+            announce(config, f"{file.path} is already in place")
+            continue
+        if file.kind == "certificate":
+            new_key = key.content if key and key.content else b""
+            install_certificate(file.path, file.content, Path(file.entry["key"]), new_key)
+        else:
+            write_file(file.path, file.content, file.mode, find_owner(config, file))
+        for replaced in filter(None, (key, file)):
+            announce(config, f"replaced {replaced.path}")
+
+
+def find_owner(config: dict[str, Any], file: NewFile) -> tuple[int, int]:
+    """Return the user and the group of a file. etcd's files get those of its private key."""
+    if file.entry["owner"] == "root:root":
+        return 0, 0
+    status = Path(config["tls"]["client_key"]).stat()
+    return status.st_uid, status.st_gid
+
+
+def wait_until_served(
+    config: dict[str, Any], files: Iterable[NewFile], tls: dict[str, str]
+) -> None:
+    """Wait until etcd presents each new certificate."""
+    for file in files:
+        certificate = file.content or b""
+        for role, url in file.entry.get("urls", {}).items():
+            check = partial(check_served_certificate, tls, role, url, certificate)
+            if trouble := wait_until(check, 30):
+                raise FailedError(f"{url} does not use {file.path}: {trouble}")
+            announce(config, f"{url} uses {file.path}, serial={read_field(certificate, '-serial')}")
+
+
+if __name__ == "__main__":
+    sys.exit(run_script(apply, "restart"))

@@ -1,0 +1,120 @@
+"""Restart etcd after a script has changed files that etcd reads only at startup."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.certificates import read_file
+from imagegen.on_member.common.connections import create_client_tls
+from imagegen.on_member.common.errors import FailedError, NotYetError
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.openssl import parse_date, read_field
+from imagegen.on_member.common.system import show_unit
+from imagegen.on_member.scripts.journal import explain_exit
+from imagegen.on_member.scripts.new_files import OLDER_STORE
+from imagegen.on_member.scripts.questions import check_health, check_quorum, wait_until
+from imagegen.on_member.scripts.restart_safety import find_unsafe_alarm
+from imagegen.on_member.scripts.script import announce, is_forced
+
+#: How many seconds to wait for etcd after a restart, and how many if it cannot have a quorum yet.
+RESTART_TIMEOUT, EXPIRED_TIMEOUT = 180, 20
+
+
+class Restart:
+    """The restart of this member's etcd. A file records that it is due, in case of an interruption.
+
+    An expired CA has expired on all members. They reject each other's connections, so a script
+    cannot check them, and etcd becomes healthy only when a majority has the new files.
+    """
+
+    def __init__(self, config: dict[str, Any], tls: dict[str, str], cas: Sequence[Path]) -> None:
+        self.config, self.tls, self.has_cas = config, tls, bool(cas)
+        self.pending, self.saved = Path(config["pending"]), Path(config["saved_settings"])
+        expiries = [parse_date(read_field(read_file(ca), "-enddate")) for ca in cas]
+        was_expired = self.has_cas and bool(read_file(self.pending))
+        self.is_ca_expired = was_expired or any(expiry < time.time() for expiry in expiries)
+        default = f"systemctl {'--no-block ' * self.is_ca_expired}restart etcd"
+        self.command = os.environ.get("IMAGEGEN_RESTART") or default
+
+    @property
+    def is_due(self) -> bool:
+        """Tell whether this script, or an interrupted one, has asked for a restart."""
+        return self.pending.exists()
+
+    def request(self) -> None:
+        """Record that etcd needs a restart. Call this before the change that needs it."""
+        write_file(self.pending, "1" * self.is_ca_expired)
+
+    def forget(self) -> None:
+        """Delete the record, and the saved settings."""
+        self.saved.unlink(missing_ok=True)
+        self.pending.unlink(missing_ok=True)
+        with suppress(OSError):  # it is empty on members without the first-boot program
+            self.pending.parent.rmdir()
+
+    def check_others(self) -> None:
+        """Check that the cluster tolerates a restart of this member."""
+        if is_forced() or self.is_ca_expired:
+            return
+        own_tls = create_client_tls(self.tls, "client")
+        if problem := find_unsafe_alarm(self.config["http_url"], own_tls):
+            raise FailedError(problem)
+        for other in self.config["others"]:
+            try:
+                check_quorum(self.tls, other["peer_url"])
+            except NotYetError as reason:
+                raise self._explain(other, str(reason)) from None
+
+    def _explain(self, other: dict[str, str], reason: str) -> FailedError:
+        """Return the error for another member that did not confirm its quorum."""
+        finding, hint = "is unhealthy", "fix it first, or set IMAGEGEN_FORCE=1"
+        if self.has_cas and reason.startswith("tls: "):
+            # A forced restart with an older CA would lock out the other members and the clients.
+            finding += ", or uses a CA that this script does not contain"
+            hint = f"run: imagegen status SPEC. If the member is healthy, {OLDER_STORE}"
+        return FailedError(
+            f"{other['name']} ({other['peer_url']}) {finding}; restarting another member could "
+            f"lose quorum: {reason}",
+            hint,
+        )
+
+    def run(self) -> bool:
+        """Restart etcd, and wait until it is healthy. Return False if it needs the others first."""
+        self.check_others()
+        announce(self.config, f"restarting etcd: {self.command}")
+        if not self._run_command():
+            reason = "its log is not available"
+            with suppress(FailedError, OSError):
+                reason = explain_exit(show_unit("etcd", "InvocationID")["InvocationID"])
+            self._restore_settings()
+            raise FailedError(f"etcd did not start with the new files: {reason}")
+        seconds = EXPIRED_TIMEOUT if self.is_ca_expired else RESTART_TIMEOUT
+        trouble = wait_until(partial(check_health, self.tls, self.config["http_url"]), seconds)
+        if trouble and not self.is_ca_expired:
+            raise FailedError(f"etcd is unhealthy: {trouble}", "check its log, then run this again")
+        self.forget()
+        waiting = "is waiting for the other members: run their scripts now, then this one again"
+        announce(self.config, f"etcd {waiting if trouble else 'is healthy'}")
+        return not trouble
+
+    def _run_command(self) -> bool:
+        return subprocess.run(("sh", "-c", self.command), check=False).returncode == 0
+
+    def _restore_settings(self) -> None:
+        """Start etcd with the previous settings, if this script has changed them."""
+        if not self.config["lines"] or not self.saved.exists():
+            return
+        settings = self.saved.replace(self.config["settings"])
+        os.sync()
+        if self._run_command():
+            self.forget()
+            announce(
+                self.config, f"restored {settings}; etcd is running with the previous settings"
+            )

@@ -1,0 +1,139 @@
+"""Make a running member a member of a new cluster that starts from a snapshot.
+
+The new cluster has another ID, so its members and those of the old one reject each other. At most
+one of the two has a quorum, and the members can change one after another. The old data is moved
+aside, not deleted. A repeated run continues an interrupted one.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.certificates import read_file
+from imagegen.on_member.common.copies import hash_file
+from imagegen.on_member.common.data import has_data, list_wal_files, read_wal_owner
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import open_path, write_file
+from imagegen.on_member.common.snapshot import activate_snapshot, unpack_snapshot
+from imagegen.on_member.common.system import run_program, run_systemctl
+from imagegen.on_member.scripts.script import announce, run_script
+from imagegen.on_member.scripts.settings import change_settings, list_changed_settings
+
+#: While this file exists, etcd does not start, not even after a reboot.
+BARRIER = Path("/etc/systemd/system/etcd.service.d/90-imagegen-restore.conf")
+
+
+def restore_in_place(config: dict[str, Any], folder: Path, _: bool) -> None:
+    """Replace this member's data and identity, and start etcd without waiting for a quorum."""
+    # A release's etcdutl is linked there, and sudo may have left it out of PATH.
+    os.environ["PATH"] = f"/usr/local/bin:{os.environ.get('PATH', os.defpath)}"
+    if is_restored(config):
+        announce(config, "the snapshot is already in place")
+    else:
+        file = find_snapshot(config, folder)
+        check_free_space(Path(config["data_dir"]), file)
+        stop_etcd(config)
+        try:
+            unpack_snapshot(config, file)
+        except FailedError:
+            if has_data(config):  # the old data is still in place
+                start_etcd(config)
+            raise
+        change_identity(config)
+        keep_old_data(config)
+        activate_snapshot(config)
+    Path(config["snapshot"]["file"]).unlink(missing_ok=True)
+    start_etcd(config)
+    for kept in filter(Path.exists, list_kept_folders(config)):
+        announce(config, f"warning: the old data is in {kept}; delete it once you do not need it")
+    announce(config, "done")
+
+
+def is_restored(config: dict[str, Any]) -> bool:
+    """Tell whether the WAL, which a restore writes last, belongs to the new cluster."""
+    with suppress(IndexError, OSError, ValueError):
+        return read_wal_owner(list_wal_files(config)[-1])[1] == int(config["cluster_id"], 16)
+    return False
+
+
+def find_snapshot(config: dict[str, Any], folder: Path) -> Path:
+    """Return the file with the expected digest: next to the script, or where imagegen puts it."""
+    snapshot = config["snapshot"]
+    for file in (*sorted(folder.glob("*.db")), Path(snapshot["file"])):
+        if file.is_file() and hash_file(file) == snapshot["sha256"]:
+            return file
+    raise FailedError(
+        f"no snapshot with SHA-256 {snapshot['sha256']} was found",
+        f"copy it to {folder / 'snapshot.db'}, then run this script again",
+    )
+
+
+def check_free_space(data: Path, file: Path) -> None:
+    """Check that the new database and its WAL fit beside the old data."""
+    needed, free = file.stat().st_size + (200 << 20), shutil.disk_usage(data).free
+    if free < needed and not Path(data, "restored").exists():
+        raise FailedError(f"{data} has {free >> 20} MiB free, but needs {needed >> 20} MiB")
+
+
+def stop_etcd(config: dict[str, Any]) -> None:
+    """Stop etcd. With incomplete data, it could otherwise start as an empty member."""
+    announce(config, "stopping etcd")
+    write_file(BARRIER, "[Unit]\n# imagegen is restoring a snapshot.\nConditionPathExists=!/\n")
+    run_systemctl("daemon-reload")
+    run_systemctl("stop", "etcd")
+
+
+def start_etcd(config: dict[str, Any]) -> None:
+    """Let etcd start again."""
+    announce(config, "starting etcd")
+    BARRIER.unlink(missing_ok=True)
+    run_systemctl("daemon-reload")
+    # First boot may still be waiting, with the old configuration. Plain members do not have it.
+    run_program("systemctl", "try-restart", "imagegen-firstboot")
+    run_systemctl("start", "--no-block", "etcd")
+
+
+def change_identity(config: dict[str, Any]) -> None:
+    """Give the new IDs to etcd and to imagegen's programs on this member."""
+    announce(config, f"changing to cluster {config['cluster_id']}")
+    if changes := list_changed_settings(config):
+        change_settings(config, changes)
+    Path(config["saved_settings"]).unlink(missing_ok=True)  # they belong to the old cluster
+    for path, fields in config["fields"].items():
+        if Path(path).exists():
+            write_file(
+                Path(path), json.dumps(json.loads(read_file(path)) | fields, indent=1) + "\n"
+            )
+
+
+def list_kept_folders(config: dict[str, Any]) -> list[Path]:
+    """Return where the old data stays: in the data directory, and in a separate WAL directory."""
+    folders = filter(None, (config["data_dir"], config["wal_dir"]))
+    return [Path(folder, f"before-{config['cluster_id']}") for folder in folders]
+
+
+def keep_old_data(config: dict[str, Any]) -> None:
+    """Move the old data aside. What an interrupted run has already moved stays as it is."""
+    announce(config, "moving the old data aside")
+    old = [
+        [Path(config["data_dir"], "member")],
+        *([list_wal_files(config)] if config["wal_dir"] else []),
+    ]
+    for paths, kept in zip(old, list_kept_folders(config), strict=True):
+        for path in paths:
+            if path.exists() and not (kept / path.name).exists():
+                folder = open_path(kept, create=True)
+                os.fchmod(folder, 0o700)
+                os.rename(path, path.name, dst_dir_fd=folder)
+                os.close(folder)
+    os.sync()
+
+
+if __name__ == "__main__":
+    sys.exit(run_script(restore_in_place))

@@ -1,0 +1,84 @@
+"""Code that all scripts share: arguments, the check of the machine, and output."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.errors import FailedError, NotYetError
+
+#: The file descriptor on which the launcher passes the configuration (launcher.sh.j2).
+CONFIG_DESCRIPTOR = 3
+STOP_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
+
+
+def run_script(command: Callable[[dict[str, Any], Path, bool], None], option: str = "") -> int:
+    """Run a script's command, print the error that ends it, and return the exit status.
+
+    The command gets the configuration, the script's directory, and whether the operator has passed
+    the script's only argument, ``option``.
+    """
+    folder, *arguments = sys.argv[1:]
+    if arguments not in ([], [option]):
+        sys.stderr.write(f"usage: sh apply.sh{f' [{option}]' if option else ''}\n")
+        return 2
+    for number in STOP_SIGNALS:
+        signal.signal(number, stop)
+    os.umask(0o022)  # etcd's user has to read what the script installs
+    with os.fdopen(CONFIG_DESCRIPTOR, "rb") as file:
+        config = json.load(file)
+    try:
+        check_machine(config)
+        command(config, Path(folder).absolute(), bool(arguments))
+    except (FailedError, NotYetError, OSError) as failure:
+        hint = getattr(failure, "hint", "")
+        with suppress(OSError):
+            sys.stderr.write(f"imagegen: {config['member']}: {failure}\n")
+            sys.stderr.write(f"hint: {hint}\n" if hint else "")
+        return 1
+    return 0
+
+
+def check_machine(config: dict[str, Any]) -> None:
+    """Check that this machine is the member that the script was made for."""
+    member, host = config["member"], os.uname().nodename.partition(".")[0]
+    if os.geteuid():
+        raise FailedError("this script must run as root")
+    if host != member:
+        raise FailedError(f"this script is for {member}, but this machine's host name is {host}")
+    settings = Path(config["settings"])
+    if not re.search(rf"^ETCD_NAME=[\"']?{member}[\"']?$", settings.read_text(), re.MULTILINE):
+        raise FailedError(f"ETCD_NAME in {settings} is not {member}")
+    # In an adopted cluster, the machine of an old member can have the same names.
+    if config.get("token", "") not in settings.read_text():
+        raise FailedError(f"this is the machine of an old member: {settings} has another token")
+
+
+def stop(number: int, _: object) -> None:
+    """Raise SystemExit after a signal, so that temporary files and settings are removed."""
+    for other in STOP_SIGNALS:
+        signal.signal(other, signal.SIG_IGN)
+    raise SystemExit(f"imagegen: stopped by {signal.Signals(number).name}; run this script again")
+
+
+def is_forced() -> bool:
+    """Tell whether the operator has switched off the checks of the other members."""
+    return os.environ.get("IMAGEGEN_FORCE") == "1"
+
+
+def say(text: str) -> None:
+    """Print a line for the operator. Ignore the error if the SSH connection was closed."""
+    with suppress(OSError):
+        print(f"imagegen: {text}", flush=True)
+
+
+def announce(config: dict[str, Any], text: str) -> None:
+    """Print a line with the name of the member."""
+    say(f"{config['member']}: {text}")

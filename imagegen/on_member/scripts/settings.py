@@ -1,0 +1,93 @@
+"""Change etcd's variables in /etc/default/etcd, and keep the old ones until etcd is healthy."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.system import show_unit
+from imagegen.on_member.scripts.script import announce
+
+VARIABLE = re.compile(r"^(ETCD_[A-Z0-9_]*)=(.*)$", re.MULTILINE)
+QUOTES = re.compile(r"""^['"]|['"]$""")
+
+
+def list_changed_settings(config: dict[str, Any]) -> dict[str, str]:
+    """Return the new line of each variable that has to change. An empty line removes it."""
+    lines = Path(config["settings"]).read_text().splitlines()
+    return {
+        name: new
+        for name, new in config["lines"].items()
+        if "\n".join(line for line in lines if line.startswith(f"{name}=")) != new
+    }
+
+
+def check_named_files(config: dict[str, Any]) -> None:
+    """Check that the files exist that the new settings name."""
+    for name, path in config["named_files"].items():
+        if not Path(path).exists():
+            raise FailedError(f"cannot set {name}: {path} does not exist, so etcd could not start")
+
+
+def change_settings(config: dict[str, Any], changes: dict[str, str]) -> None:
+    """Set and remove variables with one rename. Save the old settings first."""
+    path, saved = Path(config["settings"]), Path(config["saved_settings"])
+    old, status = path.read_text(), path.stat()
+    access = status.st_mode & 0o777, (status.st_uid, status.st_gid)
+    if not saved.exists():
+        write_file(saved, old, *access)
+    kept = [line for line in old.splitlines() if line.partition("=")[0] not in changes]
+    write_file(path, "\n".join((*kept, *filter(None, changes.values()), "")), *access)
+    for name, line in changes.items():
+        announce(config, f"set {line} in {path}" if line else f"removed {name} from {path}")
+
+
+def drop_outdated_copy(config: dict[str, Any]) -> None:
+    """Delete the saved settings of an interrupted run if etcd is already running with newer ones.
+
+    Restoring them could make etcd accept revoked clients again.
+    """
+    saved = Path(config["saved_settings"])
+    if not saved.exists():
+        return
+    try:
+        unit = show_unit("etcd", "ActiveState", "MainPID")
+        environment = set(Path("/proc", unit["MainPID"], "environ").read_text().split("\0"))
+    except (FailedError, OSError):
+        return
+    old, new = read_variables(saved), read_variables(Path(config["settings"]))
+    if (
+        unit["ActiveState"] == "active"
+        and new - old <= environment
+        and not (old - new) & environment
+    ):
+        saved.unlink()
+
+
+def read_variables(path: Path) -> set[str]:
+    """Return the variables in a file as they appear in the environment of a process."""
+    variables = VARIABLE.findall(path.read_text())
+    return {f"{name}={QUOTES.sub('', value)}" for name, value in variables}
+
+
+def report_unknown_settings(config: dict[str, Any]) -> None:
+    """Warn about variables that the member has and the spec does not."""
+    path, known = config["settings"], config["known_settings"]
+    for name, _ in VARIABLE.findall(Path(path).read_text()) if known else ():
+        if name in known:
+            continue
+        if name.endswith("_CRL_FILE"):
+            advice = (
+                "but the store does not have this CRL. Keep the setting, or etcd accepts the "
+                "revoked certificates again. Revoke them in the store too: "
+                "imagegen certs revoke SPEC --serial SERIAL"
+            )
+        else:
+            advice = (
+                "which is not in the spec. To remove it, delete the line and run: "
+                "sh apply.sh restart"
+            )
+        announce(config, f"warning: {path} also sets {name}, {advice}")

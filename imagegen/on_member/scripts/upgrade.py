@@ -1,0 +1,171 @@
+"""Upgrade etcd on a running member, or return to the release that ran before.
+
+    sh apply.sh         install the configured release, or the package sources' newest one
+    sh apply.sh back    return to the release that ran before
+
+The script contains this program, so the version of imagegen that created the member does not
+matter. Steps:
+
+  repair   finish or revert an interrupted run
+  check    check all conditions, before anything is changed
+  fetch    install the release next to the running one; if etcd came in a package, copy it to a
+           release directory, so that the member can return to it
+  prepare  make the WAL readable for the new release
+  switch   change the links or the package, and restart etcd; revert if the new one fails
+
+If the new release could not read the WAL (see the module `wal`), the running release is restarted
+once with a setting that makes it take a snapshot. The setting is in /run, so that it cannot
+survive a power cut.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.errors import FailedError, NotYetError
+from imagegen.on_member.common.files import link
+from imagegen.on_member.common.system import get_etcd_version, parse_version
+from imagegen.on_member.scripts.etcd_unit import EndedError, Etcd
+from imagegen.on_member.scripts.script import run_script, say
+from imagegen.on_member.scripts.upgrade_checks import PATIENCE, check_conditions
+from imagegen.on_member.scripts.upgrade_files import (
+    PACKAGED,
+    copy_packaged_etcd,
+    fetch,
+    find_packages,
+    hold_package,
+    install_packages,
+)
+from imagegen.on_member.scripts.upgrade_wal import prepare_wal, restore_snapshot_interval
+
+
+def upgrade(config: dict[str, Any], folder: Path, back: bool) -> None:
+    """Switch this member to the requested release, or leave the current one in place."""
+    etcd = Etcd(config)
+    etcd.releases.mkdir(parents=True, exist_ok=True)
+    try:
+        # The kernel releases this lock when the process exits.
+        fcntl.flock(os.open(etcd.releases, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as problem:
+        hint = "wait until the other upgrade on this member has finished"
+        raise FailedError(f"cannot lock {etcd.releases}: {problem.strerror}", hint) from None
+    running = repair(etcd, back=back)
+    hold_package(config["install"])
+    packages: list[str] | None = None
+    if back:
+        release = etcd.read_link("previous")
+        if release is None:
+            raise FailedError("no previous release is recorded on this member")
+    elif config["install"]["mode"] == "package":
+        release, packages = find_packages(config["install"]["packages"])
+    else:
+        release = str(config["install"]["version"])
+    try:
+        if release == running and not packages and (packages is None or not etcd.read_link()):
+            say(f"etcd {running} is already running")
+        else:
+            check_conditions(etcd, running, release)
+            if packages is None:
+                fetch(etcd, release, folder)
+            if not etcd.unit.exists():
+                copy_packaged_etcd(etcd, running)
+            prepare_wal(etcd, running, release)
+            switch(etcd, running, release, packages)
+    finally:
+        if etcd.has_snapshot_setting():
+            restore_snapshot_interval(etcd)
+    if not back:
+        report_ignored_settings(config, release)
+    with suppress(OSError):  # it is empty on members without the first-boot program
+        Path(config["state_dir"]).parent.rmdir()
+    say("done")
+
+
+def report_ignored_settings(config: dict[str, Any], release: str) -> None:
+    """List the settings that a release ignores, which etcd mentions only in its log."""
+    names = re.findall(r"^(ETCD_\w+)=", Path(config["settings"]).read_text(), re.MULTILINE)
+    if ignored := [name for name in names if name in config["unknown"]]:
+        say(
+            f"warning: etcd {release} ignores {', '.join(ignored)} in {config['settings']}; "
+            "to update the settings from the spec, run: imagegen apply SPEC"
+        )
+
+
+def repair(etcd: Etcd, *, back: bool) -> str:
+    """Finish or revert an interrupted run, and return the release that is running and healthy."""
+    etcd.remove_snapshot_setting()
+    current, previous = etcd.read_link(), etcd.read_link("previous")
+    try:
+        running = etcd.wait_until_healthy(PATIENCE)
+    except FailedError as failure:
+        newest = parse_version(current) if current else get_etcd_version(PACKAGED)
+        if back and previous and parse_version(previous) < newest:
+            say(f"{failure}; if etcd has stopped on other members, start it there too")
+            revert(etcd, previous, previous)
+            return previous
+        if not isinstance(failure, EndedError):
+            raise
+        say(f"etcd {current or 'from the package'} is not running: {failure}")
+        return start_again(etcd)
+    if current and running != current and (etcd.releases / running).is_dir():
+        etcd.select_release(running, before=None)
+        say(f"etcd {running} is running; reverted an interrupted switch to {current}")
+    return running
+
+
+def start_again(etcd: Etcd) -> str:
+    """Start etcd again, or its previous release if that fails; return the running release."""
+    current, previous = etcd.read_link(), etcd.read_link("previous")
+    try:
+        return etcd.restart(current)
+    except EndedError:
+        if previous in (None, current):
+            raise
+        revert(etcd, str(previous), None)
+        return str(previous)
+
+
+def switch(etcd: Etcd, running: str, release: str, packages: list[str] | None) -> None:
+    """Start the new release or package; if it fails, return to the release that was running."""
+    previous = etcd.read_link("previous")
+    if packages is None:
+        etcd.select_release(release, before=running)
+    else:
+        link(etcd.releases / "previous", running)
+        install_packages(etcd, packages)
+        etcd.select_package()
+    say(f"restarting etcd: {release} replaces {running}")
+    try:
+        etcd.restart(release)
+    except FailedError as trouble:
+        say(f"etcd {release} does not start: {trouble}")
+        revert(etcd, running, previous)
+        raise FailedError(
+            f"etcd {release} did not start, and {running} is running again: {trouble}",
+            "fix the cause, then run this script again; meanwhile, the cluster can run both "
+            "versions",
+        ) from None
+
+
+def revert(etcd: Etcd, release: str, previous: str | None) -> None:
+    """Start an earlier release, if the cluster's version still allows it."""
+    for member in (etcd.config, *etcd.config["others"]):
+        with suppress(NotYetError):
+            cluster = etcd.get_cluster_version(member["peer_url"])
+            if parse_version(cluster)[1] > parse_version(release)[1]:
+                raise FailedError(
+                    f"etcd {release} would not start, because the cluster's version is {cluster}"
+                )
+    etcd.select_release(release, before=previous)
+    say(f"returning to etcd {release}")
+    etcd.restart(release)
+
+
+if __name__ == "__main__":
+    sys.exit(run_script(upgrade, "back"))

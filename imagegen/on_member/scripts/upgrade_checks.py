@@ -1,0 +1,83 @@
+"""Check that a member can change to another release of etcd now."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Callable, Container
+from functools import partial
+from typing import TypeVar
+
+from imagegen.on_member.common.errors import FailedError, NotYetError
+from imagegen.on_member.common.system import parse_version
+from imagegen.on_member.scripts.etcd_unit import Etcd
+from imagegen.on_member.scripts.questions import check_quorum
+from imagegen.on_member.scripts.script import is_forced
+from imagegen.on_member.scripts.wal import find_marked_members
+
+Answer = TypeVar("Answer")
+PATIENCE = 30  # seconds to wait for an election, or until etcd has converted its data
+SPACE = 300 << 20  # bytes that a release needs, packed and unpacked
+
+
+def check_conditions(etcd: Etcd, running: str, release: str) -> None:
+    """Check that the member can change from the running release to another one now."""
+    old, new = parse_version(running)[1], parse_version(release)[1]
+    marked = find_marked_members(etcd.config) if min(old, new) < 6 <= max(old, new) else {}
+    # If 3.6 has already rejected members, they can start only after the return to 3.5.
+    cluster, alarm = check_others(etcd, rejected=marked if new < old else {})
+    if alarm:
+        raise FailedError(f"etcd has raised an alarm: {alarm}", "run: imagegen status SPEC")
+    minor = parse_version(cluster)[1]
+    if new < minor:
+        raise FailedError(
+            f"etcd {release} would not start, because the cluster's version is {cluster}",
+            f"to allow the previous minor version, run: etcdctl downgrade enable 3.{new}",
+        )
+    if new > old + 1:
+        hint = "upgrade one minor version at a time"
+        raise FailedError(f"cannot upgrade from etcd {running} to {release}", hint)
+    if marked and old < new:
+        steps = [f"imagegen member replace SPEC {name} --id {marked[name]}" for name in marked]
+        raise FailedError(
+            f"etcd {release} would reject {' and '.join(marked)}: the upgrade from 3.4 has marked "
+            "them as removed in the database, which 3.5 ignores",
+            f"replace them, one after another: {'; '.join(steps)}",
+        )
+    end = time.monotonic() + PATIENCE
+    while etcd.get_data_minor() > new:  # etcd converts the data after `downgrade enable`
+        if time.monotonic() > end:
+            raise FailedError(f"etcd {release} cannot read this member's data yet", "try again")
+        time.sleep(0.5)
+    free = shutil.disk_usage(etcd.releases).free
+    if not (etcd.releases / release).exists() and free < SPACE:
+        raise FailedError(f"{etcd.releases} has {free >> 20} MB free, but needs {SPACE >> 20} MB")
+
+
+def check_others(etcd: Etcd, rejected: Container[str] = ()) -> tuple[str, str]:
+    """Check that all other members are healthy; return the cluster's version and active alarm."""
+    _, cluster, alarm = ask_patiently(etcd.ask)
+    for member in () if is_forced() else etcd.config["others"]:
+        if member["name"] in rejected:
+            continue
+        try:
+            ask_patiently(partial(check_quorum, etcd.config["tls"], member["peer_url"]))
+        except NotYetError as problem:
+            raise FailedError(
+                f"{member['name']} is unhealthy; restarting another member could lose quorum: "
+                f"{problem}",
+                "fix it first, or set IMAGEGEN_FORCE=1",
+            ) from None
+    return cluster, alarm
+
+
+def ask_patiently(ask: Callable[[], Answer]) -> Answer:
+    """Repeat a request for some seconds, in case of an election or a busy disk."""
+    end = time.monotonic() + PATIENCE / 2
+    while True:
+        try:
+            return ask()
+        except NotYetError:
+            if time.monotonic() > end:
+                raise
+        time.sleep(3)  # not more often, because etcd 3.4 writes each health check into its WAL

@@ -1,0 +1,98 @@
+"""Put another release of etcd on a member, beside the one that is running."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.packages import APT_GET, try_install
+from imagegen.on_member.common.progress import Progress
+from imagegen.on_member.common.release import install_files
+from imagegen.on_member.common.system import get_etcd_version, get_last_line, run_program
+from imagegen.on_member.scripts.etcd_unit import Etcd
+from imagegen.on_member.scripts.script import say
+
+PACKAGED = "/usr/bin/etcd"
+#: Name and version of each package that `apt-get --simulate` would install.
+TO_INSTALL = re.compile(r"^Inst (\S+) (?:\[\S+\] )?\((\S+)", re.MULTILINE)
+ALLOW_DOWNGRADES = "--allow-downgrades"  # the spec may have an older version
+
+
+def fetch(etcd: Etcd, release: str, folder: Path) -> None:
+    """Install the release next to the running one."""
+    if (etcd.releases / release / "etcd").exists():
+        return
+    if release != etcd.config["install"]["version"]:
+        raise FailedError(f"{etcd.releases}/{release} is missing")
+    for file in etcd.config["install"]["files"]:
+        for archive in (Path.cwd() / file["name"], folder / file["name"]):
+            if archive.exists():
+                file["url"] = archive.as_uri()
+    try:
+        install_files(etcd.config, Progress(etcd.config, "fetch"))
+    finally:
+        shutil.rmtree(etcd.config["state_dir"], ignore_errors=True)
+
+
+def hold_package(install: dict[str, Any]) -> None:
+    """Put etcd's package on hold if it is installed, unless the spec says otherwise."""
+    is_missing, output = run_program("dpkg-query", "--search", PACKAGED)
+    if not is_missing:
+        word = "unhold" if install["mode"] == "package" and not install.get("hold") else "hold"
+        status, output = run_program("apt-mark", word, output.partition(":")[0])
+        if status:
+            raise FailedError(f"apt-mark {word}: {get_last_line(output)}")
+
+
+def find_packages(packages: list[str]) -> tuple[str, list[str]]:
+    """Return the etcd version in the package sources, and the packages that apt would install."""
+    problem = try_install([ALLOW_DOWNGRADES, "--download-only", *packages])
+    status, output = run_program(*APT_GET, ALLOW_DOWNGRADES, "--simulate", "install", *packages)
+    if problem or status:
+        hint = "fix the error of apt-get, then run this script again"
+        raise FailedError(problem or get_last_line(output), hint)
+    names = {package.partition("=")[0] for package in packages}
+    new = {name: version for name, version in TO_INSTALL.findall(output) if name in names}
+    match = re.search(r"\b3\.\d+\.\d+", new.get("etcd-server", ""))
+    release = match[0] if match else ".".join(map(str, get_etcd_version(PACKAGED)))
+    return release, [f"{name}={version}" for name, version in new.items()]
+
+
+def copy_packaged_etcd(etcd: Etcd, running: str) -> None:
+    """Copy the packaged etcd to a release directory, so that the member can return to it."""
+    home, new = etcd.releases / running, etcd.releases / f".{running}.new"
+    shutil.rmtree(new, ignore_errors=True)
+    new.mkdir(parents=True)
+    for name in ("etcdctl", "etcdutl"):
+        if program := shutil.which(name, path="/usr/bin"):
+            shutil.copy(program, new)
+    # Copy the program from the running process, because apt may have replaced the file.
+    shutil.copy(f"/proc/{etcd.get_state()['MainPID']}/exe", new / "etcd")
+    os.sync()
+    shutil.rmtree(home, ignore_errors=True)
+    new.rename(home)
+    say(f"copied the packaged etcd {running} to {home}")
+
+
+def install_packages(etcd: Etcd, packages: list[str]) -> None:
+    """Install packages with apt, without a restart of the running etcd.
+
+    dpkg searches `DPkg::Path` (apt.conf(5)) for the program that restarts services.
+    """
+    folder = etcd.releases / ".instead"
+    folder.mkdir(exist_ok=True)
+    try:
+        write_file(folder / "deb-systemd-invoke", "#!/bin/sh\n", 0o755)
+        path = f"DPkg::Path={folder}:/usr/sbin:/usr/bin:/sbin:/bin"
+        # Otherwise Ubuntu's needrestart restarts the changed services.
+        os.environ["NEEDRESTART_SUSPEND"] = "1"
+        held = etcd.config["install"].get("hold", "")
+        if problem := try_install([ALLOW_DOWNGRADES, "--option", path, *packages], held):
+            raise FailedError(problem, "fix the error of apt-get, then run this script again")
+    finally:
+        shutil.rmtree(folder)

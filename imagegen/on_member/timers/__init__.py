@@ -1,0 +1,1 @@
+"""The programs that systemd's timers start: `backup` and `renewal`."""

@@ -1,0 +1,148 @@
+"""The restic repository, which is all that the members share about their backups.
+
+A backup has the tag `revisions`. A proof records that a backup was restored as a test, in the tag
+`proof-of`. Both have the tag `number`, which gives their order even if a member's clock is wrong.
+`imagegen.day2.data.backup` reads the same tags.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.system import parse_time
+from imagegen.on_member.timers.backup_tools import BackupError, run_tool
+
+#: Seconds by which the time of a snapshot may be ahead. Later ones are from a wrong clock.
+CLOCK_TOLERANCE = 300
+#: How restic reports that it has reached the storage, and has not found a repository.
+MISSING = re.compile(r"does not exist|no such file|\b404\b")
+
+
+class Saved:
+    """A backup or a proof in the repository."""
+
+    def __init__(self, entry: dict[str, Any]) -> None:
+        self.id: str = entry["id"]
+        self.tags: dict[str, str] = dict(tag.partition("=")[::2] for tag in entry["tags"])
+        # restic writes nanoseconds, and Python 3.10 reads exactly six digits.
+        self.time = parse_time(re.sub(r"\.\d+", lambda part: f"{part[0]:0<7.7}", entry["time"]))
+        self.number = int(self.tags.get("number", 0))  # imagegen 0.2.0 wrote none
+
+
+class Listing:
+    """This cluster's backups and proofs, the newest ones last.
+
+    Snapshots from a clock that was ahead are only counted, in ``future``. They are older than they
+    seem, also after their date has come: one that was saved later has an earlier time.
+    """
+
+    def __init__(self, everything: Sequence[Saved]) -> None:
+        known: list[Saved] = []
+        latest = time.time()
+        for item in sorted(everything, key=lambda item: (item.number, item.time), reverse=True):
+            if item.time < latest + CLOCK_TOLERANCE:
+                known.insert(0, item)
+                latest = min(latest, item.time)
+        self.future = len(everything) - len(known)
+        self.next_number = 1 + max((item.number for item in everything), default=0)
+        self.backups = [item for item in known if "revisions" in item.tags]
+        self.proofs = [item for item in known if "proof-of" in item.tags]
+
+    def find_proven(self) -> tuple[Saved, Saved] | None:
+        """Return the newest backup that has a proof and still exists, and its proof."""
+        proofs = {proof.tags["proof-of"]: proof for proof in self.proofs}
+        proven = [backup for backup in self.backups if backup.id[:8] in proofs]
+        return (proven[-1], proofs[proven[-1].id[:8]]) if proven else None
+
+
+class Repository:
+    """The backups of one cluster. restic gets the address and the password from the environment."""
+
+    def __init__(self, config: dict[str, Any]) -> None:
+        self.host, self.tag = f"--host={config['cluster']}", f"cluster-id={config['cluster_id']}"
+        self.options = []
+        if sftp := os.path.expandvars(config["sftp_command"]):
+            self.options += ["-o", f"sftp.command={sftp}"]
+        if ca := os.path.expandvars(config["ca_file"]):
+            self.options += ["--cacert", ca]
+
+    def _restic(self, failure: str, *arguments: str, **options: Any) -> str:
+        return run_tool(failure, "restic", *arguments, *self.options, **options)
+
+    def read_id(self) -> str:
+        """Return the ID of the repository, or an empty text if there is none at its address."""
+        try:
+            return str(json.loads(self._restic("repository", "cat", "config", "--no-lock"))["id"])
+        except BackupError as error:
+            if error.message.startswith("restic: ") and MISSING.search(error.message):
+                return ""
+            raise
+
+    def create(self) -> None:
+        """Create the repository."""
+        self._restic("repository", "init")
+
+    def read_listing(self) -> Listing:
+        """Return this cluster's backups and proofs."""
+        text = self._restic("repository", "snapshots", "--json", "--no-lock", f"--tag={self.tag}")
+        return Listing([Saved(entry) for entry in json.loads(text) or ()])
+
+    def add_backup(self, file: Path, tags: str) -> None:
+        """Upload a snapshot of etcd."""
+        self._unlock()
+        self._add(tags, str(file), timeout=None)
+
+    def add_proof(self, backup: Saved, keys: int) -> None:
+        """Record that a backup was restored as a test, and how many keys it has."""
+        tags = f"proof-of={backup.id[:8]},backup-time={backup.time},keys={keys}"
+        self._add(tags, "--stdin", "--stdin-filename=proof", input=f"{keys}\n")
+
+    def _add(self, tags: str, *source: str, **options: Any) -> None:
+        tags = f"{self.tag},number={self.read_listing().next_number},{tags}"
+        # Without --force, restic reads the previous snapshot, and fails if that is damaged.
+        arguments = ("backup", "--force", self.host, f"--tag={tags}", *source)
+        self._restic("backup", *arguments, **options)
+
+    def download(self, backup: Saved, file: Path) -> None:
+        """Write a backup to the path from which it was uploaded."""
+        with file.open("wb") as data:
+            self._restic(
+                "proof", "dump", "--no-lock", backup.id, str(file), stdout=data, timeout=None
+            )
+
+    def check(self) -> None:
+        """Read all data of the repository, and raise BackupError if any is damaged."""
+        self.read_id()  # an unreachable repository is not a damaged one
+        try:
+            self._restic("damaged", "check", "--read-data", timeout=None)
+        except BackupError as error:
+            if "already locked" not in error.message:  # another member may be moving the data
+                raise
+
+    def list_expired(self, keep: Sequence[str]) -> set[str]:
+        """Return the IDs of the snapshots that these options of restic would remove."""
+        options = ("--dry-run", "--json", "--no-lock", f"--tag={self.tag}", *keep)
+        groups = json.loads(self._restic("retention", "forget", *options) or "[]")
+        return {entry["id"] for group in groups or () for entry in group["remove"] or ()}
+
+    def remove(self, ids: Iterable[str]) -> None:
+        """Remove snapshots and their data."""
+        self._unlock()
+        try:
+            self._restic("retention", "forget", "--prune", *ids, timeout=None)
+        except BackupError as error:
+            # An append-only server rejects this, and removes old backups itself.
+            if "403" not in error.message:
+                raise
+
+    def _unlock(self) -> None:
+        """Remove the locks of runs that have ended."""
+        with suppress(BackupError):
+            self._restic("backup", "unlock")

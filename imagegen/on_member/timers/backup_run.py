@@ -1,0 +1,188 @@
+"""One run of the backup program, which reads from the repository which tasks are due."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.timers.backup_proof import count_restored_keys
+from imagegen.on_member.timers.backup_repository import Listing, Repository, Saved
+from imagegen.on_member.timers.backup_source import save_snapshot
+from imagegen.on_member.timers.backup_tools import BackupError, check_space
+
+WEEK = 7 * 24 * 3600
+#: A run comes at a random time, so something is due a little before its interval has passed.
+EARLY = 0.9
+
+
+class BackupRun:
+    """A run on one member. ``state`` is the directory in which the member keeps:
+
+    facts.json   what the last run has seen, for the metrics
+    memory.json  the repository that it knows, and the last test if that has failed
+    work/        a snapshot during a run; restic stores this path in each backup
+    """
+
+    def __init__(self, config: dict[str, Any], state: Path, repository: Repository) -> None:
+        self.config, self.state, self.repository = config, state, repository
+        self.file = state / "work/etcd.db"
+        # The address can contain a password.
+        address = os.environ.get("RESTIC_REPOSITORY", "") + config["cluster_id"]
+        self.memory: dict[str, Any] = {"address": hashlib.sha256(address.encode()).hexdigest()}
+        with suppress(OSError, ValueError, KeyError):  # no file yet, or a power cut has damaged it
+            saved = json.loads((state / "memory.json").read_text())
+            self.memory = saved if saved["address"] == self.memory["address"] else self.memory
+
+    def run(self, request: str = "") -> None:
+        """Back up, test and remove old backups. ``request`` can be now or start-over."""
+        if request == "start-over":
+            self.remember(id=None, had_backups=None, loss=None, failed_test=None)
+        # On request, only one member runs at a time, so any of them may create the repository.
+        is_creator = self.config["creates_repository"] or request == "start-over"
+        listing = self.open_repository(may_create=is_creator and not self.config["is_local"])
+        if request or is_due(listing.backups[-1:], self.config["every"]):
+            listing = self.back_up()
+        else:
+            age = round((time.time() - listing.backups[-1].time) / 60)
+            print(f"the newest backup is {age} min old; for another one, run: {sys.argv[0]} now")
+        proven = listing.find_proven()
+        if listing.backups and (
+            "failed_test" in self.memory or is_due(proven[1:] if proven else (), WEEK)
+        ):
+            listing = self.prove_newest(listing)
+        # A failed test has ended the run by now, so nothing is removed after one.
+        self.remove_old_backups(listing)
+        if loss := self.memory.get("loss"):
+            raise describe_loss(loss)
+
+    def open_repository(self, *, may_create: bool) -> Listing:
+        """List the repository. Create it only if this member has never seen one."""
+        known, found = self.memory.get("id"), self.repository.read_id()
+        if not found and known:
+            self.remember(loss="the repository is gone")
+            self.save_gauges(Listing(()))
+            raise describe_loss(self.memory["loss"])
+        if not found:
+            if not may_create:
+                raise BackupError("repository", "it does not exist yet")
+            self.repository.create()
+            found = self.repository.read_id()
+        listing = self.repository.read_listing()
+        if known not in (None, found):
+            self.remember(loss="the repository was replaced by another one")
+        elif self.memory.get("had_backups") and not listing.backups and not listing.future:
+            self.remember(loss="all backups of this cluster were removed from the repository")
+        elif self.memory.get("loss") == "the repository is gone":  # its storage was only away
+            self.remember(loss=None)
+        self.remember(id=found)
+        return self.save_gauges(listing)
+
+    def back_up(self) -> Listing:
+        """Save a snapshot of this member's data, and upload it."""
+        tags = save_snapshot(self.config, self.file)
+        self.repository.add_backup(self.file, tags)
+        self.file.unlink()  # free the disk space for the test of the backup
+        print(f"saved a backup: {tags}")
+        return self.save_gauges(self.repository.read_listing())
+
+    def prove_newest(self, listing: Listing) -> Listing:
+        """Restore the newest backup as a test, and record the proof in the repository."""
+        backup, proven = listing.backups[-1], listing.find_proven()
+        failed_id, *failure = self.memory.get("failed_test") or ("",)
+        if proven and proven[0] is backup and failed_id not in ("", backup.id):
+            self.remember(failed_test=None)  # another member has tested a later backup
+            return self.save_gauges(listing)
+        if failed_id == backup.id:
+            raise BackupError(*failure)
+        check_space(self.file.parent, 2 * int(backup.tags["size"]) + (200 << 20))
+        try:
+            keys = self.restore(backup)
+        except BackupError as error:
+            if error.failure in ("proof", "damaged"):
+                self.remember(failed_test=[backup.id, error.failure, error.message])
+                self.save_gauges(listing)
+            raise
+        self.remember(failed_test=None)
+        self.repository.add_proof(backup, keys)
+        print(f"restored backup {backup.id[:8]} as a test; number of keys: {keys}")
+        return self.save_gauges(self.repository.read_listing())
+
+    def restore(self, backup: Saved) -> int:
+        """Restore a backup, and return its number of keys."""
+        try:
+            self.repository.download(backup, self.file)
+        except BackupError as error:
+            # Later backups reuse the data of earlier ones, so one damaged file spoils them all.
+            self.repository.check()
+            raise BackupError("repository", error.message) from None
+        # This is written before the test, which may crash this machine.
+        self.remember(
+            failed_test=[backup.id, "proof", f"the test of {backup.id[:8]} was interrupted"]
+        )
+        return count_restored_keys(self.file, backup.tags["revisions"])
+
+    def remove_old_backups(self, listing: Listing) -> None:
+        """Remove what `keep` does not keep, except the newest backup and the newest proven one."""
+        proven = listing.find_proven()
+        if not self.config["keep"] or not proven:
+            return
+        expired = self.repository.list_expired(self.config["keep"])
+        expired -= {proven[0].id, listing.backups[-1].id}
+        backups = [backup.id for backup in listing.backups if backup.id in expired]
+        kept = {backup.id[:8] for backup in listing.backups if backup.id not in expired}
+        # The backup of a proof may also be one from a wrong clock, which the listing lacks.
+        proofs = [
+            p.id
+            for p in listing.proofs
+            if p.tags["proof-of"] not in kept and p.time < proven[1].time
+        ]
+        if backups or proofs:
+            self.repository.remove((*backups, *proofs))
+            print(f"removed old backups: {len(backups)}")
+
+    def remember(self, **changes: object) -> None:
+        """Change this member's memory. None removes an entry."""
+        memory = {key: value for key, value in (self.memory | changes).items() if value}
+        if memory != self.memory:
+            write_file(self.state / "memory.json", json.dumps(memory), 0o600)
+            self.memory = memory
+
+    def save_gauges(self, listing: Listing) -> Listing:
+        """Save the metrics of a listing, and return the listing."""
+        gauges: dict[str, Any] = {"future_snapshots": listing.future}
+        proven = listing.find_proven()
+        # After a failed test, newer backups than the proven one do not count as a success.
+        usable = (
+            list(proven[:1] if proven else ()) if "failed_test" in self.memory else listing.backups
+        )
+        if usable:
+            gauges["last_success_timestamp_seconds"] = usable[-1].time
+        if proven:
+            gauges |= {
+                "proven_timestamp_seconds": proven[0].time,
+                "proven_keys": proven[1].tags["keys"],
+            }
+        write_file(self.state / "facts.json", json.dumps(gauges), 0o600)
+        if listing.backups:
+            self.remember(had_backups=True)
+        return listing
+
+
+def is_due(newest: Sequence[Saved], interval: int) -> bool:
+    """Tell whether the newest backup or proof is missing or too old."""
+    return not newest or time.time() - newest[-1].time > EARLY * interval
+
+
+def describe_loss(finding: str) -> BackupError:
+    """Return the error that lasts until the operator accepts the loss of the backups."""
+    return BackupError(
+        "gone", f"{finding}; to accept this, run: imagegen backup now SPEC --ssh --start-over"
+    )

@@ -1,0 +1,92 @@
+"""Save a snapshot of this member's data, if the majority of the members has the same data."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import mmap
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from imagegen.on_member.timers.backup_tools import (
+    BackupError,
+    check_space,
+    get_etcd_environment,
+    run_tool,
+)
+
+#: The size in bytes up to which the members' data is hashed, as by `imagegen snapshot save`.
+#: Hashing a larger database delays writes.
+HASHED_SIZE = 64 * 1024**2
+
+
+def ask_etcd(*arguments: str, url: str = "") -> Any:
+    """Return etcdctl's answer from this member, or from the member at a URL."""
+    environment = get_etcd_environment() | ({"ETCDCTL_ENDPOINTS": url} if url else {})
+    return json.loads(run_tool("etcd", "etcdctl", *arguments, env=environment))
+
+
+def read_revision(url: str = "") -> int:
+    """Return a member's revision after a read that needs a quorum. A full database allows it."""
+    return int(ask_etcd("get", "imagegen", "--keys-only", url=url)["header"]["revision"])
+
+
+def read_hash(revision: int, url: str = "") -> tuple[int, int]:
+    """Return a member's last compaction, and the hash of its keys up to a revision."""
+    [answer] = ask_etcd("endpoint", "hashkv", f"--rev={revision}", url=url)
+    return answer["HashKV"].get("compact_revision", 0), answer["HashKV"]["hash"]
+
+
+def has_same_data(url: str, *, may_hash: bool) -> bool | None:
+    """Tell whether the member at a URL seems to have this member's data; None without an answer."""
+    try:
+        before, theirs, after = read_revision(), read_revision(url), read_revision()
+    except BackupError:
+        return None
+    if not before <= theirs <= after:
+        return False
+    with suppress(BackupError):  # a compaction may have removed the revision meanwhile
+        if may_hash:
+            (compacted, own), (their_compacted, other) = read_hash(before), read_hash(before, url)
+            return own == other or compacted != their_compacted
+    return True
+
+
+def check_majority(status: dict[str, Any]) -> None:
+    """Check that no member has other data, or that a majority has the data of this one."""
+    voters = [m for m in ask_etcd("member", "list")["members"] if not m.get("isLearner")]
+    answers = {
+        member["name"]: has_same_data(
+            member["clientURLs"][0], may_hash=status["dbSize"] <= HASHED_SIZE
+        )
+        for member in voters
+        if member["ID"] != status["header"]["member_id"] and member.get("clientURLs")
+    }
+    different = [name for name, is_same in answers.items() if is_same is False]
+    agreeing = 1 + list(answers.values()).count(True)
+    if different and agreeing <= len(voters) // 2:
+        finding = f"this member has other data than {', '.join(different)}"
+        raise BackupError("data", f"{finding}; run: imagegen status SPEC --compare-data")
+
+
+def save_snapshot(config: dict[str, Any], file: Path) -> str:
+    """Save a checked snapshot, and return the tags that describe it."""
+    first = read_revision()  # without a quorum, the data may be outdated
+    status = ask_etcd("endpoint", "status")[0]["Status"]
+    if (cluster_id := f"{int(status['header']['cluster_id']):x}") != config["cluster_id"]:
+        # With the other cluster's tag, this backup would be mistaken for one of its backups.
+        raise BackupError(
+            "etcd", f"this member is in cluster {cluster_id}, not {config['cluster_id']}"
+        )
+    check_majority(status)
+    check_space(file.parent, status["dbSize"])
+    run_tool(
+        "etcd", "etcdctl", "snapshot", "save", str(file), env=get_etcd_environment(), timeout=1800
+    )
+    with file.open("rb") as data, mmap.mmap(data.fileno(), 0, prot=mmap.PROT_READ) as content:
+        if hashlib.sha256(memoryview(content)[:-32]).digest() != content[-32:]:
+            raise BackupError("etcd", "the snapshot is damaged")
+    return (
+        f"member={config['member']},revisions={first}-{read_revision()},size={file.stat().st_size}"
+    )

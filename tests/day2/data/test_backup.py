@@ -1,0 +1,91 @@
+"""List, choose and download backups; tests/real_etcd/test_backup.py makes and restores backups."""
+
+from __future__ import annotations
+
+import json
+import os
+from contextlib import nullcontext
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from imagegen.base.problems import ImagegenError
+from imagegen.day2.data.backup import Backup, choose_backup, list_backups, restore_backup
+from imagegen.inputs.load import LoadedSpec, load_spec
+from tests.conftest import NOW
+from tests.harness.simulation.client import SNAPSHOT
+from tests.live.builders import SPEC
+
+
+def _make_backup(backup_id: str, hours: int, cluster_id: str = "a") -> Backup:
+    return Backup(
+        id=backup_id,
+        path="/etcd.db",
+        created=NOW + timedelta(hours=hours),
+        cluster_id=cluster_id,
+        member="m",
+        revisions="1-1",
+        size=1,
+        keys=None,
+    )
+
+
+def _install_restic(folder: Path, script: str) -> tuple[LoadedSpec, dict[str, str]]:
+    """Return a spec with backups, and an environment in which restic is this shell script."""
+    spec = folder / "cluster.yaml"
+    spec.write_text(f"{SPEC}backup: {{repository: 'rest:http://backups/', password_file: word}}\n")
+    (folder / "word").write_text("correct horse\n")
+    (folder / "restic").write_text(f"#!/bin/sh\ncd '{folder}'\n{script}\n")
+    (folder / "restic").chmod(0o755)
+    return load_spec(spec, now=NOW), {"PATH": f"{folder}:{os.defpath}"}
+
+
+def test_the_default_is_the_newest_backup_with_a_right_clock() -> None:
+    backups = [_make_backup("old", -2), _make_backup("new", -1), _make_backup("future", 1)]
+    assert choose_backup(backups, now=NOW, cluster_id="a").id == "new"
+    assert choose_backup(backups, now=NOW, backup_id="future").id == "future"
+
+
+def test_the_default_needs_a_known_cluster() -> None:
+    backups = [_make_backup("one", -2), _make_backup("other", -1, cluster_id="b")]
+    assert choose_backup(backups, now=NOW, cluster_id="a").id == "one"
+    with pytest.raises(ImagegenError, match="several clusters"):
+        choose_backup(backups, now=NOW)
+
+
+def test_the_default_is_the_backup_that_was_made_last() -> None:
+    """A clock was three weeks ahead, and that date has come now."""
+    misdated = replace(_make_backup("misdated", 0), number=1)
+    last = replace(_make_backup("last", -1), number=250)
+    assert choose_backup([last, misdated], now=NOW, cluster_id="a").id == "last"
+
+
+@pytest.mark.parametrize(
+    ("script", "error"),
+    [
+        ("cat snapshot", ""),
+        ("cat snapshot; echo a pack is damaged >&2; exit 1", "restic failed: a pack is damaged"),
+        ("head -c 100 snapshot", "is damaged"),
+    ],
+)
+def test_only_a_complete_backup_is_restored(tmp_path, script, error) -> None:
+    (tmp_path / "snapshot").write_bytes(SNAPSHOT)
+    (loaded, environment), file = _install_restic(tmp_path, script), tmp_path / "saved.db"
+    with pytest.raises(ImagegenError, match=error) if error else nullcontext():
+        restore_backup(loaded, environment, _make_backup("one", -1), file)
+        assert file.read_bytes() == SNAPSHOT
+
+
+def test_each_backup_is_listed_with_its_own_proof(tmp_path) -> None:
+    tags = ["cluster-id=a", "member=m", "revisions=1-1", "size=1"]
+    entries = [
+        {"id": name * 64, "time": f"2026-12-01T0{hour}:00:00Z", "paths": ["/etcd.db"], "tags": own}
+        for hour, (name, own) in enumerate(
+            [("1", tags), ("2", ["proof-of=11111111", "keys=7"]), ("3", tags)]
+        )
+    ]
+    loaded, environment = _install_restic(tmp_path, f"echo '{json.dumps(entries)}'")
+    listed = [(backup.id, backup.keys) for backup in list_backups(loaded, environment)]
+    assert listed == [("11111111", 7), ("33333333", None)]

@@ -1,0 +1,78 @@
+"""imagegen.day2.data.reclaim, on simulated clusters; tests/real_etcd/test_data.py has real ones."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from imagegen.base.problems import ImagegenError
+from imagegen.day2.data.reclaim import reclaim_space
+from tests.harness.simulation.cluster import SimulatedCluster
+
+
+@pytest.fixture
+def built(tmp_path: Path) -> SimulatedCluster:
+    built = SimulatedCluster(tmp_path)
+    built.etcd.put(10)
+    return built
+
+
+def reclaim(built: SimulatedCluster, keep: int = 0) -> list[str]:
+    lines: list[str] = []
+    reclaim_space(built.spec, built.pki, keep=keep, who=built.who, say=lines.append)
+    return lines
+
+
+def test_each_member_defragments_as_a_follower(built: SimulatedCluster) -> None:
+    built.etcd.raise_alarm(built.etcd.server("b").member_id, "NOSPACE")
+    lines = reclaim(built, keep=4)
+    assert built.etcd.defragmented == [("b", False), ("c", False), ("a", False)]
+    assert lines[0] == "compacted the history before revision 7"
+    assert lines[-1] == "b: disarmed the alarm NOSPACE"
+    assert not built.etcd.state.alarms
+
+
+def test_a_short_history_is_kept(built: SimulatedCluster) -> None:
+    assert not any("compacted" in line for line in reclaim(built, keep=1000))
+
+
+def test_a_member_may_be_down_only_if_writes_are_already_rejected(built: SimulatedCluster) -> None:
+    built.etcd.stop("c")
+    with pytest.raises(ImagegenError, match="c: is down"):
+        reclaim(built)
+    assert not built.etcd.defragmented
+    built.etcd.raise_alarm(built.etcd.server("b").member_id, "NOSPACE")
+    reclaim(built)
+    assert not built.etcd.state.alarms
+
+
+def test_the_history_of_members_with_different_data_is_kept(built: SimulatedCluster) -> None:
+    built.etcd.server("c").missing = 1
+    requests: list[str] = []
+    built.etcd.on_call = requests.append
+    with pytest.raises(ImagegenError, match="different data"):
+        reclaim(built)
+    assert "before compact" not in requests
+
+
+def test_current_keys_that_fill_the_quota_are_an_error(built: SimulatedCluster) -> None:
+    built.etcd.quota = built.etcd.compacted_size = 2**20
+    with pytest.raises(ImagegenError, match=r"next write exceeds its quota of 1\.0 MiB"):
+        reclaim(built)
+
+
+def test_the_history_is_kept_during_the_alarm_corrupt(built: SimulatedCluster) -> None:
+    built.etcd.raise_alarm(built.etcd.server("b").member_id, "CORRUPT")
+    with pytest.raises(ImagegenError, match="different data"):
+        reclaim(built)
+
+
+def test_no_member_pauses_after_another_has_failed(built: SimulatedCluster) -> None:
+    def fail_after_defragmenting(line: str) -> None:
+        if line.startswith("b: "):
+            built.stop("b")
+
+    with pytest.raises(ImagegenError, match="is down"):
+        reclaim_space(built.spec, built.pki, who=built.who, say=fail_after_defragmenting)
+    assert built.etcd.defragmented == [("b", False)]

@@ -1,0 +1,274 @@
+"""Run scripts in order on a simulated cluster; tests/real_etcd/test_ssh.py uses a real sshd."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from imagegen.base.problems import ImagegenError, ProblemsError
+from imagegen.day2.reboot import NEEDS_REBOOT, reboot_member
+from imagegen.day2.rollout.runner import Event, Progress, Rollout
+from imagegen.day2.rollout.ssh import LOST, LockedError, SshError
+from imagegen.live.expected import ExpectedCluster
+from tests.conftest import NOW
+from tests.harness.simulation.cluster import SimulatedCluster
+from tests.helpers.guest_root import GuestRoot
+
+
+class Host:
+    """A machine of the simulated cluster, reached without SSH."""
+
+    def __init__(self, cluster: ScriptedCluster, name: str) -> None:
+        self.cluster, self.name, self.boots = cluster, name, 0
+        self.programs: list[str] = []
+
+    @property
+    def boot_id(self) -> str:
+        return str(self.boots)
+
+    def connect(self, say: Callable[[str], object] = id) -> None:
+        if self.name in self.cluster.unreachable:
+            raise SshError("Connection timed out", where=self.name)
+
+    def run(self, program: str, data: bytes = b"", say: Callable[[str], object] = id) -> int:
+        self.programs.append(program)
+        if any(part in program for part in self.cluster.lost):
+            return LOST
+        if "reboot-required" in program:
+            return int(self.name not in self.cluster.outdated)
+        if "systemctl" in program:
+            assert self.cluster.leader != self.name
+            say("rebooting")
+            self.cluster.restart(self.name)
+            self.boots += 1
+            return LOST
+        return 0
+
+    def run_script(
+        self,
+        folder: Path,
+        command: Sequence[str],
+        say: Callable[[str], object],
+        files: Iterable[Path],
+    ) -> int:
+        self.cluster.ran.append(self.name)
+        say(f"imagegen: {self.name}: working")
+        status, last = self.cluster.on_script(self.name)
+        say(last)
+        return status
+
+
+class Hosts(dict[str, Host]):
+    def route(self, who: Any) -> Any:
+        return who
+
+
+class ScriptedCluster(SimulatedCluster):
+    """A built cluster, and the members on which a script has run."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        self.ran: list[str] = []
+        self.events: list[Event] = []
+        self.unreachable: set[str] = set()
+        self.outdated: set[str] = set()
+        #: The connection is lost before programs that contain one of these texts.
+        self.lost: set[str] = set()
+        self.on_script: Callable[[str], tuple[int, str]] = lambda name: (0, "done")
+        self.hosts = Hosts({name: Host(self, name) for name in self.names})
+        self.rollout = Rollout(
+            ExpectedCluster.load(self.spec, self.pki), self.hosts, self.who, self.events.append
+        )
+
+    @property
+    def leader(self) -> str:
+        ids = {server.member_id: server.name for server in self.etcd.servers}
+        return ids[self.etcd.leader]
+
+    def lead(self, name: str) -> None:
+        self.etcd.lead(self.etcd.server(name).member_id)
+
+    def restart(self, name: str) -> None:
+        assert self.etcd.has_quorum
+        self.etcd.stop(name)
+        self.etcd.pass_time(3)
+        self.etcd.start(name)
+
+    def roll_out(self) -> None:
+        names = self.rollout.connect(self.names)
+        self.rollout.run(names, lambda name: self.rollout.run_script(name, Path(), ()))
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> ScriptedCluster:
+    return ScriptedCluster(tmp_path)
+
+
+def test_the_leader_is_last(cluster: ScriptedCluster) -> None:
+    """Another member can become the leader while scripts run."""
+    first, second, third = cluster.names
+    cluster.lead(second)
+
+    def become_leader(name: str) -> tuple[int, str]:
+        if name == first:
+            cluster.lead(third)
+        return 0, "imagegen: done"
+
+    cluster.on_script = become_leader
+    cluster.roll_out()
+    assert cluster.ran == [first, second, third]
+    assert [
+        event.member for event in cluster.events if event.progress is Progress.DONE
+    ] == cluster.ran
+    assert [event.member for event in cluster.events if "the leader" in event.message] == [third]
+
+
+def test_an_unfinished_script_runs_again(cluster: ScriptedCluster) -> None:
+    """After a CA has expired, the first script needs the new certificates of the others."""
+    cluster.on_script = lambda name: (0, "done" if len(cluster.ran) > 1 else "etcd is waiting")
+    cluster.roll_out()
+    assert cluster.ran == [*cluster.ran[:3], cluster.ran[0]]
+    cluster.on_script = lambda name: (0, "etcd is waiting")
+    with pytest.raises(ImagegenError, match="not finished"):
+        cluster.roll_out()
+
+
+def test_a_failure_stops_the_rollout(cluster: ScriptedCluster) -> None:
+    cluster.on_script = lambda name: (1, f"imagegen: {name}: the disk is full")
+    with pytest.raises(ImagegenError, match="the disk is full"):
+        cluster.roll_out()
+    assert len(cluster.ran) == 1
+
+
+def test_an_unhealthy_member_stops_the_rollout(cluster: ScriptedCluster) -> None:
+    def stop(name: str) -> tuple[int, str]:
+        cluster.etcd.stop(name)
+        return 0, "done"
+
+    cluster.on_script = stop
+    with pytest.raises(ImagegenError, match="unhealthy"):
+        cluster.roll_out()
+    assert len(cluster.ran) == 1
+
+
+def test_a_member_that_is_down_is_reported_at_the_end(cluster: ScriptedCluster) -> None:
+    down = cluster.names[0]
+    cluster.unreachable = {down}
+    cluster.etcd.stop(down)
+    with pytest.raises(ProblemsError, match="timed out"):
+        cluster.roll_out()
+    assert sorted(cluster.ran) == sorted(cluster.names[1:])
+
+
+def test_a_running_member_must_be_reachable(cluster: ScriptedCluster) -> None:
+    """Otherwise two runs could work on different members at the same time."""
+    cluster.unreachable = {cluster.names[2]}
+    with pytest.raises(SshError):
+        cluster.roll_out()
+    assert not cluster.ran
+
+
+def reboot(cluster: ScriptedCluster, **options: bool) -> None:
+    names = cluster.rollout.connect(cluster.names)
+    cluster.rollout.run(
+        names, lambda name: reboot_member(cluster.rollout, name, clock=lambda: NOW, **options)
+    )
+
+
+def test_reboot_one_machine_after_another(cluster: ScriptedCluster) -> None:
+    reboot(cluster)
+    assert [host.boots for host in cluster.hosts.values()] == [1] * len(cluster.names)
+    assert cluster.etcd.has_quorum
+
+
+def test_reboot_only_if_required(cluster: ScriptedCluster) -> None:
+    cluster.outdated = {cluster.names[1]}
+    reboot(cluster, if_required=True, defragment=True)
+    assert [name for name, host in cluster.hosts.items() if host.boots] == [cluster.names[1]]
+    [program] = (
+        text for text in cluster.hosts[cluster.names[1]].programs if "ExecStartPost" in text
+    )
+    assert "ETCD_EXPERIMENTAL_BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES" in program
+
+
+@pytest.mark.parametrize("program", ["dpkg", "reboot-required", "systemctl"])
+def test_a_lost_connection_does_not_cause_a_reboot(cluster: ScriptedCluster, program: str) -> None:
+    """It also must not look like a machine that takes long to reboot."""
+    cluster.outdated, cluster.lost = set(cluster.names), {program}
+    with pytest.raises(ImagegenError, match="connection was lost"):
+        reboot(cluster, if_required=True)
+    assert not any(host.boots for host in cluster.hosts.values())
+
+
+@pytest.mark.parametrize(
+    ("running", "installed", "needed"),
+    [
+        ("6.1.0-9-cloud-amd64", "6.1.0-10-cloud-amd64", True),
+        ("6.12.9+deb13-amd64", "6.12.43+deb13-amd64", True),
+        ("6.1.0-10-amd64", "6.1.0-9-amd64 6.1.0-11-cloud-amd64", False),
+        ("6.8.0-31-generic", "", False),
+    ],
+)
+def test_a_newer_kernel_of_the_same_flavour_needs_a_reboot(tmp_path, running, installed, needed):
+    root = GuestRoot(tmp_path)
+    root.add_program("uname", f"echo {running}")
+    for version in (running, *installed.split()):
+        root.write(f"/boot/vmlinuz-{version}", "")
+    assert (root.run(NEEDS_REBOOT).returncode == 0) is needed
+    root.write("/run/reboot-required", "")
+    assert root.run(NEEDS_REBOOT).returncode == 0
+
+
+def test_no_machine_reboots_while_another_member_is_down(cluster: ScriptedCluster) -> None:
+    cluster.stop(cluster.names[2])
+    with pytest.raises(ProblemsError, match="does not answer"):
+        reboot(cluster)
+    assert not any(host.boots for host in cluster.hosts.values())
+
+
+def test_a_locked_member_stops_the_rollout_even_if_its_etcd_is_down(cluster, monkeypatch) -> None:
+    """Another run may be restarting it."""
+
+    def refuse(*_: object) -> None:
+        raise LockedError("is locked by another operator")
+
+    cluster.stop("c")
+    monkeypatch.setattr(cluster.hosts["c"], "connect", refuse)
+    with pytest.raises(LockedError):
+        cluster.roll_out()
+    assert not cluster.ran
+
+
+def test_members_have_to_be_healthy_at_the_end_if_not_in_between(cluster: ScriptedCluster) -> None:
+    def stop(name: str) -> bool:
+        cluster.stop(name)
+        return True
+
+    with pytest.raises(ImagegenError, match="unhealthy"):
+        cluster.rollout.run(cluster.names, stop, healthy_within=5)
+    assert not cluster.etcd.together
+
+
+def test_a_lost_connection_is_not_a_failure_of_the_script(cluster: ScriptedCluster) -> None:
+    cluster.on_script = lambda name: (LOST, "")
+    with pytest.raises(ImagegenError, match="connection was lost"):
+        cluster.roll_out()
+
+
+def test_a_reboot_that_is_blocked_stops_the_others(cluster: ScriptedCluster, monkeypatch) -> None:
+    monkeypatch.setattr(Host, "run", lambda _, program, **__: int("systemctl" in program))
+    with pytest.raises(ImagegenError, match="cannot reboot"):
+        reboot(cluster)
+
+
+@pytest.mark.parametrize("healthy_within", [0, 5])
+def test_a_member_that_answers_without_a_quorum_is_unhealthy(cluster, healthy_within) -> None:
+    def cut_off_the_last(name: str) -> bool:
+        cluster.etcd.server(name).connected = name != "c"
+        return True
+
+    with pytest.raises(ImagegenError, match="c: etcd is unhealthy"):
+        cluster.rollout.run(cluster.names, cut_off_the_last, healthy_within=healthy_within)

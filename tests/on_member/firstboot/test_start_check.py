@@ -1,0 +1,105 @@
+"""What `start_check` decides from the disk. tests/first_boot has real members."""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from imagegen.on_member.common.errors import FailedError, RefusedError, StrangeDataError
+from imagegen.on_member.common.progress import Progress
+from imagegen.on_member.firstboot import start_check
+from tests.harness.simulation.wal import encode_wal
+
+OWN, OTHER, EARLIER, CLUSTER = 0xA, 0xB, 0xE, 0xC1
+
+
+@pytest.fixture
+def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
+    """Return the configuration of a member that the others would allow to start empty."""
+    monkeypatch.setattr(start_check, "find_twin", lambda _: "")
+    monkeypatch.setattr(start_check, "ask_others", lambda *_: "a quorum accepts this member")
+    paths = ("data_dir", "state_dir", "finished", "gate", "console")
+    return {name: str(tmp_path / name) for name in paths} | {
+        **{"cluster": "made", "cluster_id": f"{CLUSTER:x}", "instance_id": "i-1"},
+        **{"member": "a", "member_id": f"{OWN:x}", "earlier_ids": [f"{EARLIER:x}"]},
+        **{"others": [{"name": "b", "member_id": f"{OTHER:x}"}], "service": "etcd.service"},
+        **dict.fromkeys(("data_disk", "wal_dir", "snapshot")),
+    }
+
+
+def write_data(config: dict[str, Any], name: str, content: bytes) -> None:
+    path = Path(config["data_dir"], "member", name)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(content)
+
+
+def check(config: dict[str, Any]) -> None:
+    start_check.start_check(config, Progress(config, "start-check"))
+
+
+@pytest.mark.parametrize(
+    ("owner", "reason"),
+    [
+        ((OTHER, CLUSTER), "contains data of b"),
+        ((OWN, 0xC2), "of cluster c2"),
+        ((EARLIER, CLUSTER), "from before it was replaced"),
+        ((EARLIER, 0xC2), "an unknown member"),
+    ],
+)
+def test_a_member_starts_only_with_its_own_data(config, owner, reason):
+    write_data(config, "wal/0.wal", encode_wal(OWN, CLUSTER))
+    check(config)
+    write_data(config, "wal/0.wal", encode_wal(*owner))
+    with pytest.raises(StrangeDataError, match=reason):
+        check(config)
+
+
+def test_a_copy_of_a_running_machine_does_not_start(config, monkeypatch):
+    write_data(config, "wal/0.wal", encode_wal(OWN, CLUSTER))
+    monkeypatch.setattr(start_check, "find_twin", lambda _: "192.0.2.11")
+    with pytest.raises(StrangeDataError, match="another machine"):
+        check(config)
+
+
+def test_a_member_that_had_data_does_not_start_empty(config):
+    check(config)
+    Path(config["finished"]).touch()
+    with pytest.raises(RefusedError, match="this member had data"):
+        check(config)
+
+
+def test_a_database_does_not_get_a_new_wal(config):
+    write_data(config, "snap/db", b"peerURLs")
+    with pytest.raises(RefusedError, match="without its WAL"):
+        check(config)
+
+
+def test_a_refusal_lasts(config):
+    Progress(config, "start-check").report("refused", "b has seen it start", "replace it")
+    with pytest.raises(RefusedError, match="b has seen it start"):
+        check(config)
+
+
+def test_etcd_does_not_write_to_the_mount_point_of_a_missing_disk(config, tmp_path):
+    with pytest.raises(FailedError, match="not mounted"):
+        check(config | {"data_disk": {"mount_point": str(tmp_path)}})
+
+
+@pytest.mark.parametrize("content", [None, b"another snapshot"])
+def test_a_new_cluster_starts_only_from_the_right_snapshot(config, tmp_path, content):
+    file = tmp_path / "snapshot.db"
+    if content:
+        file.write_bytes(content)
+    snapshot = {"file": str(file), "sha256": hashlib.sha256(b"the snapshot").hexdigest()}
+    with pytest.raises(FailedError, match="does not have SHA-256"):
+        check(config | {"snapshot": snapshot})
+
+
+def test_an_unreadable_wal_file_does_not_hide_the_owner(config):
+    write_data(config, "wal/0.wal", encode_wal(OTHER, CLUSTER))
+    write_data(config, "wal/1.wal", bytes(64))
+    with pytest.raises(StrangeDataError, match="contains data of b"):
+        check(config)

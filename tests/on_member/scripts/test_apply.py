@@ -1,0 +1,256 @@
+"""Run imagegen.on_member.scripts.apply on simulated members; tests/real_etcd has real ones."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from itertools import count
+
+import pytest
+
+from imagegen.cluster.cluster import TOKEN_KEY
+from imagegen.documents import guest
+from imagegen.on_member.common.openssl import is_key_of
+from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.etcd import parse_leaf
+from tests.harness.simulation.scripts import run_script
+from tests.helpers.command import edit, tree
+from tests.helpers.releases import install_section
+
+QUOTA = "ETCD_QUOTA_BACKEND_BYTES"
+
+
+@pytest.fixture
+def cluster(simulated: SimulatedCluster) -> SimulatedCluster:
+    """Return a cluster with scripts that change a setting."""
+    simulated.write_spec(f"{simulated.path.read_text()}etcd: {{quota: 4GiB}}\n")
+    simulated.imagegen("apply", "cluster.yaml")
+    return simulated
+
+
+def check_refused(cluster: SimulatedCluster, name: str, kind: str, reason: str) -> None:
+    """Check that a script gives this reason, and neither changes a file nor restarts etcd."""
+    server = cluster[name].server
+    before = tree(server.locate("/etc")), server.starts
+    done = cluster.run_script(name, kind)
+    assert done.returncode == 1, done.stdout
+    assert reason in done.stderr
+    assert (tree(server.locate("/etc")), server.starts) == before
+
+
+# --- restarts -------------------------------------------------------------------------
+
+
+def test_a_setting_restarts_each_member_once(cluster):
+    for _ in range(2):
+        cluster.run_scripts("apply")
+    for server in cluster.etcd.servers:
+        assert (server.settings[QUOTA], server.starts) == (str(4 << 30), 1)
+        assert not server.locate(guest.KEPT_DEFAULTS).exists()
+    cluster.run_scripts("apply", "restart", order="a")
+    assert cluster["a"].server.starts == 2
+    assert not cluster.etcd.lost_quorum
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.5.33"])
+@pytest.mark.parametrize("other", ["a", "c"])
+@pytest.mark.parametrize("fault", ["running", "connected"])
+def test_no_restart_while_any_other_member_is_unhealthy(cluster, version, other, fault):
+    for server in cluster.etcd.servers:
+        server.version = version
+    setattr(cluster[other].server, fault, False)
+    cluster.etcd.pass_time(10)
+    check_refused(cluster, "b", "apply", f"{other} ({cluster[other].server.peer_url}) is unhealthy")
+
+
+def test_the_operator_can_force_a_restart(cluster):
+    cluster.stop("c")
+    script = str(cluster.get_script("b", "apply"))
+    assert cluster.run("b", "IMAGEGEN_FORCE=0", "sh", script).returncode == 1
+    assert cluster.run("b", "IMAGEGEN_FORCE=1", "sh", script).returncode == 0
+
+
+def test_no_restart_during_an_alarm_that_could_split_the_data(cluster):
+    cluster.etcd.roots = {"root"}
+    cluster.etcd.raise_alarm(cluster["a"].server.member_id, "NOSPACE")
+    check_refused(cluster, "b", "apply", "the alarm NOSPACE is raised")
+
+
+def test_a_killed_script_still_restarts_and_checks_the_others_first(cluster, tmp_path):
+    for steps in count():
+        copy = cluster.copy_to(tmp_path / str(steps))
+        if run_script(copy["b"], copy.get_script("b", "apply"), steps=steps).returncode == 0:
+            break
+        copy.stop("c")
+        check_refused(copy, "b", "apply", "is unhealthy")
+        copy.start("c")
+        copy.run_scripts("apply", order="b")
+        assert QUOTA in copy["b"].server.settings
+    assert steps > 3
+
+
+def test_the_others_are_checked_again_just_before_the_restart(cluster, monkeypatch):
+    rename = os.rename
+
+    def rename_and_lose_a_member(*arguments: object, **options: object) -> None:
+        rename(*arguments, **options)
+        cluster.stop("c")
+
+    monkeypatch.setattr(os, "rename", rename_and_lose_a_member)
+    assert "is unhealthy" in cluster.run_script("b", "apply").stderr
+    assert not cluster.etcd.lost_quorum
+
+
+def test_the_old_settings_return_if_etcd_does_not_start(cluster):
+    server = cluster["b"].server
+    server.fails_with, before = frozenset({QUOTA}), server.settings
+    done = cluster.run_script("b", "apply")
+    assert done.returncode == 1
+    assert "etcd is running with the previous settings" in done.stdout
+    assert (server.running, server.settings) == (True, before)
+
+
+def test_the_old_settings_survive_a_second_change_before_the_restart(cluster):
+    server = cluster["b"].server
+    server.fails_with, before = frozenset({QUOTA}), server.settings
+    run_script(cluster["b"], cluster.get_script("b", "apply"), steps=3)
+    assert QUOTA in server.locate(guest.ETCD_DEFAULTS).read_text()
+    edit(cluster.path, "4GiB", "3GiB")
+    cluster.imagegen("apply", "cluster.yaml")
+    assert cluster.run_script("b", "apply").returncode == 1
+    assert (server.running, server.settings) == (True, before)
+
+
+def test_a_member_that_stays_unhealthy_is_not_done(cluster):
+    cluster["b"].server.connected = False
+    for _ in range(2):
+        done = cluster.run_script("b", "apply")
+        assert done.returncode == 1
+        assert "etcd is unhealthy" in done.stderr
+    assert cluster["b"].server.locate(guest.PENDING).exists()
+
+
+def test_a_setting_cannot_name_a_missing_file(cluster):
+    edit(cluster.path, "quota: 4GiB", "settings: {ETCD_CLIENT_CRL_FILE: /etc/etcd/own.crl}")
+    cluster.imagegen("apply", "cluster.yaml")
+    check_refused(cluster, "b", "apply", "/etc/etcd/own.crl does not exist")
+
+
+# --- the right machine ----------------------------------------------------------------
+
+
+def test_a_script_runs_only_on_its_own_member(cluster):
+    shutil.copy(cluster.get_script("b", "apply"), cluster.get_script("a", "apply"))
+    check_refused(cluster, "a", "apply", "this script is for b")
+    settings = cluster["a"].server.locate(guest.ETCD_DEFAULTS)
+    cluster["b"].write(guest.ETCD_DEFAULTS, settings.read_bytes())
+    check_refused(cluster, "b", "apply", "ETCD_NAME in /etc/default/etcd is not b")
+
+
+def test_a_script_does_not_run_on_an_adopted_machine_with_the_same_name(cluster):
+    edit(
+        cluster.get_script("b", "apply"),
+        ' "member": "b",',
+        ' "member": "b", "token": "of-the-new-one",',
+    )
+    check_refused(cluster, "b", "apply", "the machine of an old member")
+
+
+# --- certificates ---------------------------------------------------------------------
+
+
+def test_a_renewal_needs_no_restart_and_no_other_member(simulated):
+    old = simulated["b"].server.read_certificate("")
+    simulated.imagegen("certs", "renew", "cluster.yaml")
+    simulated.stop("c")
+    simulated.run_scripts("renew", order="b")
+    assert simulated["b"].server.read_certificate("") != old
+    assert simulated["b"].server.starts == 0
+
+
+def test_key_and_certificate_match_wherever_the_script_is_killed(simulated, tmp_path):
+    simulated.imagegen("certs", "renew", "cluster.yaml", "--new-keys", "--member", "b")
+    for steps in count():
+        copy = simulated.copy_to(tmp_path / str(steps))
+        server = copy["b"].server
+        done = run_script(copy["b"], copy.get_script("b", "renew"), steps=steps)
+        files = [server.locate(server.settings[f"ETCD_{name}_FILE"]) for name in ("CERT", "KEY")]
+        assert is_key_of(*(file.read_bytes() for file in files))
+        if done.returncode == 0:
+            break
+        copy.run_scripts("renew", order="b")
+        assert server.starts == 1  # the connections with the old key are closed
+        assert files[1].read_bytes() == (copy.pki / "made/members/b/server-key.pem").read_bytes()
+    assert steps > 8
+
+
+def test_a_certificate_for_another_key_is_refused(simulated):
+    simulated.imagegen("certs", "renew", "cluster.yaml", "--new-keys")
+    simulated.get_script("b", "renew").with_name("peer-key.pem").unlink()
+    check_refused(simulated, "b", "renew", "does not match /etc/etcd/peer-key.pem")
+
+
+def test_an_older_certificate_is_refused(simulated):
+    older = ("--now", simulated.now.isoformat(), "--directory", "out/made/older")
+    simulated.imagegen("certs", "renew", "cluster.yaml", *older)
+    simulated.imagegen("certs", "renew", "cluster.yaml")
+    simulated.run_scripts("renew", order="b")
+    check_refused(simulated, "b", "older", "is newer than the certificate in this script")
+
+
+def test_a_certificate_from_another_store_is_refused(simulated, tmp_path):
+    other = SimulatedCluster(tmp_path / "other", simulated.path.read_text(), now=simulated.now)
+    other.imagegen("certs", "renew", "cluster.yaml")
+    shutil.copytree(other.output / "renew", simulated.output / "renew")
+    check_refused(simulated, "b", "renew", "its CA is not in")
+
+
+def test_a_revoked_client_is_rejected_and_an_older_crl_cannot_undo_that(simulated):
+    revoke = ("certs", "revoke", "cluster.yaml")
+    certificate = (simulated.output / "client/app.pem").read_bytes()
+    simulated.imagegen(*revoke, "--serial", "1234", "--directory", "out/made/older")
+    simulated.imagegen(*revoke, "--client", "app")
+    assert simulated["b"].server.accepts(parse_leaf(certificate), "")
+    simulated.run_scripts("revoke")
+    check_refused(simulated, "b", "older", "lacks certificates that")
+    for server in simulated.etcd.servers:
+        assert not server.accepts(parse_leaf(certificate), "")
+    simulated.imagegen("status", "cluster.yaml")
+
+
+def test_a_crl_from_another_store_is_refused(simulated, tmp_path):
+    other = SimulatedCluster(tmp_path / "other", simulated.path.read_text(), now=simulated.now)
+    other.imagegen("certs", "revoke", "cluster.yaml", "--client", "app")
+    shutil.copytree(other.output / "revoke", simulated.output / "revoke")
+    check_refused(simulated, "b", "revoke", "the CRL is not signed by the CA")
+
+
+def test_a_certificate_that_etcd_does_not_present_is_not_done(simulated):
+    server = simulated["b"].server
+    simulated["b"].write("/etc/etcd/other.pem", server.locate("/etc/etcd/server.pem").read_bytes())
+    server.settings["ETCD_CERT_FILE"] = "/etc/etcd/other.pem"
+    simulated.imagegen("certs", "renew", "cluster.yaml")
+    assert "does not use /etc/etcd/server.pem" in simulated.run_script("b", "renew").stderr
+
+
+def test_etcd_does_not_restart_without_its_key_for_tokens(simulated):
+    settings = "authentication: true\n" + install_section("3.5.36")
+    simulated.write_spec(simulated.path.read_text() + settings)
+    simulated.imagegen("build", "cluster.yaml", "--force")
+    simulated.imagegen("apply", "cluster.yaml")
+    simulated.get_script("b", "apply").with_name(TOKEN_KEY).unlink()
+    check_refused(simulated, "b", "apply", "is missing next to this script")
+
+
+def test_older_settings_do_not_return_once_etcd_has_run_with_newer_ones(simulated):
+    """A script was killed after its restart. Its saved settings would undo the revocation."""
+    server = simulated["b"].server
+    without_crl = server.locate(guest.ETCD_DEFAULTS).read_bytes()
+    simulated.imagegen("certs", "revoke", "cluster.yaml", "--client", "app")
+    simulated.run_scripts("revoke", order="b")
+    simulated["b"].write(guest.KEPT_DEFAULTS, without_crl)
+    server.fails_with = frozenset({QUOTA})
+    simulated.write_spec(f"{simulated.path.read_text()}etcd: {{quota: 4GiB}}\n")
+    simulated.imagegen("apply", "cluster.yaml")
+    assert "with the previous settings" in simulated.run_script("b", "apply").stdout
+    assert "ETCD_CLIENT_CRL_FILE" in server.settings

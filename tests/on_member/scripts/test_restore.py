@@ -1,0 +1,111 @@
+"""Run imagegen.on_member.scripts.restore on a simulated member; tests/real_etcd has real ones."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from itertools import count
+
+import pytest
+
+from imagegen.documents import guest
+from imagegen.on_member.scripts.restore import BARRIER
+from tests.harness.simulation.client import SNAPSHOT
+from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.scripts import run_script
+from tests.helpers.command import tree
+
+
+@pytest.fixture
+def cluster(simulated: SimulatedCluster) -> SimulatedCluster:
+    """Return a cluster whose member b has the snapshot next to its script."""
+    (simulated.folder / "saved.db").write_bytes(SNAPSHOT)
+    simulated.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--yes")
+    simulated.get_script("b", "restore").with_name("snapshot.db").write_bytes(SNAPSHOT)
+    return simulated
+
+
+def check_restored(cluster: SimulatedCluster, old_data: dict[str, str]) -> None:
+    machine, new_id = cluster["b"], cluster.record.cluster_id
+    assert machine.database == SNAPSHOT
+    assert tree(machine.data / f"before-{new_id:x}") == old_data
+    assert (machine.server.running, machine.server.foreign) == (True, new_id)
+    assert machine.server.settings["ETCD_INITIAL_CLUSTER_TOKEN"] == cluster.load_model().token
+    assert (
+        json.loads(machine.server.locate(guest.CONFIG).read_text())["cluster_id"] == f"{new_id:x}"
+    )
+    assert not machine.server.locate(guest.KEPT_DEFAULTS).exists()
+
+
+def test_the_old_data_is_kept_and_a_second_run_keeps_new_writes(cluster):
+    old_data = tree(cluster["b"].data)
+    [output] = cluster.run_scripts("restore", order="b")
+    assert "the old data is in /var/lib/etcd" in output
+    check_restored(cluster, old_data)
+    cluster["b"].write(cluster["b"].data / "member/snap/db", b"new writes")
+    cluster.run_scripts("restore", order="b")
+    assert cluster["b"].database == b"new writes"
+
+
+def test_a_killed_script_continues_and_etcd_never_starts_without_data(cluster, tmp_path):
+    old_data = tree(cluster["b"].data)
+    for steps in count():
+        copy = cluster.copy_to(tmp_path / str(steps))
+        machine = copy["b"]
+        if run_script(machine, copy.get_script("b", "restore"), steps=steps).returncode == 0:
+            break
+        is_complete = any(machine.data.glob("member/wal/*.wal"))
+        assert is_complete or machine.server.locate(BARRIER).exists()
+        assert not machine.server.running or machine.database != SNAPSHOT
+        copy.run_scripts("restore", order="b")
+        check_restored(copy, old_data)
+    assert steps > 8
+
+
+@pytest.mark.parametrize("content", [None, b"another snapshot"])
+def test_only_the_snapshot_with_the_right_digest_is_used(cluster, content):
+    file = cluster.get_script("b", "restore").with_name("snapshot.db")
+    file.unlink()
+    if content:
+        file.write_bytes(content)
+        cluster["b"].write(guest.SNAPSHOT, content)
+    check_refused(cluster, "no snapshot with SHA-256")
+    assert cluster["b"].server.starts == 0
+
+
+def test_etcd_keeps_running_without_space_for_the_new_data(cluster):
+    cluster["b"].server.free_space = 100 << 20
+    check_refused(cluster, "has 100 MiB free")
+    assert cluster["b"].server.starts == 0
+
+
+def test_the_old_etcd_starts_again_if_the_snapshot_cannot_be_unpacked(cluster):
+    cluster["b"].server.fails_with = frozenset({"etcdutl"})
+    check_refused(cluster, "etcdutl snapshot restore")
+
+
+def check_refused(cluster: SimulatedCluster, reason: str) -> None:
+    machine = cluster["b"]
+    before = tree(machine.data), tree(machine.server.locate("/etc"))
+    done = cluster.run_script("b", "restore")
+    assert done.returncode == 1
+    assert reason in done.stderr
+    assert (tree(machine.data), tree(machine.server.locate("/etc"))) == before
+    assert machine.server in cluster.etcd.voting
+
+
+def test_a_separate_wal_is_kept_too(simulated, tmp_path):
+    spec = simulated.path.read_text() + "etcd: {wal_directory: /var/lib/etcd/wal}\n"
+    cluster = SimulatedCluster(tmp_path / "other", spec, now=simulated.now).install_seeds()
+    (cluster.folder / "saved.db").write_bytes(SNAPSHOT)
+    wal = cluster["b"].wal
+    shutil.copy(wal / "0.wal", wal / "1.wal")
+    old_wal = tree(wal)
+    cluster.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--ssh", "--yes")
+    assert tree(wal / f"before-{cluster.record.cluster_id:x}") == old_wal != {}
+
+
+def test_the_right_snapshot_is_found_among_others(cluster):
+    cluster.get_script("b", "restore").with_name("older.db").write_bytes(b"another snapshot")
+    cluster.run_scripts("restore", order="b")
+    assert cluster["b"].database == SNAPSHOT

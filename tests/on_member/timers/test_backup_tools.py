@@ -1,0 +1,101 @@
+"""How the backup program reads the results of restic and etcd, with replacements for both."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from imagegen.on_member.timers import backup_proof
+from imagegen.on_member.timers.backup_repository import Repository
+from imagegen.on_member.timers.backup_tools import BackupError
+
+CONFIG = {"cluster": "made", "cluster_id": "c1", "sftp_command": "", "ca_file": ""}
+
+
+@pytest.fixture
+def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str], None]:
+    """Return a function that puts a shell script on PATH."""
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.chdir(tmp_path)
+
+    def write(name: str, script: str) -> None:
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+
+    return write
+
+
+def fail_with(message: str, command: str = "*") -> str:
+    return f"""case $1 in {command}) echo '{message}' >&2; exit 1;; esac; echo '{{"id": "r"}}'"""
+
+
+def test_an_unreachable_repository_is_not_a_missing_one(install):
+    """A missing one would be created, or reported as lost."""
+    install("restic", fail_with("config file does not exist"))
+    assert Repository(CONFIG).read_id() == ""
+    install("restic", fail_with("connection refused"))
+    with pytest.raises(BackupError, match="repository: restic: connection refused"):
+        Repository(CONFIG).read_id()
+
+
+@pytest.mark.parametrize(
+    ("command", "use", "harmless", "failure"),
+    [
+        ("check", Repository.check, "repository is already locked", "damaged"),
+        ("forget", lambda repository: repository.remove(["id"]), "403 Forbidden", "retention"),
+    ],
+)
+def test_only_an_expected_error_of_restic_is_ignored(install, command, use, harmless, failure):
+    install("restic", fail_with(harmless, command))
+    use(Repository(CONFIG))
+    install("restic", fail_with("a pack is damaged", command))
+    with pytest.raises(BackupError, match=f"^{failure}: "):
+        use(Repository(CONFIG))
+
+
+@pytest.fixture
+def prove(install, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[int], int]:
+    """Return a function that tests a backup of the revisions 10 to 12, which has this revision."""
+    install("etcdutl", "")
+    install("etcd", "exec sleep 600")
+    monkeypatch.setattr("time.sleep", lambda _: None)
+
+    def count_keys(revision: int) -> int:
+        metrics = {
+            "etcd_server_has_leader": str(int(revision > 0)),
+            "etcd_debugging_mvcc_current_revision": str(revision),
+            "etcd_debugging_mvcc_keys_total": "7",
+        }
+        monkeypatch.setattr(backup_proof, "read_metrics", lambda: metrics)
+        (tmp_path / "etcd.db").touch()
+        return backup_proof.count_restored_keys(tmp_path / "etcd.db", "10-12")
+
+    return count_keys
+
+
+def test_a_proof_needs_the_revision_of_the_backup(prove):
+    assert [prove(revision) for revision in (10, 12)] == [7, 7]
+    for revision in (9, 13):
+        with pytest.raises(BackupError, match=f"has revision {revision}"):
+            prove(revision)
+
+
+@pytest.mark.parametrize("program", ["etcdutl", "etcd"])
+def test_a_proof_needs_an_etcd_that_starts(prove, install, program):
+    install(program, "exit 1")
+    with pytest.raises(BackupError, match=f"^proof: {program}"):
+        prove(0)
+
+
+def test_restic_removes_nothing_by_itself_and_sees_only_this_cluster(install, tmp_path):
+    """Other clusters may share the repository."""
+    install("restic", 'echo " $* " >>calls; echo "[]"')
+    repository = Repository(CONFIG)
+    repository.read_listing()
+    repository.list_expired(["--keep-daily=7"])
+    listing, retention = (tmp_path / "calls").read_text().splitlines()
+    assert " --tag=cluster-id=c1 " in listing
+    assert {"--tag=cluster-id=c1", "--dry-run", "--keep-daily=7"} <= set(retention.split())
