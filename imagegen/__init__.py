@@ -24,7 +24,8 @@ These functions are for a running cluster, and connect with the client certifica
 If authentication is enabled in etcd, pass ``who=caller_as(user, password)``.
 
 Most functions that change something pass their plan to ``announce`` before the first step.
-``plan_renewal``, ``plan_removal`` and similar functions return that plan and change nothing.
+``plan_renewal``, ``plan_removal`` and similar functions return that plan and change nothing. So
+does every function with ``Options(dry_run=True)``.
 """
 
 from __future__ import annotations
@@ -99,7 +100,6 @@ if TYPE_CHECKING:
     )
     from imagegen.day2.status import status
     from imagegen.day2.upgrade import plan_upgrade, upgrade
-    from imagegen.documents.output_names import Software
     from imagegen.documents.render import render_node
     from imagegen.documents.templates import Templates
     from imagegen.inputs.load import load_spec
@@ -115,6 +115,7 @@ if TYPE_CHECKING:
     from imagegen.specification.read import parse_spec
     from imagegen.specification.reference import spec_schema
     from imagegen.specification.secrets import Secrets
+    from imagegen.specification.software import Software
     from imagegen.targets.target import PayloadOptions
 
 
@@ -149,7 +150,7 @@ _SOURCES = {
     "status": ("day2.status", "status"),
     "plan_upgrade": ("day2.upgrade", "plan_upgrade"),
     "upgrade": ("day2.upgrade", "upgrade"),
-    "Software": ("documents.output_names", "Software"),
+    "Software": ("specification.software", "Software"),
     "render_node": ("documents.render", "render_node"),
     "Templates": ("documents.templates", "Templates"),
     "check_path": ("inspection.path_check", "check_path"),

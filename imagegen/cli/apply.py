@@ -5,9 +5,9 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
+from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.parameters import format_rebuild
 from imagegen.documents.output_names import SCRIPT
 
 
@@ -32,8 +32,7 @@ def apply(
     To see first what has changed since the last build, run `imagegen diff`. For certificates,
     CAs and etcd releases, use `imagegen certs` and `imagegen upgrade`.
     """
-    from imagegen.day2.apply import apply_settings, record_apply
-    from imagegen.output.applied_settings import record_applied_settings
+    from imagegen.day2.apply import apply_settings, describe_apply
 
     check_ssh_options(ssh, yes or dry_run, as_json)
     if restart and not ssh:
@@ -62,12 +61,10 @@ def apply(
     if ssh:
         from imagegen.cli.rollout import open_rollout, print_rebuild
 
-        arguments = ("restart",) if restart else ()
+        task = describe_apply(options, restart=restart)
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
-            rollout.run_scripts(delivery.directory, delivery.members, *arguments)
-        record_apply(loaded, options, delivery.members)
-        record_applied_settings(options.output / loaded.spec.cluster, delivery.changes)
-        print_rebuild(spec, options)
+            rollout.run_scripts(task, delivery.directory, delivery.members, restart=restart)
+        print_rebuild()
         return
     print_message(f"""
 Next:
@@ -76,4 +73,4 @@ Next:
      Update one member at a time: wait until the script prints "done". It restarts etcd if a
      setting changed. If etcd does not start with the new settings, it restores the old ones.
   2. Rebuild the seeds, so that new machines get the same settings:
-       {format_rebuild(spec, options)}""")
+       {REBUILD}""")

@@ -9,7 +9,6 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
-from imagegen.cli.parameters import format_command
 
 if TYPE_CHECKING:
     from imagegen.day2.authentication import AccessPlan
@@ -30,9 +29,7 @@ def plan(
     made = plan_authentication(loaded.spec, pki, now=options.now, who=caller)
     _print_plan(made)
     if made.changes:
-        print_message(
-            f"To make these changes, run: {format_command('auth', 'apply', spec, pki=pki)}"
-        )
+        print_message("To make these changes, run: imagegen auth apply SPEC")
 
 
 def apply(

@@ -3,6 +3,7 @@
 import os
 from datetime import UTC, datetime
 from pathlib import Path
+from shlex import quote
 from typing import Annotated
 
 import typer
@@ -11,7 +12,6 @@ from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_table
-from imagegen.cli.parameters import format_command
 from imagegen.documents.guest import BACKUP_PROGRAM
 
 COLUMNS = ("ID", "CREATED (UTC)", "CLUSTER ID", "MEMBER", "REVISION", "SIZE", "RESTORED AS A TEST")
@@ -97,10 +97,9 @@ def restore(
     print_message(
         f"  backup {backup.id} of {backup.created:%Y-%m-%d %H:%M %Z}, from {backup.member}"
     )
-    options = ("--from-snapshot", file, "--new-cluster", "--force")
     print_message("To put this data onto the running machines:")
-    print_message(f"  {format_command('snapshot', 'restore', spec, file, '--ssh', pki=pki)}")
+    print_message(f"  imagegen snapshot restore SPEC {quote(str(file))} --ssh")
     print_message(
         "To start a new cluster with it on new machines, stop etcd on all members, then run:"
     )
-    print_message(f"  {format_command('build', spec, *options, pki=pki)}")
+    print_message(f"  imagegen build SPEC --from-snapshot {quote(str(file))} --new-cluster --force")

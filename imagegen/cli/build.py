@@ -2,7 +2,6 @@
 
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
@@ -17,11 +16,13 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem, create_warning, raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.build_report import print_build_report, select_content_changes
+from imagegen.cli.hints import complete_problems, select_spec
 from imagegen.cli.inputs import OUT, PKI, parse_now, read_passphrase
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.progress import show_progress
-from imagegen.documents.output_names import Software
+from imagegen.inputs.remembered import Remembered
 from imagegen.media.encodings import Encoding
+from imagegen.specification.software import Software
 
 if TYPE_CHECKING:
     from imagegen.inputs.load import LoadedSpec
@@ -49,8 +50,9 @@ def build(
         ),
     ] = None,
     encoding: Annotated[
-        Encoding, typer.Option(help="Encoding of user-data for target generic.")
-    ] = Encoding.PLAIN,
+        Encoding | None,
+        typer.Option(help="Encoding of user-data for target generic. Default at first: plain."),
+    ] = None,
     limit: Annotated[
         int | None, typer.Option(help="Payload size limit for target generic, in bytes.", min=1)
     ] = None,
@@ -62,6 +64,10 @@ def build(
     ] = None,
     member: parameters.Members = None,
     templates: parameters.Templates = None,
+    forget: Annotated[
+        list[Remembered] | None,
+        typer.Option(help="Do not repeat this option of earlier builds; repeatable."),
+    ] = None,
     reissue: parameters.Reissue = False,
     force: Annotated[
         bool, typer.Option("--force", help="Replace earlier build output that differs.")
@@ -100,8 +106,10 @@ def build(
 
     The first build of a cluster also creates its store, which holds the CAs and keys.
     Back up the store: it cannot be regenerated.
+
+    The store remembers the options that determine the seeds, and later commands repeat them.
     """
-    from imagegen.inputs.load import check_exposed_keys, load_specs
+    from imagegen.inputs.load import load_specs
     from imagegen.inputs.options import Options
     from imagegen.targets.target import PayloadOptions
 
@@ -112,7 +120,9 @@ def build(
         output=output,
         pki=pki,
         targets=tuple(dict.fromkeys(target)) if target else None,
-        payload=PayloadOptions(seed_url=_check_seed_url(seed_url), encoding=encoding, limit=limit),
+        payload=PayloadOptions(
+            seed_url=_check_seed_url(seed_url), encoding=encoding or Encoding.PLAIN, limit=limit
+        ),
         secrets=secrets,
         allow_secrets_over_network=allow_secrets_over_network,
         members=tuple(dict.fromkeys(member or ())),
@@ -124,9 +134,9 @@ def build(
         new_cluster=new_cluster,
         existing_store=existing_store,
         passphrase=read_passphrase(ca_passphrase_file),
+        forget=(*(forget or ()), *([Remembered.ENCODING] if encoding else ())),
     )
     loaded = load_specs(specs, options, jobs=jobs)
-    raise_errors(problem for item in loaded for problem in check_exposed_keys(item.spec, options))
     if new_cluster and not offline:
         _check_old_clusters_stopped(loaded, options, has_run=from_snapshot is not None)
     if from_snapshot or bump_revision:
@@ -136,7 +146,7 @@ def build(
     if results and not quiet:
         _print_next_steps(results, loaded, options, verbose=verbose)
     if failures:
-        _print_failures(failures, len(loaded), pki)
+        _print_failures(failures, len(loaded))
         raise typer.Exit(1)
 
 
@@ -148,7 +158,9 @@ def _build_and_report(
 
     results, failures = [], []
     printed: set[Problem] = set()
-    for result in show_progress(build_fleet(loaded, options, jobs=jobs), len(loaded), "clusters"):
+    built = show_progress(build_fleet(loaded, options, jobs=jobs), len(loaded), "clusters")
+    for result, item in zip(built, loaded, strict=True):
+        select_spec(item.path)
         if isinstance(result, FailedBuild):
             failures.append(result)
             continue
@@ -164,12 +176,12 @@ def _print_next_steps(
     """Print what to do with the clusters whose files were written."""
     from imagegen.cli.next_steps import Build, format_next_steps
 
-    paths = {item.spec.cluster: item.path for item in loaded}
+    specs = {item.spec.cluster: item for item in loaded}
     written = [result for result in results if select_content_changes(result.changes) or verbose]
     if options.dry_run:
         print_message(DRY_RUN)
     elif written:
-        builds = [Build(result, paths[result.cluster.name], options) for result in written]
+        builds = [Build(result, specs[result.cluster.name], options) for result in written]
         print_message(format_next_steps(builds, verbose=verbose))
 
 
@@ -193,17 +205,12 @@ def _warn_if_not_ignored(*roots: Path) -> None:
             print_problems([create_warning(str(root), message, hint)])
 
 
-def _print_failures(failures: "list[FailedBuild]", clusters: int, pki: Path) -> None:
+def _print_failures(failures: "list[FailedBuild]", clusters: int) -> None:
     """Print which clusters were not built and why, with complete commands in the hints."""
     sys.stdout.flush()
-    pki_option = () if pki == PKI else ("--pki", pki)
     for failed in failures:
         print_message(f"{failed.path}: not built", file=sys.stderr)
-        spec = shlex.join(map(str, (failed.path, *pki_option)))
-        print_problems(
-            replace(problem, hint=spec.join(re.split(r"\bSPEC\b", problem.hint)))
-            for problem in failed.error.problems
-        )
+        print_problems(complete_problems(failed.error.problems, failed.path))
     if clusters > 1:
         print_message(f"{len(failures)} of {clusters} clusters not built", file=sys.stderr)
 
@@ -216,6 +223,7 @@ def _check_old_clusters_stopped(
 
     problems: list[Problem] = []
     for item in loaded:
+        select_spec(item.path)
         try:
             print_problems(
                 check_old_cluster_stopped(
@@ -223,7 +231,7 @@ def _check_old_clusters_stopped(
                 )
             )
         except ImagegenError as error:
-            problems += error.problems
+            problems += complete_problems(error.problems, item.path)
     raise_errors(problems)
 
 
@@ -242,7 +250,7 @@ def _read_start(
     if not options.new_cluster or options.members or len(loaded) != 1:
         hint = "pass one spec and --new-cluster, without --member"
         raise ImagegenError("--from-snapshot can only create one complete new cluster", hint=hint)
-    return read_start(loaded[0].spec, options, path, bump)
+    return read_start(loaded[0], options, path, bump)
 
 
 def _check_seed_url(url: str | None) -> str | None:

@@ -4,6 +4,7 @@ import json
 import re
 import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -11,10 +12,10 @@ import typer
 
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.cli import parameters
+from imagegen.cli.hints import REBUILD, complete_problems
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options, parse_now
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
-from imagegen.cli.parameters import format_command, format_rebuild
-from imagegen.documents.output_names import CLIENT, RENEW, SCRIPT
+from imagegen.documents.output_names import CLIENT, SCRIPT
 
 if TYPE_CHECKING:
     from imagegen.day2.certs.certificates import StoredCertificate
@@ -75,7 +76,7 @@ def list_(
             )
             renewed = [*handover.check_members(), *handover.check_clients(output or OUT)]
         except ImagegenError as error:
-            problems += error.problems
+            problems += complete_problems(error.problems, loaded.path)
             continue
         rows += [{"cluster": name, **item.to_json()} for item in certificates]
         if not as_json:
@@ -83,7 +84,7 @@ def list_(
                 print_message(f"{name}:")
             print_table(COLUMNS, map(_format_row, certificates))
         expiring = [problem for item in certificates for problem in item.find_problems(within)]
-        expiring += renewed
+        expiring = complete_problems((*expiring, *renewed), loaded.path)
         problems += stored.warnings
         problems += [replace(problem, where=f"{name}: {problem.where}") for problem in expiring]
     if as_json:
@@ -165,7 +166,7 @@ def renew(
             "--publish cannot be combined with --ssh, --new-keys or --directory"
         )
     loaded, options = load_spec_and_options(
-        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates
+        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates, dry_run=dry_run
     )
     request = renewal.RenewalRequest(
         members=tuple(member or ()),
@@ -176,45 +177,35 @@ def renew(
         publish=publish,
     )
     if publish:
-        run = renewal.plan_renewal if dry_run else renewal.renew
-        _print_published(run(loaded, options, request), spec, options)
+        _print_published(renewal.renew(loaded, options, request), options)
         if dry_run:
             print_message(DRY_RUN)
         return
-    # If a run with the same options was interrupted today, do not sign the certificates again.
-    marker = (directory or options.output / loaded.spec.cluster / RENEW) / "unfinished"
-    started = f"{options.now:%Y-%m-%d} {request}"
-    if ssh and marker.exists() and marker.read_text() == started:
-        print_message("continuing an interrupted renewal")
-        request = replace(request, before=0, new_keys=False)
+    announce = partial(_print_renewal, pki=pki)
+    plan = renewal.renew(loaded, options, request, announce=announce, over_ssh=ssh)
     if dry_run:
-        _print_renewal(renewal.plan_renewal(loaded, options, request), options.pki)
         print_message(DRY_RUN)
         return
-    plan = renewal.renew(
-        loaded, options, request, announce=lambda plan: _print_renewal(plan, options.pki)
-    )
     if plan.signed:
         print_message(f"saved the certificates in {options.pki / plan.cluster.name}")
     if plan.members:
         print_message(f"wrote {plan.directory}")
     if ssh and plan.members:
-        from imagegen.base.files import replace_file
         from imagegen.cli.rollout import open_rollout, print_rebuild
 
-        replace_file(marker, started.encode(), keep_owner=True)
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
-            rollout.run_scripts(plan.directory, plan.members)
-        marker.unlink()
-        print_rebuild(spec, options)
+            rollout.run_scripts(renewal.describe_renewal(request), plan.directory, plan.members)
+        print_rebuild()
     elif plan.members:
-        _print_steps_after_renewal(plan, spec, options)
+        _print_steps_after_renewal(plan, options)
 
 
 def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
     from imagegen.pki.pem import name_certificate_file
 
     print_problems(plan.problems)
+    if plan.continues:
+        print_message(f"continuing an interrupted renewal of {plan.continues}, with its keys")
     for line in plan.signed:
         print_message(f"sign {line}")
     if not plan.signed:
@@ -232,7 +223,7 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
     sys.stdout.flush()
 
 
-def _print_published(plan: "RenewalPlan", spec: Path, options: "Options") -> None:
+def _print_published(plan: "RenewalPlan", options: "Options") -> None:
     """Print what has changed, or nothing, so that cron sends mail only after a change."""
     if plan.signed:
         print_problems(plan.problems)
@@ -244,14 +235,14 @@ def _print_published(plan: "RenewalPlan", spec: Path, options: "Options") -> Non
         print_message(f"""
 Next: these clients still use their old certificates: {", ".join(plan.clients)}
 Write their new files, then copy them from {options.output / plan.cluster.name / CLIENT}:
-  {format_rebuild(spec, options)}""")
+  {REBUILD}""")
     if plan.signed and plan.with_cas:
-        print_message(f"""
+        print_message("""
 Next: a CA was renewed, and members read CAs only at startup. Write the members' scripts:
-  {format_command("certs", "renew", spec, "--before", "0", pki=options.pki)}""")
+  imagegen certs renew SPEC --before 0""")
 
 
-def _print_steps_after_renewal(plan: "RenewalPlan", spec: Path, options: "Options") -> None:
+def _print_steps_after_renewal(plan: "RenewalPlan", options: "Options") -> None:
     order = ""
     if plan.ended:
         order = """
@@ -267,7 +258,7 @@ Next:
        sh {SCRIPT}
      It prints "done" when etcd uses the new certificates. You can run it again safely.{order}
   2. Rebuild the seeds and {options.output / plan.cluster.name / CLIENT} with the new certificates:
-       {format_rebuild(spec, options)}""")
+       {REBUILD}""")
 
 
 def revoke(
@@ -328,16 +319,14 @@ def revoke(
             param_hint="--client, --member, --serial, --certificate",
         )
     loaded, options = load_spec_and_options(
-        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates
+        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates, dry_run=dry_run
+    )
+    plan = revocation.revoke(
+        loaded, options, request, directory=directory, announce=_print_revocation, over_ssh=ssh
     )
     if dry_run:
-        plan = revocation.plan_revocation(loaded, options, request, directory=directory)
-        _print_revocation(plan)
         print_message(DRY_RUN)
         return
-    plan = revocation.revoke(
-        loaded, options, request, directory=directory, announce=_print_revocation
-    )
     if plan.added:
         print_message(f"saved the revocations in {options.pki / plan.cluster.name}")
     print_message(f"wrote {plan.directory}")
@@ -346,13 +335,12 @@ def revoke(
 
         names = [member.name for member in plan.cluster.members]
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
-            rollout.run_scripts(plan.directory, names)
-        revocation.record_crl_settings(plan, options)
-        restart = format_command("apply", spec, "--ssh", "--restart", pki=options.pki)
+            rollout.run_scripts(revocation.describe_revocation(request), plan.directory, names)
+        restart = "imagegen apply SPEC --ssh --restart"
         print_message(f"etcd does not check open connections again. To close them, run: {restart}")
-        print_rebuild(spec, options)
+        print_rebuild()
         return
-    _print_steps_after_revocation(plan, spec, options)
+    _print_steps_after_revocation(plan, options)
 
 
 def _parse_serial(text: str) -> int:
@@ -377,7 +365,7 @@ def _print_revocation(plan: "RevocationPlan") -> None:
     sys.stdout.flush()
 
 
-def _print_steps_after_revocation(plan: "RevocationPlan", spec: Path, options: "Options") -> None:
+def _print_steps_after_revocation(plan: "RevocationPlan", options: "Options") -> None:
     client_note = ""
     if plan.own:
         client_note = f"""
@@ -391,4 +379,4 @@ Next:
   2. etcd does not check open connections again. To close them, run `sh {SCRIPT} restart`.
   3. Rebuild the seeds, so that they contain the CRLs. This also issues a new certificate with a
      new key for each revoked client that is still in the spec:
-       {format_rebuild(spec, options)}{client_note}""")
+       {REBUILD}{client_note}""")

@@ -6,13 +6,16 @@ documentation ("Lazily Loading Subcommands").
 """
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from importlib import import_module
 from typing import Any, NamedTuple
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command, get_group
+
+#: The parameters of the running command by their names.
+running_parameters: dict[str, Any] = {}
 
 
 class Command(NamedTuple):
@@ -70,6 +73,15 @@ def make_group_class(commands: Mapping[str, Command | Group], *words: str) -> ty
     return Commands
 
 
+class _LoadedCommand(TyperCommand):
+    """A command whose parameters are remembered for the hints that it prints."""
+
+    def invoke(self, ctx: Any) -> Any:
+        running_parameters.clear()
+        running_parameters.update(ctx.params)
+        return super().invoke(ctx)
+
+
 def _load_command(command: Command | Group, *words: str) -> Any:
     if isinstance(command, Group):
         app = typer.Typer(
@@ -81,11 +93,19 @@ def _load_command(command: Command | Group, *words: str) -> Any:
             rich_markup_mode=None,
         )
         return get_group(app)
-    # Functions cannot be called `list`, because annotations use Python's list.
-    name = "list_" if words[-1] == "list" else words[-1].replace("-", "_")
-    function = getattr(import_module(f"imagegen.cli.{command.module or words[0]}"), name)
     app = typer.Typer(add_completion=False, rich_markup_mode=None)
     settings = {"allow_interspersed_args": not command.passes_options}
     example = " ".join(("Example: imagegen", *words, command.example)).rstrip()
-    app.command(words[-1], context_settings=settings, epilog=example)(function)
+    app.command(words[-1], cls=_LoadedCommand, context_settings=settings, epilog=example)(
+        load_function(command, *words)
+    )
     return get_command(app)
+
+
+def load_function(command: Command, *words: str) -> Callable[..., None]:
+    """Import the function of a command."""
+    # Functions cannot be called `list`, because annotations use Python's list.
+    name = "list_" if words[-1] == "list" else words[-1].replace("-", "_")
+    module = import_module(f"imagegen.cli.{command.module or words[0]}")
+    function: Callable[..., None] = getattr(module, name)
+    return function

@@ -12,7 +12,7 @@ import typer
 from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.cli.output import print_message
 from imagegen.cli.parameters import format_command
-from imagegen.documents.output_names import Software
+from imagegen.specification.software import Software
 
 #: Files with public keys in ~/.ssh, the preferred type first.
 KEYS = ("id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from imagegen.base.problems import ImagegenError, raise_errors
+from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, parse_duration
 from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_problems
@@ -16,8 +16,6 @@ from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_probl
 if TYPE_CHECKING:
     from imagegen.day2.member.change import JoinResult
     from imagegen.day2.member.planner import MembershipPlan
-    from imagegen.inputs.load import LoadedSpec
-    from imagegen.inputs.options import Options
 
 PromotionOption = Annotated[
     str | None,
@@ -55,7 +53,7 @@ def replace(
     writes its new seed. Boot the new machine from that seed, then run the command again to
     promote the member. With --wait, one run does both.
     """
-    from imagegen.day2.member.change import plan_replacement, replace_member
+    from imagegen.day2.member.change import replace_member
 
     seconds = parse_duration(wait) if wait else 0
     member_id = _parse_member_id(lost)
@@ -69,14 +67,9 @@ def replace(
         secrets=secrets,
         templates=templates,
         reissue=reissue,
+        dry_run=dry_run,
     )
-    _check_exposed_keys(loaded, options)
     caller = choose_caller(user, password_file)
-    if dry_run:
-        _print_dry_run(
-            "replace", plan_replacement(loaded, options, name, lost=member_id, who=caller)
-        )
-        return
     result = replace_member(
         loaded,
         options,
@@ -88,7 +81,7 @@ def replace(
         announce=partial(_print_plan, "replace"),
         wrote=_print_written,
     )
-    _print_result(result, wait)
+    _print_result(result, wait, dry_run=dry_run)
 
 
 def add(
@@ -112,7 +105,7 @@ def add(
     This adds the member as a learner (without a vote) and writes its seed. Boot the machine from
     that seed, then run the command again to promote the member. With --wait, one run does both.
     """
-    from imagegen.day2.member.change import add_member, plan_addition
+    from imagegen.day2.member.change import add_member
 
     seconds = parse_duration(wait) if wait else 0
     loaded, options = load_spec_and_options(
@@ -125,12 +118,9 @@ def add(
         secrets=secrets,
         templates=templates,
         reissue=reissue,
+        dry_run=dry_run,
     )
-    _check_exposed_keys(loaded, options)
     caller = choose_caller(user, password_file)
-    if dry_run:
-        _print_dry_run("add", plan_addition(loaded, options, name, who=caller))
-        return
     result = add_member(
         loaded,
         options,
@@ -141,26 +131,15 @@ def add(
         announce=partial(_print_plan, "add"),
         wrote=_print_written,
     )
-    _print_result(result, wait)
+    _print_result(result, wait, dry_run=dry_run)
 
 
-def _check_exposed_keys(loaded: "LoadedSpec", options: "Options") -> None:
-    """Check that a new target or key delivery does not expose keys without consent."""
-    from imagegen.inputs.load import check_exposed_keys
-
-    if options.targets or options.secrets:
-        raise_errors(check_exposed_keys(loaded.spec, options))
-
-
-def _print_dry_run(verb: str, plan: "MembershipPlan") -> None:
-    _print_plan(verb, plan)
-    print_message(DRY_RUN)
-
-
-def _print_result(result: "JoinResult", wait: str | None) -> None:
+def _print_result(result: "JoinResult", wait: str | None, *, dry_run: bool) -> None:
     """Print what is left to do. Raise an error if the member was not promoted within ``wait``."""
     name = result.plan.subject.name
-    if result.built is None:
+    if dry_run:
+        print_message(DRY_RUN)
+    elif result.built is None:
         print_message(f"{name}: nothing to do, it is already a voting member")
     elif not result.promoted and wait:
         hint = "check the console of its machine, then run the same command again"
@@ -207,16 +186,14 @@ def remove(
     now: parameters.Now = None,
 ) -> None:
     """Remove a member from the cluster, by name or ID. It does not have to be in the spec."""
-    from imagegen.day2.member.change import plan_removal, remove_member
+    from imagegen.day2.member.change import remove_member
 
-    loaded, options = load_spec_and_options(spec, now, pki=pki)
+    loaded, options = load_spec_and_options(spec, now, pki=pki, dry_run=dry_run)
     caller = choose_caller(user, password_file)
-    if dry_run:
-        _print_dry_run("remove", plan_removal(loaded, options, name, who=caller))
-        return
     announce = partial(_print_plan, "remove")
     plan = remove_member(loaded, options, name, who=caller, say=print_message, announce=announce)
-    print_message(f"{name} was removed from the cluster. {_suggest_cleanup(plan, spec)}")
+    removed = f"{name} was removed from the cluster. {_suggest_cleanup(plan, spec)}"
+    print_message(DRY_RUN if dry_run else removed)
 
 
 def _suggest_cleanup(plan: "MembershipPlan", spec: Path) -> str:

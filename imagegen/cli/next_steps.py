@@ -6,12 +6,13 @@ A step is a text whose commands are on lines of their own, so that they can be p
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 from shlex import quote
 
 from imagegen.cli.build_report import select_content_changes
-from imagegen.cli.inputs import OUT
+from imagegen.cli.hints import complete_commands
 from imagegen.cli.parameters import format_command
 from imagegen.documents import guest
 from imagegen.documents.output_names import (
@@ -22,17 +23,16 @@ from imagegen.documents.output_names import (
     MEMBERS,
     MONITORING,
     SNAPSHOT_DISC,
-    Software,
     get_member_folder,
 )
+from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.build import BuiltCluster
-from imagegen.output.manifest import read_manifest
-from imagegen.output.previous_options import read_previous_options
+from imagegen.output.session import Session
 from imagegen.pki.model import DEFAULT_CLIENT
 from imagegen.specification.secrets import Secrets
+from imagegen.specification.software import Software
 from imagegen.store.record import ClusterRecord, MemberAdded, MemberPromoted
-from imagegen.store.store import Store
 from imagegen.targets.target import Target, choose_secrets_by_target
 
 #: The beginning of a step's next line, and of a command in it.
@@ -45,10 +45,11 @@ _PLACEHOLDER = re.compile(rf"\b(?:OUT/CLUSTER/|(?={MEMBERS}/NAME))(?P<path>[\w/.
 class Build:
     """What the next steps need to know about one cluster's build."""
 
-    def __init__(self, built: BuiltCluster, spec_path: Path, options: Options) -> None:
-        self.built, self.spec_path, self.options = built, spec_path, options
+    def __init__(self, built: BuiltCluster, loaded: LoadedSpec, options: Options) -> None:
+        self.built, self.spec_path, self.options = built, loaded.path, options
         self.name, self.spec = built.cluster.name, built.cluster.spec
-        self.store = Store(options.pki, self.name)
+        self.session = Session(loaded, replace(options, forget=()))
+        self.store = self.session.store
         self.changes = select_content_changes(built.changes)
         self.written = (*self.changes.added, *self.changes.changed)
         #: The members whose seeds were built.
@@ -59,16 +60,12 @@ class Build:
     @cached_property
     def record(self) -> ClusterRecord:
         """Return the store's record, which shows whether the cluster has run."""
-        return self.store.load_existing().record
+        return self.session.stored.record
 
     @cached_property
     def secrets_by_target(self) -> Mapping[Target, Secrets]:
         """Return the targets, including those of earlier builds, and how they deliver keys."""
-        directory = self.built.directory
-        recorded = read_previous_options(
-            self.spec, directory, read_manifest(directory), self.options
-        )
-        options = recorded[self.members[0]]
+        options = self.session.choose_options(self.members[0])
         targets = self.options.targets or resolve_targets(self.spec, options)
         return choose_secrets_by_target(targets, resolve_secrets(self.spec, options))
 
@@ -76,11 +73,9 @@ class Build:
         """Return the path of a file in the cluster's output, quoted for a shell."""
         return quote(str(self.built.directory / name))
 
-    def format_command(self, command: str, *flags: str) -> str:
-        """Return the line of an imagegen command for this cluster, with the build's directories."""
-        output = () if self.options.output == OUT else ("--output", self.options.output)
-        words = (command, self.spec_path, *flags, *output)
-        return _COMMAND + format_command(*words, pki=self.options.pki)
+    def format_command(self, command: str) -> str:
+        """Return the line of an imagegen command for this cluster."""
+        return _COMMAND + complete_commands(f"imagegen {command}", self.spec_path)
 
 
 def format_next_steps(builds: Sequence[Build], *, verbose: bool) -> str:
@@ -98,7 +93,7 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
     if build.built.cluster.identity.bootstrap:  # an earlier build has created the cluster
         lines.append(
             f"  If {build.name} is already running, this build has not changed its members. To "
-            f"apply new etcd settings:{build.format_command('apply', '--ssh')}\n  Otherwise:"
+            f"apply new etcd settings:{build.format_command('apply SPEC --ssh')}\n  Otherwise:"
         )
     steps = (
         _format_delivery(build),
@@ -124,10 +119,10 @@ def _format_for_running(build: Build) -> str:
         "that added it."
         for name in joining
     ]
-    if any(name.startswith(f"{MEMBERS}/") for name in build.changes.changed):
+    if build.built.differs_from_members:
         steps.append(
             "If you have changed etcd settings and not applied them yet:"
-            + build.format_command("apply", "--ssh")
+            + build.format_command("apply SPEC --ssh")
         )
     steps += _list_client_steps(build)
     steps += _list_key_steps(build, key_files, joining)
@@ -211,7 +206,7 @@ def _format_power_on(build: Build) -> str:
     power_on = "Power on the machine." if is_alone else "Power on all machines, in any order."
     if not _has_client(build):
         return f"{power_on} Wait until {_describe_end(build)}."
-    status = build.format_command("status", "--wait", "15m")
+    status = build.format_command("status SPEC --wait 15m")
     return f"{power_on} Then watch {'it' if is_alone else 'them'}:{status}"
 
 

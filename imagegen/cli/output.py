@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import TextIO
 
 from imagegen.base.problems import Problem, select_warnings
+from imagegen.cli.hints import complete_commands
 
 #: The last line of a dry run.
 DRY_RUN = "dry run: nothing was changed"
@@ -22,7 +23,7 @@ def print_message(
 
     Pass ``wrap=False`` for text whose layout matters, such as a table or a line of a file.
     """
-    file = file or sys.stdout
+    file, text = file or sys.stdout, complete_commands(text)
     if file.isatty():
         from imagegen.cli.terminal import format_for_terminal
 

@@ -14,11 +14,10 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from imagegen.base.problems import ImagegenError
-from imagegen.cli.inputs import OUT, PKI, read_spec
+from imagegen.cli.inputs import PKI, read_spec
 from imagegen.specification.secrets import Secrets
 
 if TYPE_CHECKING:
-    from imagegen.inputs.options import Options
     from imagegen.specification import model
 
 
@@ -26,13 +25,6 @@ def format_command(*words: object, pki: Path = PKI) -> str:
     """Return an imagegen command, quoted for a shell, with the current command's --pki."""
     pki_option = () if pki == PKI else ("--pki", pki)
     return shlex.join(map(str, ("imagegen", *words, *pki_option)))
-
-
-def format_rebuild(spec: Path, options: "Options") -> str:
-    """Return the command that builds the seeds again, in the same directory."""
-    places = [] if options.output == OUT else ["--output", options.output]
-    places += ["--templates", options.templates] if options.templates else []
-    return format_command("build", spec, "--force", *places, pki=options.pki)
 
 
 def complete_targets(incomplete: str) -> list[str]:

@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from imagegen.base.problems import raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, check_ssh_options, choose_caller, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
@@ -44,31 +43,19 @@ def reboot(
     is enabled in etcd, this requires a --user with the root role.
     """
     from imagegen.cli.rollout import open_rollout
-    from imagegen.cluster.adopted import find_adopted_among, note_skipped_members
-    from imagegen.day2.reboot import NEEDS_REBOOT, reboot_member
+    from imagegen.cluster.adopted import note_skipped_members
+    from imagegen.day2.reboot import reboot_members
 
     if not ssh:
         raise typer.BadParameter("imagegen can reboot machines only with --ssh")
     check_ssh_options(ssh, yes or dry_run, as_json)
-    loaded, options = load_spec_and_options(spec, None, pki=pki, members=tuple(member or ()))
+    loaded, options = load_spec_and_options(
+        spec, None, pki=pki, members=tuple(member or ()), dry_run=dry_run
+    )
     caller = choose_caller(user, password_file)
     with open_rollout(loaded, options, caller, yes=yes, as_json=as_json) as rollout:
-        cluster = rollout.expected.cluster
-        raise_errors(find_adopted_among(cluster, options.members))
-        print_problems(note_skipped_members(cluster))
-        members = [member.name for member in cluster.members]
-        names = [name for name in members if name in (options.members or members)]
-        if dry_run:
-            rollout.show_order(names)
-            for name in rollout.connect(names) if if_required else ():
-                is_needed = rollout.hosts[name].run(NEEDS_REBOOT) == 0
-                rollout.report(name, "would reboot" if is_needed else "does not need a reboot")
-            print_message(DRY_RUN)
-            return
-        if not names:
-            return
+        print_problems(note_skipped_members(rollout.expected.cluster))
         clock = partial(datetime.now, UTC)
-        reboot_one = partial(
-            reboot_member, rollout, if_required=if_required, defragment=defrag, clock=clock
-        )
-        rollout.change_once(names, reboot_one, "reboot", lambda name: rollout.hosts[name].boot_id)
+        reboot_members(rollout, if_required=if_required, defragment=defrag, clock=clock)
+    if dry_run:
+        print_message(DRY_RUN)

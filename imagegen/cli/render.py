@@ -40,11 +40,9 @@ def render(
     store.
     """
     from imagegen.documents.render import render_node
-    from imagegen.documents.templates import Templates
-    from imagegen.inputs.options import resolve_secrets, resolve_targets
+    from imagegen.inputs.options import resolve_document_secrets
     from imagegen.output.prepare import prepare_without_signing
-    from imagegen.store.store import Store
-    from imagegen.targets.target import choose_document_secrets
+    from imagegen.output.session import Session
 
     loaded, options = load_spec_and_options(
         spec,
@@ -56,8 +54,8 @@ def render(
         secrets=secrets,
     )
     raise_errors(loaded.seed_errors)
-    stored = Store(pki, loaded.spec.cluster).load_existing()
-    prepared = prepare_without_signing(loaded, options, stored)
+    session = Session(loaded, options)
+    prepared = prepare_without_signing(session)
     print_problems(prepared.problems)
     print_notes(prepared.notes)
     chosen = next(m for m in prepared.cluster.members if m.name == member)
@@ -65,10 +63,8 @@ def render(
         prepared.cluster,
         chosen,
         prepared.pki,
-        Templates(templates),
-        secrets=choose_document_secrets(
-            resolve_targets(loaded.spec, options), resolve_secrets(loaded.spec, options)
-        ),
+        session.templates,
+        secrets=resolve_document_secrets(loaded.spec, session.choose_options(member)),
     )
     data = documents.files()[document]
     holds_keys = b"PRIVATE KEY-----" in data

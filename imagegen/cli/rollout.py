@@ -6,30 +6,24 @@ Commands import this module only with --ssh, because it needs the code for runni
 import json
 import os
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
-from datetime import UTC, datetime
-from functools import partial
-from pathlib import Path
 
 import typer
 from rich.live import Live
 from rich.text import Text
 
+from imagegen.cli.hints import REBUILD
 from imagegen.cli.output import print_message
-from imagegen.cli.parameters import format_rebuild
 from imagegen.cli.terminal import escape_controls
-from imagegen.cluster.cluster import Cluster
-from imagegen.day2.resume import UnfinishedRun
-from imagegen.day2.rollout.runner import Event, Progress, Rollout
-from imagegen.day2.rollout.ssh import SshHosts, describe_owner, list_secrets
-from imagegen.documents.output_names import SCRIPT
+from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
+from imagegen.day2.rollout.runner import Rollout
+from imagegen.day2.rollout.ssh import SshHosts, describe_owner
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.client import CallerFactory, create_caller
-from imagegen.live.expected import ExpectedCluster
-from imagegen.store.identity import determine_identity
+from imagegen.output.session import Session
+from imagegen.store.renamed import check_not_renamed
 
 _WARNING = "warning: "
 
@@ -43,104 +37,35 @@ def describe_interruption(busy: Sequence[str]) -> str:
     )
 
 
-class InteractiveRollout(Rollout):
-    """A rollout that shows the last message about each member."""
+class Display(Observer):
+    """Asks before the first change, and shows the last message about each member."""
 
-    def __init__(
-        self,
-        expected: ExpectedCluster,
-        hosts: SshHosts,
-        who: CallerFactory,
-        *,
-        yes: bool,
-        as_json: bool,
-    ) -> None:
-        super().__init__(expected, hosts, who, self._show)
+    def __init__(self, *, yes: bool, as_json: bool) -> None:
         self._is_confirmed, self._as_json = yes, as_json
-        self._events: dict[str, Event | None] = {}
-        self._failures: dict[str, Event] = {}
-        self._warnings: list[Event] = []
+        self._events: dict[str, MemberEvent | None] = {}
+        self._failures: dict[str, MemberEvent] = {}
+        self._warnings: list[MemberEvent] = []
         self._live: Live | None = None
 
-    def run_scripts(
-        self, directory: Path, names: Sequence[str], *arguments: str, files: Sequence[Path] = ()
-    ) -> None:
-        """Run the script in each member's folder, next to copies of ``files``.
-
-        Then delete this machine's copies of secrets there. With the argument `restart`, members
-        that an interrupted run has restarted do not restart again.
-        """
-        if not names:  # all members are adopted
-            return
-        force = os.environ.get("IMAGEGEN_FORCE")
-        command = (*((f"IMAGEGEN_FORCE={force}",) if force else ()), "sh", SCRIPT)
-
-        def run(name: str, own_arguments: Sequence[str] = arguments) -> bool:
-            return self.run_script(name, directory, (*command, *own_arguments), files)
-
-        if "restart" in arguments:
-            self.change_once(
-                names, run, "restart", self.read_etcd_start, partial(run, own_arguments=())
-            )
-        else:
-            self.change_members(names, run)
-        for secret in (path for name in names for path in list_secrets(directory / name)):
-            secret.unlink()
-
-    def change_once(
-        self,
-        names: Sequence[str],
-        change: Callable[[str], bool],
-        action: str,
-        read_mark: Callable[[str], str],
-        instead: Callable[[str], bool] = lambda _: True,
-    ) -> None:
-        """Change members like `change_members`, and continue an interrupted run of this action.
-
-        Call ``instead`` for each member that the interrupted run has already changed.
-        """
-        connected, run = self._begin(names), UnfinishedRun(self.expected.store_path, action)
-        finished = run.begin({name: read_mark(name) for name in connected}, datetime.now(UTC))
-
-        def change_unfinished(name: str) -> bool:
-            if name in finished:
-                self.report(name, f"had its {action} in the interrupted run")
-            return (instead if name in finished else change)(name)
-
-        with self._show_progress():
-            self.run(connected, change_unfinished)
-        run.finish()
-
-    def change_members(
-        self, names: Sequence[str], change: Callable[[str], bool], *, healthy_within: float = 0
-    ) -> None:
-        """Show the order, ask before the first change, and change one member after another."""
-        connected = self._begin(names)
-        with self._show_progress():
-            self.run(connected, change, healthy_within=healthy_within)
-
-    def show_order(self, names: Sequence[str]) -> None:
-        """Print the order in which the members would be changed now."""
-        order = self.sort(names, view := self.probe())
-        leader = view.get_name(view.leader)
-        lines = [f"  {name}{'  (leader)' if name == leader else ''}" for name in order]
-        text = "\n".join(("over SSH, one member at a time:", *lines))
+    def say(self, text: str) -> None:
+        """Print text for people, apart from the JSON."""
         print_message(text, file=sys.stderr if self._as_json else sys.stdout, flush=True)
 
-    def _begin(self, names: Sequence[str]) -> list[str]:
-        """Ask before the first change, and return the members that can be changed."""
-        self.show_order(names)
+    def show_order(self, names: Sequence[str], leader: str) -> None:
+        """Print the order in which the members would be changed now."""
+        lines = [f"  {name}{'  (leader)' if name == leader else ''}" for name in names]
+        self.say("\n".join(("over SSH, one member at a time:", *lines)))
+
+    def confirm(self) -> None:
+        """Ask once, even if a command has several runs."""
         if not self._is_confirmed:
             typer.confirm("Continue?", abort=True, err=True)
         self._is_confirmed = True
-        connected = self.connect(names)
-        self._events = dict.fromkeys(member.name for member in self.expected.cluster.members)
-        self._events |= self._failures
-        return connected
 
     @contextmanager
-    def _show_progress(self) -> Iterator[None]:
+    def watch(self, names: Sequence[str]) -> Iterator[None]:
         """Show the members' states. At the end, repeat warnings and say what is still running."""
+        self._events = {name: self._failures.get(name) for name in names}
         try:
             with self._show_states():
                 yield
@@ -158,7 +83,8 @@ class InteractiveRollout(Rollout):
                 )
             self._warnings.clear()
 
-    def _show(self, event: Event) -> None:
+    def tell(self, event: MemberEvent) -> None:
+        """Show a message about a member."""
         self._events[event.member] = event
         if event.message.startswith(_WARNING):
             self._warnings.append(event)
@@ -202,21 +128,18 @@ def open_rollout(
     *,
     yes: bool,
     as_json: bool,
-) -> Iterator[InteractiveRollout]:
+) -> Iterator[Rollout]:
     """Open connections to the cluster, over SSH where its ports are unreachable from here."""
-    expected = ExpectedCluster.load(loaded.spec, options.pki)
-    # Leave out members of the spec that the cluster does not have yet.
-    identity = determine_identity(loaded.spec, expected.record, now=options.now)
-    expected = replace(expected, cluster=Cluster(spec=loaded.spec, identity=identity))
+    session, display = Session(loaded, options), Display(yes=yes, as_json=as_json)
+    check_not_renamed(loaded.spec, session.store)
     owner = describe_owner(os.environ.get("USER", str(os.getuid())), options.now)
-    with SshHosts(expected.cluster, owner=owner, interactive=sys.stdin.isatty()) as hosts:
-        hosts.forward_ports(
-            partial(print_message, file=sys.stderr if as_json else sys.stdout, flush=True)
-        )
-        yield InteractiveRollout(expected, hosts, who, yes=yes, as_json=as_json)
+    force = os.environ.get("IMAGEGEN_FORCE")
+    with SshHosts(session.cluster, owner=owner, interactive=sys.stdin.isatty()) as hosts:
+        hosts.forward_ports(display.say)
+        yield Rollout(session, hosts, who, display, [f"IMAGEGEN_FORCE={force}"] if force else [])
 
 
-def print_rebuild(spec: Path, options: Options) -> None:
+def print_rebuild() -> None:
     """Print how to rebuild the seeds after the members have changed."""
     print_message("Next: rebuild the seeds, so that new machines get the same changes:")
-    print_message(f"  {format_rebuild(spec, options)}")
+    print_message(f"  {REBUILD}")

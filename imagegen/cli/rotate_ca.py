@@ -1,7 +1,7 @@
 """``imagegen certs rotate-ca``: replace a CA in three steps, and say what clients need."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Collection
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -10,10 +10,11 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
+from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.parameters import format_command, format_rebuild
-from imagegen.documents.output_names import CLIENT, SCRIPT, Software
+from imagegen.documents.output_names import CLIENT, SCRIPT
+from imagegen.specification.software import Software
 
 if TYPE_CHECKING:
     from imagegen.day2.certs.rotate_ca import RotationPlan
@@ -89,7 +90,7 @@ def rotate_ca(
             loaded, options, name, go_on=go_on, offline=offline, directory=directory
         )
         _print_step(plan, ssh)
-        _print_next_steps(plan, spec, options, ssh)
+        _print_next_steps(plan, loaded, options, ssh)
         print_message(DRY_RUN)
         return
     if go_on and not yes and sys.stdin.isatty():
@@ -104,11 +105,15 @@ def rotate_ca(
         announce=partial(_print_step, ssh=ssh),
     )
     if ssh:
-        plan = _rotate_over_ssh(take_step, loaded, options, go_on=go_on, yes=yes, as_json=as_json)
+        from imagegen.cli.rollout import open_rollout
+
+        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            saved = partial(_print_saved, options=options)
+            plan = rotation.rotate_over_ssh(rollout, take_step, go_on=go_on, saved=saved)
     else:
         plan = take_step(go_on=go_on)
         _print_saved(plan, options)
-    _print_next_steps(plan, spec, options, ssh)
+    _print_next_steps(plan, loaded, options, ssh)
 
 
 def _ask_whether_clients_are_ready(loaded: "LoadedSpec", options: "Options") -> None:
@@ -118,29 +123,6 @@ def _ask_whether_clients_are_ready(loaded: "LoadedSpec", options: "Options") -> 
     pki = Store(options.pki, loaded.spec.cluster).load_existing().pki
     if pki.rotation and pki.rotation.name == pki.ca.name and pki.rotation.step in _QUESTIONS:
         typer.confirm(_QUESTIONS[pki.rotation.step], abort=True, err=True)
-
-
-def _rotate_over_ssh(
-    take_step: "Callable[..., RotationPlan]",
-    loaded: "LoadedSpec",
-    options: "Options",
-    *,
-    go_on: bool,
-    yes: bool,
-    as_json: bool,
-) -> "RotationPlan":
-    """Take one step, or all remaining ones if clients do not use this CA. Return the last one."""
-    from imagegen.cli.rollout import open_rollout
-
-    while True:
-        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
-            plan = take_step(go_on=go_on, who=rollout.who)
-            _print_saved(plan, options)
-            if plan.step:
-                rollout.run_scripts(plan.directory, plan.order)
-        if not plan.step or plan.concerns_clients:
-            return plan
-        go_on = yes = True
 
 
 def _print_step(plan: "RotationPlan", ssh: bool) -> None:
@@ -178,20 +160,24 @@ def _print_saved(plan: "RotationPlan", options: "Options") -> None:
         print_message(f"wrote {plan.directory}")
 
 
-def _print_next_steps(plan: "RotationPlan", spec: Path, options: "Options", ssh: bool) -> None:
+def _print_next_steps(
+    plan: "RotationPlan", loaded: "LoadedSpec", options: "Options", ssh: bool
+) -> None:
+    from imagegen.output.session import Session
+
     if plan.step is None:
         store = options.pki / plan.cluster.name
         print_message(
             f"{plan.name}: replaced; older generations of {store} still contain the old CA"
         )
         if ssh and not plan.concerns_clients:
-            print_message(f"Next: rebuild the seeds:\n  {format_rebuild(spec, options)}")
+            print_message(f"Next: rebuild the seeds:\n  {REBUILD}")
         return
-    flags = ("--next", "--ssh") if ssh else ("--next",)
-    next_command = format_command("certs", "rotate-ca", spec, *flags, pki=options.pki)
-    steps = [f"Rebuild the seeds and the clients' files:\n       {format_rebuild(spec, options)}"]
+    next_command = "imagegen certs rotate-ca SPEC --next" + (" --ssh" if ssh else "")
+    steps = [f"Rebuild the seeds and the clients' files:\n       {REBUILD}"]
     if plan.concerns_clients:
-        steps.append(_describe_client_tasks(plan.step, options.output / plan.cluster.name / CLIENT))
+        session = Session(loaded, options)
+        steps.append(_describe_client_tasks(plan.step, session.directory / CLIENT, session.served))
     action = "End the rotation" if plan.step == 3 else f"Only then start step {plan.step + 1}"
     steps.append(f"{action}:\n       {next_command}")
     print_message("\nNext:" if ssh else "\nNext, after the scripts:")
@@ -199,10 +185,10 @@ def _print_next_steps(plan: "RotationPlan", spec: Path, options: "Options", ssh:
         print_message(f"  {number}. {step}")
 
 
-def _describe_client_tasks(step: int, folder: Path) -> str:
+def _describe_client_tasks(step: int, folder: Path, served: Collection[Software]) -> str:
     """Return what clients need after a step. ``folder`` has their files."""
     text = f"From {folder}, {_CLIENT_TASKS[step]}."
-    if (folder / Software.KUBEADM).is_dir():
+    if Software.KUBEADM in served:
         text += (
             f"\n     On each control-plane machine, from {folder / Software.KUBEADM}: "
             f"{_API_SERVER_TASKS[step]}.\n     The commands are in `imagegen docs kubernetes`."

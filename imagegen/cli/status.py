@@ -16,6 +16,7 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
+from imagegen.cli.hints import select_spec
 from imagegen.cli.inputs import OUT, PKI, choose_caller, parse_duration, read_spec
 from imagegen.cli.output import format_table, print_message, print_problems
 from imagegen.cli.progress import show_waiting
@@ -78,7 +79,7 @@ def status(
     cluster. imagegen compares hashes of their data if the database is small, or with
     --compare-data. With --wait, it compares once at the end.
 
-    The build's output shows which certificates the clients have been given.
+    The last build shows which certificates the clients have been given.
 
     If the spec has `backup`, the restic on this machine reads the age of the newest proven backup.
 
@@ -92,6 +93,7 @@ def status(
     deadline = None if wait is None else time.monotonic() + parse_duration(wait)
     unhealthy, unknown = [], []
     for spec in specs:
+        select_spec(spec)
         try:
             expected = _load_cluster(spec, pki)
             if accept:
@@ -199,11 +201,12 @@ def _format_line(report: "StatusReport") -> str:
 def print_report(report: "StatusReport", *, verbose: bool = False) -> None:
     """Print the tables, the result and the problems, or only the cause if no member answers."""
     from imagegen.etcd.ids import format_id
+    from imagegen.live.findings import runs
     from imagegen.live.findings.data import describe_data
 
-    others = [
-        item for item in report.findings if item.kind not in ("unreachable", "quorum-unknown")
-    ]
+    print_problems((item for item in report.findings if item.kind == runs.KIND), file=sys.stdout)
+    findings = [item for item in report.findings if item.kind != runs.KIND]
+    others = [item for item in findings if item.kind not in ("unreachable", "quorum-unknown")]
     states = {report.state_of(probe) for probe in report.view.probes}
     notes = [note for note in report.notes if verbose or not note.summary]
     if not verbose and states == {"unreachable"}:
@@ -217,7 +220,7 @@ def print_report(report: "StatusReport", *, verbose: bool = False) -> None:
         f"cluster ID {format_id(view.cluster_id)}; {_format_quorum(view)}"
         f"{f'; {data.why}' if data.is_good else ''}"
     )
-    print_problems((*report.findings, *notes), file=sys.stdout)
+    print_problems((*findings, *notes), file=sys.stdout)
 
 
 def _format_quorum(view: "ClusterState") -> str:

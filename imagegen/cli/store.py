@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from imagegen.cli import parameters
+from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import PKI, parse_now, read_passphrase, read_spec
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
-from imagegen.cli.parameters import format_command
 
 if TYPE_CHECKING:
     from imagegen.store.history import Generation
@@ -82,10 +82,10 @@ def use(
         print_message(DRY_RUN)
         return
     if result.previous_generation:
-        undo = format_command("store", "use", result.previous_generation, spec, pki=pki)
+        undo = f"imagegen store use {result.previous_generation} SPEC"
         print_message(f"To undo this: {undo}")
-    print_message(f"Check the cluster: {format_command('status', spec, pki=pki)}")
-    print_message(f"Then rebuild the seeds: {format_command('build', spec, '--force', pki=pki)}")
+    print_message("Check the cluster: imagegen status SPEC")
+    print_message(f"Then rebuild the seeds: {REBUILD}")
 
 
 def backup(

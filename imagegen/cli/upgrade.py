@@ -2,25 +2,20 @@
 
 import json
 import sys
-from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from imagegen.base.callbacks import do_nothing
 from imagegen.cli import parameters
+from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, choose_caller, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.parameters import format_command, format_rebuild
 from imagegen.documents.output_names import BUNDLE_DISC
 
 if TYPE_CHECKING:
-    from imagegen.cli.rollout import InteractiveRollout
     from imagegen.day2.upgrade import UpgradePlan
-    from imagegen.inputs.load import LoadedSpec
-    from imagegen.inputs.options import Options
 
 
 def upgrade(
@@ -61,7 +56,7 @@ def upgrade(
     loaded, options = load_spec_and_options(spec, now, pki=pki, output=output, templates=templates)
     announce = _print_json if as_json else _print_plan
     caller = choose_caller(user, password_file)
-    *earlier, _ = specs = upgrading.split_upgrade(loaded, via or ())
+    *earlier, _ = upgrading.split_upgrade(loaded, via or ())
     releases = [item.spec.etcd_version for item in earlier]
     plan_upgrade = partial(
         upgrading.plan_upgrade, loaded, options, via=releases, directory=directory
@@ -82,49 +77,16 @@ def upgrade(
             if not plan.order:
                 return
             if not as_json:
-                snapshot = format_command("snapshot", "save", spec, "FILE", pki=pki)
-                print_message(f"Save a snapshot first: {snapshot}")
-            _upgrade_in_turn(specs, plan, rollout, options, announce)
+                print_message("Save a snapshot first: imagegen snapshot save SPEC FILE")
+            upgrading.upgrade_over_ssh(rollout, via or (), plan, announce)
         if not as_json:
-            print_rebuild(spec, options)
+            print_rebuild()
     else:
         plan = upgrading.upgrade(
             loaded, options, directory=directory, announce=announce, who=caller
         )
         if plan.order and not as_json:
-            _print_next_steps(plan, spec, options)
-
-
-def _upgrade_in_turn(
-    specs: "Sequence[LoadedSpec]",
-    plan: "UpgradePlan",
-    rollout: "InteractiveRollout",
-    options: "Options",
-    announce: "Callable[[UpgradePlan], object]",
-) -> None:
-    """Upgrade all members to the release of each spec. ``plan`` belongs to the last spec."""
-    from imagegen.day2.upgrade import upgrade
-
-    target = announced = specs[-1]
-    for spec in specs:
-        release = spec.spec.etcd_version
-        if spec is not target and min(plan.running.values()) >= release:
-            continue
-        plan = upgrade(
-            spec,
-            options,
-            directory=plan.directory,
-            announce=do_nothing if spec is announced else announce,
-            who=rollout.who,
-        )
-        announced = spec
-        names = [
-            name
-            for name in plan.order
-            if spec is target or plan.running.get(name, release) <= release
-        ]
-        files = [spec.path.parent / file.file for file in spec.spec.install.bundled_files]
-        rollout.run_scripts(plan.directory, names, files=files)
+            _print_next_steps(plan)
 
 
 def _print_json(plan: "UpgradePlan") -> None:
@@ -149,16 +111,17 @@ def _print_plan(plan: "UpgradePlan") -> None:
     sys.stdout.flush()
 
 
-def _print_next_steps(plan: "UpgradePlan", spec: Path, options: "Options") -> None:
-    build = format_rebuild(spec, options)
+def _print_next_steps(plan: "UpgradePlan") -> None:
     bundle = ""
     if plan.cluster.spec.install.mode == "bundle":
-        bundle = f"\n     First attach the member's new seed or {BUNDLE_DISC}, written by: {build}"
+        bundle = (
+            f"\n     First attach the member's new seed or {BUNDLE_DISC}, written by: {REBUILD}"
+        )
     print_message(f"""wrote {plan.directory}
 
 Next:
   1. Save a snapshot. If authentication is enabled in etcd, pass a --user with the root role.
-       {format_command("snapshot", "save", spec, "FILE", pki=options.pki)}
+       imagegen snapshot save SPEC FILE
   2. Copy each directory in {plan.directory} to its member, and run there as root:
        sh apply.sh{bundle}
      Upgrade one member at a time, in the order above: wait until the script prints "done".
@@ -166,4 +129,4 @@ Next:
      interrupted, run it again. To go back to the previous version, run `sh apply.sh back`.
      This works within a minor version, or while at least one member runs the older one.
   3. Rebuild the seeds, so that new machines get the same version:
-       {build}""")
+       {REBUILD}""")

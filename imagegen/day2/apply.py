@@ -4,8 +4,8 @@ etcd reads its settings at startup, so each script restarts its member, after it
 the other members are healthy. A member's name, its peer URL and the settings of its first start
 do not change: etcd would treat it as a different member, or ignore the change.
 
-A setting is removed from a member if the last build set it and the spec no longer does, or if
-etcd has renamed it. Settings that were added by hand are kept.
+A setting is removed from a member if a seed or a script may have set it and the spec no longer
+does, or if etcd has renamed it. Settings that were added by hand are kept.
 """
 
 from __future__ import annotations
@@ -17,23 +17,22 @@ from imagegen.base.problems import ResultWithProblems
 from imagegen.base.values import frozen
 from imagegen.cluster.adopted import note_skipped_members
 from imagegen.day2.certs.revoke import CRL_SETTINGS
-from imagegen.day2.rollout import scripts
 from imagegen.day2.rollout.member_update import MemberUpdate
-from imagegen.documents.contents import Sources, compose_etcd_settings
+from imagegen.day2.rollout.scripts import commit_scripts
+from imagegen.documents.contents import render_settings
+from imagegen.documents.env_file import parse_env
 from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import APPLY
-from imagegen.documents.template_faults import check_templates, find_template_faults
-from imagegen.documents.templates import Templates
+from imagegen.documents.template_faults import check_templates
 from imagegen.etcd.variable_combinations import find_renamed_variables
 from imagegen.etcd.variables import SETTINGS
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
-from imagegen.output import changes
-from imagegen.output.applied_settings import find_unchangeable_settings
-from imagegen.output.changes import Change
+from imagegen.output.changes import FIRST_START, IDENTITY, Change, ChangeEffect
 from imagegen.output.prepare import prepare_without_signing
-from imagegen.store.member_programs import record_applied_programs
-from imagegen.store.store import Store
+from imagegen.output.session import open_session
+from imagegen.output.unapplied import list_unapplied, note_unchangeable, note_unknown_settings
+from imagegen.store.runs import Task, repeat_option
 
 
 @frozen
@@ -42,7 +41,7 @@ class SettingsDelivery(ResultWithProblems):
 
     directory: Path
     members: tuple[str, ...]
-    #: The settings that differ from the last build, and that restart a member.
+    #: The settings that differ from those that a member has received, and that restart a member.
     changes: tuple[Change, ...] = ()
 
 
@@ -52,64 +51,58 @@ def apply_settings(
     """Write a script with the spec's settings for each member, or for those in ``options``.
 
     The scripts also update imagegen's programs on the members. With ``record``, the store records
-    this at once, because it cannot learn when the operator runs them.
+    at once that they were written for the operator, because it cannot learn when they are run.
     """
-    store = Store(options.pki, loaded.spec.cluster)
-    with store.open_locked() as stored:
-        prepared = prepare_without_signing(loaded, options, stored)
-        cluster = prepared.cluster
-        build_directory = options.output / cluster.name
-        templates = Templates(options.templates)
-        updates = []
-        differences: list[changes.Change] = []
+    with open_session(loaded, options) as session:
+        prepared = prepare_without_signing(session)
+        cluster, updates, received = prepared.cluster, [], []
+        differences: list[Change] = []
         for member in cluster.members:
             if options.members and member.name not in options.members:
                 continue
-            settings = compose_etcd_settings(cluster, member, prepared.pki)
-            built_settings = changes.read_built_settings(build_directory, member.name)
-            differences += changes.compare_settings(member.name, built_settings, settings)
+            sources = session.get_sources(member, prepared.pki)
+            settings = parse_env(render_settings(sources))  # a template can add some
+            received.append(own := session.get_received(member))
+            differences += list_unapplied(own, settings, session.last_build.get_seed(member.name))
             updates.append(
                 MemberUpdate(
                     purpose="etcd settings",
-                    sources=Sources(
-                        cluster=cluster, member=member, pki=prepared.pki, templates=templates
-                    ),
+                    sources=sources,
                     kinds=(FileKind.TOKEN_KEY,),
-                    settings=_select_settings(settings, built_settings),
-                    known_settings=(*settings, *changes.IDENTITY),
+                    settings=_select_settings(settings, own.settings),
+                    known_settings=(*settings, *IDENTITY),
                     has_timers=True,
                 )
             )
-        target = directory or build_directory / APPLY
-        if not options.dry_run:
-            scripts.write_scripts(updates, target)
-    names = tuple(update.sources.member.name for update in updates)
-    if record and not options.dry_run:
-        record_apply(loaded, options, names)
-    problems = (*check_templates(templates), *find_unchangeable_settings(differences))
+        target = directory or session.directory / APPLY
+        commit_scripts(session, describe_apply(options), updates, target, over_ssh=not record)
     return SettingsDelivery(
         directory=target,
-        members=names,
-        changes=tuple(item for item in differences if item.effect is changes.ChangeEffect.RESTART),
-        problems=(*prepared.problems, *problems, *note_skipped_members(cluster)),
+        members=tuple(update.sources.member.name for update in updates),
+        changes=tuple(item for item in differences if item.effect is ChangeEffect.RESTART),
+        problems=(
+            *prepared.problems,
+            *check_templates(session.templates),
+            *note_unchangeable(differences),
+            *note_unknown_settings(received),
+            *note_skipped_members(cluster),
+        ),
     )
 
 
-def record_apply(loaded: LoadedSpec, options: Options, names: Iterable[str]) -> None:
-    """Record that these members have corrected programs, unless the user's copies are faulty."""
-    if not any(find_template_faults(Templates(options.templates))):
-        store = Store(options.pki, loaded.spec.cluster)
-        with store.lock():
-            record_applied_programs(store, names, at=options.now)
+def describe_apply(options: Options, *, restart: bool = False) -> Task:
+    """Return the task of `imagegen apply`."""
+    arguments = (*repeat_option("--member", options.members), *("--restart",) * restart)
+    return Task(command="apply", arguments=arguments)
 
 
-def _select_settings(settings: Mapping[str, str], built: Iterable[str]) -> dict[str, str]:
+def _select_settings(settings: Mapping[str, str], earlier: Iterable[str]) -> dict[str, str]:
     """Return the settings for a running member. An empty value removes the setting."""
-    old_names = {*built, *(name for name, _ in find_renamed_variables(SETTINGS, settings))}
+    old_names = {*earlier, *(name for name, _ in find_renamed_variables(SETTINGS, settings))}
     # Keep the CRL settings: without them, etcd would accept revoked certificates again.
     removed = dict.fromkeys(sorted(old_names - {*CRL_SETTINGS.values()}), "")
     return {
         name: value
         for name, value in (removed | dict(settings)).items()
-        if name not in (*changes.FIRST_START, *changes.IDENTITY)
+        if name not in (*FIRST_START, *IDENTITY)
     }

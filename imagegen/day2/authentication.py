@@ -24,7 +24,6 @@ from imagegen.base.problems import (
 from imagegen.base.values import frozen
 from imagegen.base.yaml import format_yaml_word
 from imagegen.day2.member.agreement import wait_for_agreement
-from imagegen.documents.templates import Templates
 from imagegen.etcd.advisories import SAFE_AUTHENTICATION, SAFE_AUTHENTICATION_HINT
 from imagegen.etcd.versions import Version
 from imagegen.inputs.load import LoadedSpec
@@ -34,9 +33,10 @@ from imagegen.live.client import PATIENCE, Caller, CallerFactory, MemberClient, 
 from imagegen.live.errors import DeniedError
 from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.expected import ExpectedCluster
-from imagegen.output.artifacts import write_artifacts
-from imagegen.output.client_files import render_client_files, select_served_software
+from imagegen.output.client_files import render_client_files
 from imagegen.output.prepare import prepare_without_signing
+from imagegen.output.seed_summary import summarize_client_files
+from imagegen.output.session import OutputFiles, open_session
 from imagegen.pki.issue import create_password
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import get_common_name, parse_certificates
@@ -394,24 +394,25 @@ def rotate_password(
             hint="add `password: true` to the client in the spec, then run `imagegen build SPEC` "
             "and `imagegen auth apply SPEC`",
         )
-    store = Store(options.pki, spec.cluster)
-    with store.open_locked() as stored, _connect(spec, options.pki, who) as etcd:
-        cluster = prepare_without_signing(loaded, options, stored).cluster
+    with open_session(loaded, options) as session, _connect(spec, options.pki, who) as etcd:
+        cluster, stored = prepare_without_signing(session).cluster, session.stored
         if users[0] not in etcd.call(messages.USER_LIST, messages.EmptyMessage()).names:
             message = "etcd does not have this user yet"
             hint = "create it: imagegen auth apply SPEC"
             raise ImagegenError(message, where=f"user {users[0]}", hint=hint)
         user = EtcdUser(name=users[0], password=(password := create_password()))
         pki = replace(stored.pki, passwords={**stored.pki.passwords, user.name: password})
-        store.save(stored.record, pki)
-        served = select_served_software(options, spec.cluster)
-        artifacts = [
-            artifact
-            for artifact in render_client_files(cluster, pki, Templates(options.templates), served)
-            if password.encode() in artifact.data
-        ]
-        write_artifacts(artifacts, options.output, spec.cluster, force=True)
-        etcd.call(messages.USER_CHANGE_PASSWORD, user.login)
+        rendered = render_client_files(cluster, pki, session.templates, session.served)
+        artifacts = [artifact for artifact in rendered if password.encode() in artifact.data]
+        texts = summarize_client_files({str(item.path): item.data for item in artifacts}, pki)
+        last = session.last_build
+        session.commit(
+            pki=pki,
+            files=OutputFiles(directory=session.directory, artifacts=artifacts),
+            build=replace(last, client_files={**last.client_files, **texts}),
+        )
+        if not options.dry_run:
+            etcd.call(messages.USER_CHANGE_PASSWORD, user.login)
     return tuple(options.output / spec.cluster / artifact.path for artifact in artifacts)
 
 

@@ -5,15 +5,18 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable
 from datetime import datetime
+from functools import partial
 
 from imagegen.base.problems import ImagegenError, raise_errors
+from imagegen.cluster.adopted import find_adopted_among
 from imagegen.day2.member.executor import MembershipExecutor
-from imagegen.day2.rollout.runner import HEALTH_TIMEOUT, Rollout
+from imagegen.day2.rollout.health import check_health, list_errors
+from imagegen.day2.rollout.runner import HEALTH_TIMEOUT, Once, Rollout
 from imagegen.day2.rollout.ssh import LOST, SshError
-from imagegen.day2.upgrade import check_health, list_errors
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version
 from imagegen.live.report import StatusReport
+from imagegen.store.runs import Task, repeat_option
 
 #: Seconds to wait for a machine, and then for etcd, which may have to defragment a large database.
 BOOT_TIMEOUT = START_TIMEOUT = 900.0
@@ -55,6 +58,26 @@ mkdir -p "$(dirname {_DROPIN})"
 printf '[Service]\\nEnvironment=%s=1\\nExecStartPost=+-/bin/rm -f {_DROPIN}\\n' VARIABLE >{_DROPIN}
 sync {_DROPIN}
 """
+
+
+def reboot_members(
+    rollout: Rollout, *, if_required: bool, defragment: bool, clock: Callable[[], datetime]
+) -> None:
+    """Reboot the machines that the options name, by default all. A dry run only asks them."""
+    cluster, chosen = rollout.expected.cluster, rollout.options.members
+    raise_errors(find_adopted_among(cluster, chosen))
+    names = [member.name for member in cluster.members if not chosen or member.name in chosen]
+    flags = (*("--if-required",) * if_required, *("--defrag",) * defragment)
+    task = Task(command="reboot", arguments=(*repeat_option("--member", chosen), *flags))
+    change = partial(
+        reboot_member, rollout, if_required=if_required, defragment=defragment, clock=clock
+    )
+    # A machine that is asked knows better than the record whether it needs another reboot.
+    once = Once(name="reboot", read_mark=lambda name: rollout.hosts[name].boot_id)
+    rollout.deliver(task, names, change, once=None if if_required else once)
+    for name in rollout.connect(names) if rollout.options.dry_run and if_required else ():
+        is_needed = rollout.hosts[name].run(NEEDS_REBOOT) == 0
+        rollout.report(name, "would reboot" if is_needed else "does not need a reboot")
 
 
 def reboot_member(

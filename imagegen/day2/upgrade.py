@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -20,15 +19,16 @@ from imagegen.base.problems import (
     ImagegenError,
     Problem,
     ResultWithProblems,
-    Severity,
     raise_errors,
 )
 from imagegen.base.values import frozen
 from imagegen.cluster.adopted import note_skipped_members
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.day2.rollout.health import check_health, list_errors
+from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import firstboot_config, guest
 from imagegen.documents.contents import MachineSources, render_etcd_dropin, render_etcd_unit
-from imagegen.documents.launcher import render_launcher
+from imagegen.documents.launcher import compose_script_config, render_launcher
 from imagegen.documents.output_names import SCRIPT, UPGRADE
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
@@ -40,11 +40,12 @@ from imagegen.inputs.options import Options
 from imagegen.inputs.pinned_files import pin_file
 from imagegen.live.client import PATIENCE, Caller, CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
-from imagegen.live.probe import LOOK_AGAIN, probe_members
-from imagegen.live.report import StatusReport, create_report
-from imagegen.output.artifacts import Artifact, write_artifacts
+from imagegen.live.report import StatusReport
+from imagegen.on_member.common.contract import UpgradeConfig
+from imagegen.output.artifacts import Artifact
+from imagegen.output.session import OutputFiles, Session, open_session
 from imagegen.specification.model import BundledFile
-from imagegen.store.identity import determine_identity
+from imagegen.store.runs import Task, repeat_option
 
 _USAGE = (
     "It changes etcd only if all other members are healthy; IMAGEGEN_FORCE=1 skips this check.",
@@ -153,8 +154,8 @@ def plan_upgrade(
         version = _wait_for_version(expected.cluster, caller, running, target)
     path = plan_upgrade_path(target, running.values())
     missing = find_missing_steps((*via, target), running.values())
-    identity = determine_identity(spec, expected.record, now=options.now)
-    cluster = Cluster(spec=spec, identity=identity)
+    session = Session(loaded, options)
+    cluster = session.cluster
     leader_id = report.view.leader
     leader = next((n for n, status in statuses.items() if status.member_id == leader_id), None)
     return UpgradePlan(
@@ -167,12 +168,11 @@ def plan_upgrade(
         way=path,
         first=(*problems, *_check_next_release(path, version, missing, report)),
         problems=(
-            *loaded.problems,
-            *expected.stored.warnings,
+            *session.problems,
             *check_etcd_release(loaded, options.now),
             *note_skipped_members(cluster),
         ),
-        directory=directory or options.output / spec.cluster / UPGRADE,
+        directory=directory or session.directory / UPGRADE,
     )
 
 
@@ -222,18 +222,54 @@ def upgrade(
     """
     plan = plan_upgrade(loaded, options, directory=directory, who=who)
     announce(plan)
-    raise_errors(plan.first)
-    if not plan.order:
-        return plan
-    oldest, target = min(plan.running.values()), Version.parse(plan.version)
-    if oldest.minor < FIRST_MINOR_WITH_DATABASE_MEMBERS <= target.minor:
-        _refresh_member_records(plan, who(options.pki / plan.cluster.name))
-    templates = Templates(options.templates)
-    scripts = [
-        render_upgrade_script(plan.cluster, member, templates) for member in plan.cluster.members
-    ]
-    write_artifacts(scripts, plan.directory.parent, plan.directory.name, force=True)
+    _commit_upgrade(loaded, options, plan, who, over_ssh=False)
     return plan
+
+
+def _commit_upgrade(
+    loaded: LoadedSpec, options: Options, plan: UpgradePlan, who: CallerFactory, *, over_ssh: bool
+) -> None:
+    raise_errors(plan.first)
+    if not plan.order or options.dry_run:
+        return
+    oldest, target = min(plan.running.values()), Version.parse(plan.version)
+    with open_session(loaded, options) as session:
+        cluster = plan.cluster
+        scripts = [render_upgrade_script(cluster, m, session.templates) for m in cluster.members]
+        if oldest.minor < FIRST_MINOR_WITH_DATABASE_MEMBERS <= target.minor:
+            _refresh_member_records(plan, who(session.store.path))
+        session.commit(
+            files=OutputFiles(directory=plan.directory, artifacts=scripts),
+            runs=None if over_ssh else session.runs.hand_over(Task(command="upgrade"), plan.order),
+        )
+
+
+def upgrade_over_ssh(
+    rollout: Rollout,
+    archives: Sequence[Path],
+    plan: UpgradePlan,
+    announce: Callable[[UpgradePlan], object] = do_nothing,
+) -> None:
+    """Upgrade all members to the release of each archive, and then to that of the plan."""
+    task = Task(command="upgrade", arguments=repeat_option("--via", archives))
+    specs = split_upgrade(rollout.loaded, archives)
+    target = announced = specs[-1]
+    for loaded in specs:
+        release = loaded.spec.etcd_version
+        if loaded is not target and min(plan.running.values()) >= release:
+            continue
+        plan = plan_upgrade(loaded, rollout.options, directory=plan.directory, who=rollout.who)
+        if loaded is not announced:
+            announce(plan)
+        announced = loaded
+        _commit_upgrade(loaded, rollout.options, plan, rollout.who, over_ssh=True)
+        names = [
+            name
+            for name in plan.order
+            if loaded is target or plan.running.get(name, release) <= release
+        ]
+        files = [loaded.path.parent / file.file for file in loaded.spec.install.bundled_files]
+        rollout.run_scripts(task, plan.directory, names, files=files)
 
 
 def _refresh_member_records(plan: UpgradePlan, caller: Caller) -> None:
@@ -250,15 +286,6 @@ def _refresh_member_records(plan: UpgradePlan, caller: Caller) -> None:
             etcd.update_peer_urls(member)
 
 
-def check_health(expected: ExpectedCluster, now: datetime, who: CallerFactory) -> StatusReport:
-    """Return the status of the cluster. Check again after an error, which an election can cause."""
-    report = create_report(expected, probe_members(expected, timeout=PATIENCE, who=who), at=now)
-    if any(list_errors(report)):
-        who(expected.store_path).clock.sleep(LOOK_AGAIN)
-        report = create_report(expected, probe_members(expected, timeout=PATIENCE, who=who), at=now)
-    return report
-
-
 def _fetch_version(cluster: Cluster, caller: Caller, running: Mapping[str, Version]) -> Version:
     """Return the minor version on which the members have agreed: the newest one that they report.
 
@@ -273,13 +300,6 @@ def _fetch_version(cluster: Cluster, caller: Caller, running: Mapping[str, Versi
                 answer = caller.fetch(url, "/version").parsed_json
                 versions.append(Version.parse(answer["etcdcluster"]))
     return max(versions, default=Version.parse(min(running.values()).branch))
-
-
-def list_errors(report: StatusReport) -> Iterator[Problem]:
-    """Yield the errors of the status report. Members with different versions are not an error."""
-    for finding in report.findings:
-        if finding.severity is Severity.ERROR and finding.kind != "versions":
-            yield Problem(where=finding.where, what=finding.what, hint=finding.hint)
 
 
 def _check_next_release(
@@ -342,9 +362,7 @@ def render_upgrade_script(cluster: Cluster, member: Member, templates: Templates
     return Artifact(path=PurePosixPath(member.name, SCRIPT), data=text.encode(), mode=0o700)
 
 
-def build_upgrade_config(
-    cluster: Cluster, member: Member, templates: Templates
-) -> dict[str, object]:
+def build_upgrade_config(cluster: Cluster, member: Member, templates: Templates) -> UpgradeConfig:
     """Return the settings of the upgrade script."""
     folder = f"{guest.STATE_DIRECTORY}/{UPGRADE}"
     # Members with etcd from a package also get the unit for a release: they may change to one.
@@ -355,12 +373,14 @@ def build_upgrade_config(
     }
     release = cluster.spec.etcd_version
     return {
+        **compose_script_config(cluster, member),
         **firstboot_config.compose_identity_config(cluster, member),
         # The current members; cluster.others() returns those at the member's first start.
         "others": [
             {"name": o.name, "member_id": format_id(o.member_id), "peer_url": o.peer_url}
             for o in cluster.list_peers(member)
         ],
+        "client_url": member.client_url,
         "http_url": cluster.own_http_url(member),
         "peer_url": member.own_peer_url,
         "tls": firstboot_config.compose_tls_config(cluster),
@@ -371,7 +391,6 @@ def build_upgrade_config(
         "service": "etcd.service",
         "unit": guest.ETCD_UNIT,
         "units": units,
-        "settings": guest.ETCD_DEFAULTS,
         "unknown": [name for name in SETTINGS if not SETTINGS[name].releases.includes(release)],
         "releases": guest.RELEASES,
         "until_restart": [guest.PENDING, guest.KEPT_DEFAULTS],

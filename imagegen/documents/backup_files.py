@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import fields
 from pathlib import PurePosixPath
 from shlex import quote
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from imagegen.cluster.cluster import format_url_host
@@ -15,6 +16,9 @@ from imagegen.documents.contents import Sources
 from imagegen.documents.readback import parse_unit
 from imagegen.etcd.ids import format_id
 from imagegen.specification.model import BackupSpec
+
+if TYPE_CHECKING:
+    from imagegen.on_member.common.contract import BackupConfig
 
 #: The path of each secret file on the members, by its setting.
 SECRETS: Mapping[str, str] = {
@@ -70,7 +74,7 @@ def render_config(sources: Sources) -> str:
     cluster, member, backup = sources.cluster, sources.member, _get_backup(sources)
     keep = {setting.name: getattr(backup.keep, setting.name) for setting in fields(backup.keep)}
     is_local, is_first = bool(_get_directory(backup)), member.name == cluster.members[0].name
-    config = {
+    config: BackupConfig = {
         "cluster": cluster.name,
         "cluster_id": format_id(cluster.cluster_id),
         "member": member.name,

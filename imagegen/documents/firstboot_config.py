@@ -7,7 +7,7 @@ import json
 import re
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster, Member
@@ -21,6 +21,15 @@ from imagegen.media.nocloud import LABELS
 from imagegen.pki.pem import describe_certificate
 from imagegen.specification.model import Install
 from imagegen.specification.secrets import Secrets
+
+if TYPE_CHECKING:
+    from imagegen.on_member.common.contract import (
+        EarlierIds,
+        FirstBootConfig,
+        Identity,
+        Installation,
+        SnapshotSource,
+    )
 
 #: Names that the kernel gives to disks in the order in which it finds them.
 _KERNEL_NAME = re.compile(r"/dev/(nvme\d+n\d+|(s|v|xv)d[a-y])$")
@@ -46,7 +55,7 @@ def render_config(sources: Sources) -> str | None:
     return _format_json(_compose_config(sources) | {"files": digests})
 
 
-def _compose_config(sources: Sources) -> dict[str, Any]:
+def _compose_config(sources: Sources) -> FirstBootConfig:
     credentials = sources.pki.members[sources.member.name]
     texts = {credentials.server.certificate_pem, credentials.peer.certificate_pem}
     not_before = max(describe_certificate(text).not_before for text in texts)
@@ -69,14 +78,16 @@ def _hash_file(data: bytes) -> str:
 
 def compose_firstboot_config(
     cluster: Cluster, member: Member, not_before: datetime, secrets: str
-) -> dict[str, Any]:
+) -> FirstBootConfig:
     """Return the content of member.json, which is not secret.
 
     ``not_before`` is the time from which all of the member's certificates are valid.
     """
     spec, paths = cluster.spec, cluster.credential_paths
     disk, joined = spec.data_disk, cluster.joined(member)
-    earlier_ids = joined.earlier_ids if joined else ()
+    earlier: EarlierIds = {}
+    if joined and joined.earlier_ids:
+        earlier["earlier_ids"] = list(map(format_id, joined.earlier_ids))
     keys_label = guest.get_keys_label(member.instance_id) if secrets == Secrets.SPLIT else None
     keys = list(dict.fromkeys((paths.server_key, paths.peer_key)))
     keys += [paths.token_key] if spec.authentication else []
@@ -86,14 +97,13 @@ def compose_firstboot_config(
         "client_url": member.client_url,
         "http_url": cluster.own_http_url(member),
         "peer_url": member.peer_url,
-        "peer_listen": [str(member.listen_peer_address), member.peer_port],
+        "peer_listen": (str(member.listen_peer_address), member.peer_port),
         "initial_cluster_state": cluster.initial_state(member),
         "others": [
             {"name": o.name, "member_id": format_id(o.member_id), "peer_url": o.peer_url}
             for o in cluster.others(member)
         ],
-        # The IDs that the member had before it was replaced, to recognise its old data.
-        **({"earlier_ids": list(map(format_id, earlier_ids))} if earlier_ids else {}),
+        **earlier,
         "data_dir": cluster.data_directory,
         "wal_dir": spec.etcd.wal_directory,
         "tls": compose_tls_config(cluster),
@@ -125,10 +135,11 @@ def compose_firstboot_config(
         "finished": guest.get_finished_path(member.instance_id),
         "console": guest.CONSOLE,
         "service": "etcd.service",
+        "files": {},
     }
 
 
-def compose_identity_config(cluster: Cluster, member: Member) -> dict[str, str]:
+def compose_identity_config(cluster: Cluster, member: Member) -> Identity:
     """Return the names and IDs with which the first-boot program reports its progress."""
     return {
         "cluster": cluster.name,
@@ -152,7 +163,7 @@ def compose_tls_config(cluster: Cluster) -> dict[str, str]:
     }
 
 
-def select_modules(config: Mapping[str, Any]) -> frozenset[str]:
+def select_modules(config: FirstBootConfig) -> frozenset[str]:
     """Return the optional modules of first boot that a member with this configuration needs."""
     files = config["install"].get("files", [])
     needed = {
@@ -168,11 +179,11 @@ def select_modules(config: Mapping[str, Any]) -> frozenset[str]:
     return frozenset(name for name, is_needed in needed.items() if is_needed)
 
 
-def compose_install_config(install: Install, *, restic: bool = False) -> dict[str, Any]:
+def compose_install_config(install: Install, *, restic: bool = False) -> Installation:
     """Return the part of member.json from which the first-boot program installs or checks etcd."""
     minimum = install.minimum_version
     has_apt = restic and install.mode in ("package", "release")
-    config: dict[str, Any] = {
+    config: Installation = {
         "mode": install.mode,
         "packages": [*install.apt_packages, *(["restic"] if has_apt else [])],
         "minimum_version": str(minimum) if minimum else None,
@@ -183,30 +194,36 @@ def compose_install_config(install: Install, *, restic: bool = False) -> dict[st
         config["seed_label"] = install.seed_label
     if install.mode == "release" and install.release:
         version = install.release.version
-        config |= {"version": version}
+        config["version"] = version
         config["files"] = [
             {
                 "name": f"etcd-v{version}-linux-{architecture}.tar.gz",
                 "architecture": architecture,
                 "sha256": sha256,
                 "url": install.release.get_url(architecture),
-                **({"proxy": install.release.proxy} if install.release.proxy else {}),
             }
             for architecture, sha256 in install.release.sha256.items()
         ]
+        if proxy := install.release.proxy:
+            config["files"] = [{**file, "proxy": proxy} for file in config["files"]]
     elif install.mode == "bundle":
         # The bundle is on the seed or on a separate disk.
         seeds = (install.seed_label,) if install.seed_label else LABELS
         label = guest.get_bundle_label(file.sha256 for file in install.bundled_files)
-        config |= {"version": install.release_version, "discs": [*seeds, label]}
+        config["version"], config["discs"] = install.release_version, [*seeds, label]
         config["files"] = [
-            {key: getattr(file, key) for key in ("name", "architecture", "sha256", "package")}
+            {
+                "name": file.name,
+                "architecture": file.architecture,
+                "sha256": file.sha256,
+                "package": file.package,
+            }
             for file in install.bundled_files
         ]
     return config
 
 
-def _compose_snapshot(cluster: Cluster, member: Member) -> dict[str, Any] | None:
+def _compose_snapshot(cluster: Cluster, member: Member) -> SnapshotSource | None:
     """Return the snapshot that a member restores, or None if it starts empty.
 
     Members that join later copy their data from the others.

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 from imagegen._version import __version__
+from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.contents import MachineSources
 from imagegen.documents.program import join_program
+from imagegen.on_member.common.contract import ScriptConfig
 
 
 def render_launcher(
     sources: MachineSources,
     entry: str,
-    config: Mapping[str, Any],
+    config: ScriptConfig,
     *,
     purpose: str,
     usage: Sequence[str] = (),
@@ -25,10 +26,6 @@ def render_launcher(
 
     ``purpose`` and the lines of ``usage`` become its first comments.
     """
-    config = {"member": sources.member.name, "settings": guest.ETCD_DEFAULTS, **config}
-    if sources.cluster.identity.adopted_id is not None:
-        # The machine of an adopted member can have the same names, but not this random token.
-        config["token"] = sources.cluster.token
     return sources.templates.render(
         "launcher.sh.j2",
         purpose=purpose,
@@ -40,3 +37,12 @@ def render_launcher(
         config=json.dumps(config, indent=1) + "\n",
         program=join_program(entry),
     )
+
+
+def compose_script_config(cluster: Cluster, member: Member) -> ScriptConfig:
+    """Return the part of a configuration by which a script recognises its machine."""
+    config: ScriptConfig = {"member": member.name, "settings": guest.ETCD_DEFAULTS}
+    if cluster.identity.adopted_id is not None:
+        # The machine of an adopted member can have the same names, but not this random token.
+        config["token"] = cluster.token
+    return config

@@ -14,21 +14,12 @@ This module comes before the targets, because they write some of these files and
 
 from __future__ import annotations
 
-from enum import StrEnum
-
 MANIFEST = "manifest.json"
 MEMBERS = "members"
 CLIENT = "client"
 MONITORING = "monitoring"
 #: The folder with the Terraform module.
 TERRAFORM = "terraform"
-
-
-class Software(StrEnum):
-    """Software that stores data in etcd; a folder of client/ with this name has its files."""
-
-    KUBEADM = "kubeadm"
-    PATRONI = "patroni"
 
 
 #: A member's seed as a disk image.

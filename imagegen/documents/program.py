@@ -22,6 +22,8 @@ SHORTENED = SOURCES / "shortened.json"
 OPTIONAL = frozenset(
     {"alone", "data_disk", "disk_order", "keys", "packages", "release", "scrub", "snapshot"}
 )
+#: The module with the types of configurations and results, which no program needs.
+CONTRACT = "contract"
 #: Imports that only annotations need.
 _FOR_ANNOTATIONS = ("from __future__ ", "from collections.abc ", "from typing import Any")
 #: With -I, Python ignores the directories and the PYTHON variables of the user who starts it.
@@ -45,7 +47,7 @@ def list_modules(entry: str, optional: Collection[str] = OPTIONAL) -> list[str]:
     modules: list[str] = []
 
     def add(name: str) -> None:
-        if name in modules or (name in OPTIONAL and name not in optional):
+        if name in (*modules, CONTRACT) or (name in OPTIONAL and name not in optional):
             return
         for line in read_module(name).splitlines():
             if line.startswith(f"from {PACKAGE}."):

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources
 from imagegen.documents.readback import parse_unit
+
+if TYPE_CHECKING:
+    from imagegen.on_member.common.contract import RenewalConfig
 
 
 def render_config(sources: Sources) -> str:
@@ -17,7 +20,7 @@ def render_config(sources: Sources) -> str:
     paths, url = cluster.credential_paths, _get_url(sources)
     server = {"path": paths.server, "key": paths.server_key, "ca": paths.ca}
     peer = {"path": paths.peer, "key": paths.peer_key, "ca": paths.peer_ca}
-    config: dict[str, Any] = {
+    config: RenewalConfig = {
         "cluster": cluster.name,
         "member": member.name,
         "url": url and f"{url.rstrip('/')}/{cluster.name}",

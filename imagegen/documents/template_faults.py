@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from imagegen._version import __version__
 from imagegen.base.problems import Problem, create_warning
 from imagegen.documents.templates import OLD_PROGRAMS, Templates
 
@@ -56,3 +57,8 @@ def check_templates(templates: Templates) -> Iterator[Problem]:
             "remove these files from your templates; use extra_user_data for your own steps",
         )
     yield from find_template_faults(templates)
+
+
+def get_program_version(templates: Templates) -> str:
+    """Return the version of imagegen whose known faults the programs of these templates have."""
+    return "0.2.0" if any(find_template_faults(templates)) else __version__

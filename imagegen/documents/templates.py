@@ -83,6 +83,13 @@ class Templates:
                 problems.append(Problem(where=str(path), what=message, hint=hint))
         raise_errors(problems)
 
+    @classmethod
+    def from_texts(cls, replacements: Mapping[str, str]) -> Templates:
+        """Create the shipped set with these replacements, by their names."""
+        templates = cls()
+        templates._replacements.update(replacements)
+        return templates
+
     @property
     def replacements(self) -> Mapping[str, str]:
         """Return the user's own files by their names."""
@@ -142,8 +149,13 @@ def _create_environment(replacements: tuple[tuple[str, str], ...]) -> Environmen
     """Create the environment that all clusters share, so that each template is compiled once."""
     from jinja2 import ChoiceLoader, DictLoader, Environment, FunctionLoader, StrictUndefined
 
+    create: type[Environment] = Environment
+    if replacements:  # a spec can name them, and must not be able to run code on this machine
+        from jinja2.sandbox import SandboxedEnvironment
+
+        create = SandboxedEnvironment
     # Do not escape for HTML: each value passes through the filter for its own format.
-    environment = Environment(  # noqa: S701
+    environment = create(
         loader=ChoiceLoader([DictLoader(dict(replacements)), FunctionLoader(read_shipped)]),
         undefined=StrictUndefined,
         trim_blocks=True,

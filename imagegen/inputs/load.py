@@ -33,17 +33,16 @@ from imagegen.documents.path_conflicts import (
 )
 from imagegen.etcd.advisories import check_release
 from imagegen.etcd.variable_combinations import check_settings
-from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
+from imagegen.inputs.options import Options
 from imagegen.inputs.pinned_files import check_bundle
 from imagegen.media.encodings import get_file_text
 from imagegen.pki.model import ImportedPki
-from imagegen.specification.first_boot import GUARDED_HINT, PLAIN_LIMITS
+from imagegen.specification.first_boot import PLAIN_LIMITS
 from imagegen.specification.model import Spec
 from imagegen.specification.openpgp import find_expiry
 from imagegen.specification.read import read_spec
-from imagegen.specification.secrets import Secrets
 from imagegen.specification.yaml_nodes import format_path
-from imagegen.targets.target import Exposure, choose_secrets_by_target, load_target
+from imagegen.targets.target import load_target
 
 #: Maximum size of a spec in bytes, ten times the size of a spec with 1,000 members.
 MAX_SPEC_SIZE = 2 * 1024 * 1024
@@ -86,26 +85,6 @@ def load_specs(paths: Sequence[Path], options: Options, *, jobs: int = 1) -> lis
     ]
     raise_errors(problems)
     return loaded
-
-
-def check_exposed_keys(spec: Spec, options: Options) -> Iterator[Problem]:
-    """Report targets that expose private keys to others without the operator's consent."""
-    separate = GUARDED_HINT if spec.is_plain else "pass --secrets split or --secrets external"
-    is_encrypted = str(options.payload.seed_url).startswith("https://")
-    for target, secrets in choose_secrets_by_target(
-        resolve_targets(spec, options), resolve_secrets(spec, options)
-    ).items():
-        if target.secrets == Secrets.EMBED or secrets != Secrets.EMBED:
-            continue
-        where = f"{spec.cluster}: target {target.name}"
-        if not options.allow_secrets_over_network:
-            message = f"{target.readers} could read the private keys in user-data"
-            hint = f"{separate}, or accept the risk with --allow-secrets-over-network"
-            yield Problem(where=where, what=message, hint=hint)
-        elif target.readers is Exposure.NETWORK and not is_encrypted:
-            message = "user-data with private keys must be served over HTTPS"
-            hint = f"pass --seed-url https://..., or {separate}"
-            yield Problem(where=where, what=message, hint=hint)
 
 
 def _load_or_return_error(

@@ -7,11 +7,12 @@ from datetime import datetime
 from pathlib import Path
 
 from imagegen.base.values import frozen
-from imagegen.documents.output_names import Software
+from imagegen.inputs.remembered import Remembered
 from imagegen.inputs.snapshot import Snapshot
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.target import PayloadOptions
+from imagegen.specification.software import Software
+from imagegen.targets.target import PayloadOptions, choose_document_secrets
 
 #: The target that is used if neither the options nor the spec name one.
 DEFAULT_TARGETS = ("nocloud-iso",)
@@ -30,7 +31,8 @@ class Options:
     """Options of a build, the same for every cluster.
 
     ``now`` is the time of all certificates and files of this run. If ``targets`` is None, each
-    cluster is packaged for the targets that its spec names.
+    cluster is packaged for the targets that its spec names. Where neither the options nor the spec
+    make a choice, that of the last build applies.
     """
 
     now: datetime
@@ -48,7 +50,7 @@ class Options:
     templates: Path | None = None
     reissue: bool = False
     force: bool = False
-    #: Whether the build only reports its changes and writes nothing.
+    #: Whether a function only returns its plan, and changes neither files nor the cluster.
     dry_run: bool = False
     new_cluster: bool = False
     #: Whether a missing store is an error. If not, the build creates it.
@@ -58,6 +60,8 @@ class Options:
     for_running_cluster: bool = False
     start: Start | None = None
     passphrase: bytes | None = field(default=None, repr=False)
+    #: The choices of the last build that no longer apply: values of the option --forget.
+    forget: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         if self.now.tzinfo is None:
@@ -67,9 +71,11 @@ class Options:
                 raise TypeError(f"{name} must be a pathlib.Path, not {value!r}")
         if self.secrets is not None:
             Secrets(self.secrets)  # raises ValueError for an unknown value
-        for name in ("targets", "members"):
+        for name in ("targets", "members", "forget"):
             if isinstance(value := getattr(self, name), str):
                 raise TypeError(f"{name} must be a tuple of names, such as ({value!r},)")
+        for name in self.forget:
+            Remembered(name)  # raises ValueError for an unknown value
 
 
 def resolve_targets(spec: Spec, options: Options) -> tuple[str, ...]:
@@ -81,3 +87,10 @@ def resolve_targets(spec: Spec, options: Options) -> tuple[str, ...]:
 def resolve_secrets(spec: Spec, options: Options) -> Secrets | None:
     """Return how all members receive private keys, or None if each target decides."""
     return options.secrets or (Secrets(spec.secrets) if spec.secrets else None)
+
+
+def resolve_document_secrets(spec: Spec, options: Options) -> Secrets:
+    """Return how the documents next to the seeds contain private keys."""
+    return options.plain or choose_document_secrets(
+        resolve_targets(spec, options), resolve_secrets(spec, options)
+    )

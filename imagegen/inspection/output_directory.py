@@ -16,8 +16,9 @@ from cryptography.x509 import Certificate
 
 from imagegen.base.files import has_modes
 from imagegen.base.parallel import map_parallel
-from imagegen.base.problems import ImagegenError, Problem, Severity, create_warning
+from imagegen.base.problems import ImagegenError, Problem, Severity, create_note, create_warning
 from imagegen.base.values import frozen
+from imagegen.base.wording import format_count
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
 from imagegen.documents.output_names import (
@@ -98,7 +99,12 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
         yield make_error(directory / MANIFEST, "is truncated")
         return
     yield from _check_modes(directory)
-    yield from _check_files(directory, list_files(manifest))
+    deleted = {name for entry in manifest["members"] for name in _list_deleted(entry, directory)}
+    if deleted:
+        message = f"{format_count(len(deleted), 'file')} of the seeds cannot be checked: deleted"
+        yield create_note(str(directory), message, "A build writes them again for new machines")
+    files = {name: details for name, details in list_files(manifest).items() if name not in deleted}
+    yield from _check_files(directory, files)
     members: dict[str, MemberDocuments] = {}
     instance_ids: dict[str, str] = {}
     for entry in manifest["members"]:
@@ -112,6 +118,16 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
     yield from _check_shared_keys(members, directory)
     if (directory / CLIENT).is_dir():
         yield from _check_client_credentials(manifest, directory / CLIENT, members, now)
+
+
+def _list_deleted(entry: Mapping[str, Any], directory: Path) -> list[str]:
+    """Return a member's files that are missing because its private keys were deleted."""
+    folder = directory / MEMBERS / entry["name"]
+    missing = [name for name in entry["files"] if not (directory / name).exists()]
+    if not (folder / "user-data").exists():
+        return missing
+    keys = (name for name in missing if {KEYS, KEYS_DISC} & {*Path(name).parts[2:3]})
+    return [] if any((folder / KEYS).glob("*")) else list(keys)
 
 
 @frozen
@@ -281,7 +297,8 @@ def _check_separate_keys(
             if name not in SECRET_NAMES and key != embedded.get(name):
                 yield make_error(where, f"{name} differs from the key in user-data")
         return
-    for name in sorted(required - member.keys.keys()):
+    is_deleted = not member.keys and key_image is None
+    for name in () if is_deleted else sorted(required - member.keys.keys()):
         yield make_error(where, f"does not contain the private key {name}")
     for name in sorted(member.keys.keys() - required - SECRET_NAMES):
         yield make_error(where, f"contains {name}, which first boot does not use")

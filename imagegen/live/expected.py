@@ -27,8 +27,10 @@ from imagegen.specification.model import Spec
 from imagegen.store.earlier import RenewedAuthority, list_renewed_authorities
 from imagegen.store.generation import name_member_pair
 from imagegen.store.links import locate_files
+from imagegen.store.received import ReceivedByMembers
 from imagegen.store.record import ClusterRecord, DataLost, MemberAdded, ObservedStatus
 from imagegen.store.renamed import check_not_renamed
+from imagegen.store.state_files import RECEIVED, read_state
 from imagegen.store.store import Store, StoreContents, parse_stored_certificate
 
 
@@ -78,6 +80,14 @@ class ExpectedCluster:
     def history(self) -> Store:
         """Return the store, for its earlier generations."""
         return Store(self.store_path.parent, self.store_path.name)
+
+    @cached_property
+    def received(self) -> ReceivedByMembers:
+        """Return what the members have received. Other commands report a damaged record."""
+        with contextlib.suppress(ImagegenError):
+            if received := read_state(self.store_path, RECEIVED, ReceivedByMembers):
+                return received
+        return ReceivedByMembers()
 
     @cached_property
     def renewed_authorities(self) -> tuple[RenewedAuthority, ...]:

@@ -26,6 +26,7 @@ from imagegen.live.findings import (
     links,
     membership,
     performance,
+    runs,
     trust,
     versions,
 )
@@ -73,13 +74,18 @@ class StatusReport(FindingContext):
             findings += find_backup_problems(
                 self.known.cluster.name, self.backups, backup.interval, self.at
             )
-        return tuple(dict.fromkeys(findings))
+        return tuple(dict.fromkeys(runs.explain_by_runs(self, findings)))
 
     @property
     def findings(self) -> tuple[Finding, ...]:
-        """Return the errors, then the warnings."""
+        """Return the unfinished runs, then the errors, then the warnings."""
         problems = [item for item in self._all_findings if item.severity is not Severity.NOTE]
-        return tuple(sorted(problems, key=lambda item: item.severity is Severity.WARNING))
+        return tuple(
+            sorted(
+                problems,
+                key=lambda item: (item.kind != runs.KIND, item.severity is Severity.WARNING),
+            )
+        )
 
     @property
     def notes(self) -> tuple[Finding, ...]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -11,34 +11,31 @@ from imagegen.base.problems import (
     ImagegenError,
     Problem,
     ResultWithProblems,
+    create_warning,
     raise_errors,
 )
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.template_faults import check_templates
-from imagegen.documents.templates import Templates
-from imagegen.inputs.load import LoadedSpec, check_exposed_keys, collect_notes
+from imagegen.inputs.load import LoadedSpec, collect_notes
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import (
-    Artifact,
     FileChanges,
-    check_changes,
-    check_output_space,
-    write_artifacts,
 )
+from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
 from imagegen.output.manifest import read_manifest
+from imagegen.output.new_seeds import list_seeds, note_running_members
 from imagegen.output.packaging import assemble_output, package_members
-from imagegen.output.prepare import PreparedCluster, prepare_with_store
-from imagegen.output.previous_options import add_previous_targets
+from imagegen.output.prepare import prepare_with_store
+from imagegen.output.session import Session, open_session
 from imagegen.output.store_guard import (
     check_store_matches,
-    check_store_may_be_created,
     report_new_store,
 )
 from imagegen.store.identity import build_record
-from imagegen.store.member_programs import check_member_programs
-from imagegen.store.record import ClusterRecord
+from imagegen.store.last_build import Choices, LastBuild
+from imagegen.store.program_faults import check_member_programs
 from imagegen.store.store import Store
 
 
@@ -50,6 +47,8 @@ class BuiltCluster(ResultWithProblems):
     directory: Path
     changes: FileChanges
     notes: tuple[str, ...]
+    #: Whether running members may lack something that the seeds have, until `imagegen apply`.
+    differs_from_members: bool = False
 
 
 @frozen
@@ -60,19 +59,6 @@ class FailedBuild:
     error: ImagegenError
 
 
-@frozen
-class _BuildPlan:
-    """Everything that a build saves and writes, in memory."""
-
-    prepared: PreparedCluster
-    record: ClusterRecord
-    directory: Path
-    artifacts: list[Artifact]
-    #: Files of an earlier build that this one removes.
-    obsolete: set[str]
-    problems: tuple[Problem, ...]
-
-
 def build_cluster(loaded: LoadedSpec, options: Options) -> BuiltCluster:
     """Build one cluster and write its artifacts, all or none.
 
@@ -80,90 +66,69 @@ def build_cluster(loaded: LoadedSpec, options: Options) -> BuiltCluster:
     IDs are then generated for this run only. A failed build leaves the artifacts unchanged, and a
     refused one also the store.
     """
-    store = Store(options.pki, loaded.spec.cluster)
-    check_store_may_be_created(store, options, loaded)
-    if options.dry_run:
-        plan = _plan_build(loaded, options, store)
-        return _describe_result(plan, _check_output(plan, options))
-    with store.lock():  # a simultaneous build waits for the result
-        plan = _plan_build(loaded, options, store)
-        changes = _check_output(plan, options)
-        # The store comes first: artifacts with keys that it lacks could not be built again.
-        store.save(plan.record, plan.prepared.pki)
-        changes = _write_output(plan, changes, options)
-    return _describe_result(plan, changes)
+    if Store(options.pki, loaded.spec.cluster).is_empty:  # do not leave its directory behind
+        raise_errors(check_exposed_keys(loaded.spec, options, Choices()))
+    with open_session(loaded, options, may_create=True) as session:
+        return commit_build(session)
 
 
-def _plan_build(loaded: LoadedSpec, options: Options, store: Store) -> _BuildPlan:
-    """Sign the missing certificates, and render and package all files. Nothing is written."""
-    directory, templates = options.output / store.cluster, Templates(options.templates)
-    previous = read_manifest(directory)
-    check_store_matches(previous, store, options)
-    stored = store.load()
-    prepared = prepare_with_store(loaded, options, stored)
+def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltCluster:
+    """Sign the missing certificates, render and package all files, and commit them.
+
+    With ``keeps_machines``, the members of a new cluster run on the machines of the old one.
+    """
+    loaded, options, stored = session.loaded, session.options, session.existing
+    previous = read_manifest(session.directory)
+    check_store_matches(previous, session.store, options)
+    prepared = prepare_with_store(session, options, stored)
     record = build_record(prepared.cluster, stored.record if stored else None)
-
-    options = add_previous_targets(loaded.spec, directory, previous, options)
-    raise_errors(check_exposed_keys(loaded.spec, options))
-    packaged = package_members(prepared, options, templates)
-    artifacts, obsolete = assemble_output(prepared, packaged, previous, options, templates)
-
-    replaces_seeds = options.force and previous is not None and record.has_run
-    return _BuildPlan(
-        prepared=prepared,
-        record=record,
-        directory=directory,
-        artifacts=artifacts,
-        obsolete=obsolete,
-        problems=(
-            *report_new_store(loaded, store, options),
-            *prepared.problems,
-            *packaged.warnings,
-            *(_note_running_members(prepared, artifacts, directory) if replaces_seeds else ()),
-            *check_templates(templates),
-            *check_member_programs(loaded.spec, record),
-            *check_served_software(prepared.cluster, prepared.pki, options.served),
-            *collect_notes(loaded, options.now),
-        ),
+    check_choices(session, options.members or [m.name for m in prepared.cluster.members])
+    packaged = package_members(prepared, session)
+    files, build = assemble_output(prepared, packaged, previous, session)
+    seeds = list_seeds(session, prepared, packaged, record, keeps_machines=keeps_machines)
+    received = {seed.member_id: seed.received for seed in seeds}
+    problems = (
+        *report_new_store(loaded, session.store, options),
+        *prepared.problems,
+        *packaged.warnings,
+        *note_running_members(seeds),
+        *_warn_of_read_only_store(session, build),
+        *check_templates(session.templates),
+        *check_member_programs(loaded.spec, record, session.received.update(received)),
+        *check_served_software(prepared.cluster, prepared.pki, session.served),
+        *collect_notes(loaded, options.now),
     )
-
-
-def _check_output(plan: _BuildPlan, options: Options) -> FileChanges:
-    """Return the files that change. Refuse to replace files without ``options.force``."""
-    changes = check_changes(plan.artifacts, plan.directory, plan.obsolete, force=options.force)
-    # New IDs or keys in the store would not match the old seeds that stay on a full disk.
-    if (options.new_cluster or options.reissue) and not options.dry_run:
-        check_output_space(plan.directory, sum(len(artifact.data) for artifact in plan.artifacts))
-    return changes
-
-
-def _write_output(plan: _BuildPlan, changes: FileChanges, options: Options) -> FileChanges:
-    """Write the artifacts, and remove what an interrupted build has left."""
-    artifacts = plan.artifacts if changes else ()  # without changes, do not compare them again
-    name = plan.directory.name
-    return write_artifacts(
-        artifacts, options.output, name, obsolete=plan.obsolete, force=options.force
+    changes = session.commit(
+        record=record, pki=prepared.pki, received=received, files=files, build=build
     )
-
-
-def _describe_result(plan: _BuildPlan, changes: FileChanges) -> BuiltCluster:
     return BuiltCluster(
-        cluster=plan.prepared.cluster,
-        directory=plan.directory,
+        cluster=prepared.cluster,
+        directory=session.directory,
         changes=changes,
-        notes=plan.prepared.notes,
-        problems=plan.problems,
+        notes=prepared.notes,
+        differs_from_members=any(seed.may_differ for seed in seeds),
+        problems=problems,
     )
 
 
-def _note_running_members(
-    prepared: PreparedCluster, artifacts: Sequence[Artifact], directory: Path
-) -> Iterator[Problem]:
-    """Return notes on changed settings that reach only new machines."""
-    from imagegen.output.applied_settings import find_unapplied_settings  # not for a first build
+def check_choices(session: Session, names: Iterable[str]) -> None:
+    """Check the targets and the ways of keys that the seeds of these members would get."""
+    problems = (
+        problem
+        for name in names
+        for problem in check_exposed_keys(
+            session.spec, session.choose_options(name), session.get_choices(name)
+        )
+    )
+    raise_errors(dict.fromkeys(problems))
 
-    files = {str(artifact.path): artifact.data for artifact in artifacts}
-    return find_unapplied_settings(prepared.cluster, files, directory)
+
+def _warn_of_read_only_store(session: Session, build: LastBuild) -> Iterator[Problem]:
+    last = session.last_build
+    if session.store.is_read_only and last.members and last.members != build.members:
+        message = "is read-only, so it does not remember the options and settings of this build"
+        hint = "Repeat this build with a store that you can write"
+        yield create_warning(str(session.store.path), message, hint)
 
 
 def build_fleet(

@@ -11,26 +11,22 @@ from __future__ import annotations
 import difflib
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
 from enum import StrEnum
-from pathlib import Path
 from typing import Any
 
-import yaml
-
-from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
-from imagegen.base.yaml import load_untrusted_mapping
+from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.member_files import FileKind, MemberFile, Requires, list_member_files
-from imagegen.documents.output_names import CLIENT, get_member_folder
 from imagegen.documents.readback import parse_hosts, parse_unit
-from imagegen.media.encodings import WRITE_FILES, get_file_text
+from imagegen.output.seed_summary import PRIVATE_KEY, get_label
 from imagegen.pki.pem import describe_certificate
+from imagegen.store.last_build import LastBuild, SeedSummary
 
 #: Maximum number of lines in the diff of a text.
 MAX_DIFF_LINES = 40
@@ -56,6 +52,7 @@ class ChangeEffect(StrEnum):
     FIRST_START = (
         "no effect on members that already have data: etcd reads this only on its first start"
     )
+    UNKNOWN = "not known: an earlier version of imagegen has built the seed, and it is gone"
 
 
 @frozen
@@ -75,11 +72,6 @@ class Change:
 
 #: Settings that etcd reads only if its data directory is empty.
 FIRST_START = ("ETCD_INITIAL_CLUSTER", "ETCD_INITIAL_CLUSTER_STATE", "ETCD_INITIAL_CLUSTER_TOKEN")
-#: Keys of user-data whose values are shown. All others may contain passwords.
-PUBLIC_USER_DATA = (
-    *("hostname", "locale", "manage_etc_hosts", "ntp", "packages", "ssh_authorized_keys"),
-    "timezone",
-)
 #: Settings that identify the member.
 IDENTITY = ("ETCD_NAME", "ETCD_INITIAL_ADVERTISE_PEER_URLS", "ETCD_DATA_DIR", "ETCD_WAL_DIR")
 #: Settings whose change has another effect than a restart of etcd.
@@ -90,61 +82,46 @@ SETTING_EFFECTS = {
 
 
 def compare_member(
-    cluster: Cluster, name: str, files: Mapping[str, bytes], directory: Path
+    cluster: Cluster, name: str, last: LastBuild, new: SeedSummary
 ) -> Iterator[Change]:
-    """Compare a member's documents in the new build, ``files``, with the last build."""
-    folder = get_member_folder(name)
-    base = directory / folder
-    if not base.is_dir():
-        yield Change(
-            member=name, what="member", before="", after="new", effect=ChangeEffect.FIRST_BOOT
-        )
-        return
-    documents = ("meta-data", "network-config", "user-data")
-    old_meta, old_network, old_user = (_read_yaml(base / document) for document in documents)
-    texts = [files[f"{folder}/{document}"].decode() for document in documents]
-    new_meta, new_network, new_user = map(load_untrusted_mapping, texts)
-    key_effects = {"instance-id": ChangeEffect.FIRST_BOOT}
-    changes = [
-        *_compare_values("meta-data ", old_meta, new_meta, ChangeEffect.IGNORED, key_effects)
-    ]
-    if old_network != new_network:
-        text = (base / "network-config").read_text()
-        changes += _compare_texts("network-config", text, texts[1], ChangeEffect.IGNORED)
-    changes += _compare_user_data(cluster, old_user, new_user)
-    yield from (replace(change, member=name) for change in changes)
+    """Compare a member's documents in a new build with those of the last one."""
+    if old := last.get_seed(name):
+        changes = _compare_seeds(cluster, old, new)
+    elif last.members and name not in last.members:
+        changes = iter([_create_change("member", "", "new", ChangeEffect.FIRST_BOOT)])
+    else:
+        changes = iter([_create_change("seed", "not known", "new", ChangeEffect.UNKNOWN)])
+    return (replace(change, member=name) for change in changes)
 
 
-def read_built_settings(directory: Path, name: str) -> dict[str, str]:
-    """Return the ETCD_ variables in a member's documents, or none if it has no documents."""
-    files = _index_files(_read_yaml(directory / get_member_folder(name) / "user-data"))
-    return parse_env(get_file_text(files.get(guest.ETCD_DEFAULTS, {})))
+def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iterator[Change]:
+    ignored, key_effects = ChangeEffect.IGNORED, {"instance-id": ChangeEffect.FIRST_BOOT}
+    yield from _compare_values("meta-data ", old.meta_data, new.meta_data, ignored, key_effects)
+    if load_trusted_yaml(old.network_config) != load_trusted_yaml(new.network_config):
+        yield from _compare_texts("network-config", old.network_config, new.network_config, ignored)
+    yield from _compare_values("user-data ", old.user_data, new.user_data, ignored)
+    for path in sorted(old.files.keys() | new.files.keys()):
+        before, after = old.files.get(path, ""), new.files.get(path, "")
+        if not _has_same_content(path, before, after):
+            yield from _compare_file(cluster, path, before, after)
+        elif (attributes := old.attributes.get(path, "")) != new.attributes.get(path, ""):
+            yield _create_change(path, attributes, new.attributes.get(path, ""), ignored)
 
 
 def compare_settings(name: str, old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[Change]:
-    """Compare a member's settings with the settings of the last build, if they are known."""
-    changes = _compare_values("", old, new, ChangeEffect.RESTART, SETTING_EFFECTS) if old else ()
-    yield from (replace(change, member=name) for change in changes)
+    """Compare two versions of a member's settings."""
+    changes = _compare_values("", old, new, ChangeEffect.RESTART, SETTING_EFFECTS)
+    return (replace(change, member=name) for change in changes)
 
 
-def compare_client_files(
-    files: Mapping[str, bytes], obsolete: Iterable[str], directory: Path
-) -> Iterator[Change]:
-    """Compare the files for etcd's clients with the last build in ``directory``."""
-    for name in sorted(name for name in {*files, *obsolete} if name.startswith(f"{CLIENT}/")):
-        path, after = directory / name, files.get(name, b"").decode()
-        before = path.read_text(errors="replace") if path.exists() else ""
+def compare_client_files(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[Change]:
+    """Compare the summaries of the files for etcd's clients."""
+    for name in sorted(old.keys() | new.keys()):
+        before, after = old.get(name, ""), new.get(name, "")
         if not _has_same_content(name, before, after):
-            effect = ChangeEffect.CALLER if after else ChangeEffect.LET_IN
+            is_removed_client = not after and name.count("/") == 1  # and not a program's folder
+            effect = ChangeEffect.LET_IN if is_removed_client else ChangeEffect.CALLER
             yield from _compare_texts(name, before, after, effect)
-
-
-def _compare_value(
-    what: str, before: Any, after: Any, effect: ChangeEffect, *, public: bool = True
-) -> Iterator[Change]:
-    if before != after:
-        old, new = (_format_value(value, public=public) for value in (before, after))
-        yield _create_change(what, old, new, effect)
 
 
 def _create_change(what: str, before: str, after: str, effect: ChangeEffect) -> Change:
@@ -161,19 +138,25 @@ def _compare_values(
 ) -> Iterator[Change]:
     """Compare two mappings. ``key_effects`` overrides ``effect`` for some keys."""
     for key in sorted(old.keys() | new.keys()):
-        key_effect = key_effects.get(key, effect)
-        yield from _compare_value(f"{prefix}{key}", old.get(key), new.get(key), key_effect)
+        if old.get(key) != new.get(key):
+            before, after = (_format_value(values.get(key, "")) for values in (old, new))
+            yield _create_change(f"{prefix}{key}", before, after, key_effects.get(key, effect))
+
+
+def _format_value(value: object) -> str:
+    return get_label(value) or value if isinstance(value, str) else json.dumps(value)
 
 
 def _compare_texts(what: str, before: str, after: str, effect: ChangeEffect) -> Iterator[Change]:
     """Compare certificates by their main fields, and other texts by line. Never show a key."""
-    if "PRIVATE KEY-----" in before + after:
-        description = "another private key" if before and after else "a private key"
-        before, after = (description if side else "" for side in (before, after))
-        yield _create_change(what, before, after, effect)
+    if label := get_label(before) or get_label(after):
+        if label == PRIVATE_KEY and before and after:
+            label = "another private key"
+        yield _create_change(what, before and label, after and label, effect)
     elif (after or before).startswith("-----BEGIN CERTIFICATE"):
         old, new = _describe_certificates(before), _describe_certificates(after)
-        yield from _compare_value(what, old, new, effect)
+        if old != new:
+            yield _create_change(what, old, new, effect)
     else:
         lines = difflib.unified_diff(before.splitlines(), after.splitlines(), lineterm="", n=0)
         changed = list(lines)[2:]
@@ -184,46 +167,16 @@ def _compare_texts(what: str, before: str, after: str, effect: ChangeEffect) -> 
         yield _create_change(what, "", "\n".join(changed), effect)
 
 
-def _compare_user_data(
-    cluster: Cluster, old: Mapping[str, Any], new: Mapping[str, Any]
-) -> Iterator[Change]:
-    for key in sorted((old.keys() | new.keys()) - {"write_files"}):
-        message, public = f"user-data {key}", key in PUBLIC_USER_DATA
-        yield from _compare_value(
-            message, old.get(key), new.get(key), ChangeEffect.IGNORED, public=public
-        )
-    old_files, new_files = _index_files(old), _index_files(new)
-    for path in sorted(old_files.keys() | new_files.keys()):
-        old_file, new_file = old_files.get(path, {}), new_files.get(path, {})
-        before, after = get_file_text(old_file), get_file_text(new_file)
-        if _has_same_content(path, before, after):
-            old_facts, new_facts = _drop_content(old_file), _drop_content(new_file)
-            yield from _compare_value(path, old_facts, new_facts, ChangeEffect.IGNORED)
-        else:
-            public = _is_public(old_file) and _is_public(new_file)
-            yield from _compare_file(cluster, path, before, after, public=public)
-
-
-def _compare_file(
-    cluster: Cluster, path: str, before: str, after: str, *, public: bool
-) -> Iterator[Change]:
+def _compare_file(cluster: Cluster, path: str, before: str, after: str) -> Iterator[Change]:
     if path == guest.ETCD_DEFAULTS and before and after:
-        settings = parse_env(before), parse_env(after)
-        yield from _compare_values("", *settings, ChangeEffect.RESTART, SETTING_EFFECTS)
+        yield from compare_settings("", parse_env(before), parse_env(after))
     elif path == guest.CONFIG and before and after:
-        old, new = _parse_json(before), _parse_json(after)
-        old_digests, new_digests = (config.pop("files", None) or {} for config in (old, new))
-        # Digests mean nothing to a reader, so name the files instead.
-        if changed := sorted({path for path, _ in old_digests.items() ^ new_digests.items()}):
-            old["files"], new["files"] = "old digests", f"new digests of {', '.join(changed)}"
+        # Leave out the digests of the other files, which are compared themselves.
+        old, new = (_parse_json(text) | {"files": None} for text in (before, after))
         yield from _compare_values("first boot's ", old, new, ChangeEffect.IGNORED)
     else:
         file = next((file for file in list_member_files(cluster) if file.path == path), None)
-        effect = _describe_effect(file)
-        if public or (file and file.kind is FileKind.KEY):  # a private key is only named
-            yield from _compare_texts(path, before, after, effect)
-        else:
-            yield _create_change(path, before and "(not shown)", after and "(not shown)", effect)
+        yield from _compare_texts(path, before, after, _describe_effect(file))
 
 
 def _describe_effect(file: MemberFile | None) -> ChangeEffect:
@@ -233,21 +186,6 @@ def _describe_effect(file: MemberFile | None) -> ChangeEffect:
     if file.requires is Requires.RESTART:
         return ChangeEffect.RESTART
     return ChangeEffect.APPLY if file.kind is FileKind.OTHER else ChangeEffect.HANDSHAKE
-
-
-def _index_files(config: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    files = config.get("write_files")
-    return {
-        str(file.get("path")): file
-        for file in (files if isinstance(files, list) else ())
-        if isinstance(file, dict)
-    }
-
-
-def _is_public(file: Mapping[str, Any]) -> bool:
-    """Return whether this is a text file that every user of the member can read."""
-    mode = str(file.get("permissions") or "0644")
-    return mode[-1:] in "4567" and WRITE_FILES.get(str(file.get("encoding") or "")) != ("base64",)
 
 
 def _has_same_content(path: str, before: str, after: str) -> bool:
@@ -261,10 +199,6 @@ def _has_same_content(path: str, before: str, after: str) -> bool:
     return path == guest.HOSTS and parse_hosts(before) == parse_hosts(after)
 
 
-def _drop_content(file: Mapping[str, Any]) -> dict[str, Any]:
-    return {key: value for key, value in file.items() if key not in ("content", "path")}
-
-
 def _describe_certificates(text: str) -> str:
     """Describe certificates so that users can distinguish them from others."""
     descriptions = []
@@ -276,29 +210,6 @@ def _describe_certificates(text: str) -> str:
         names = f", for {', '.join(details.sans)}" if details.sans else ""
         descriptions.append(f"serial {details.serial:x}, until {details.not_after:%Y-%m-%d}{names}")
     return "; ".join(descriptions) or ("not a certificate" if text else "")
-
-
-def _format_value(value: Any, *, public: bool = True) -> str:
-    if value is None:
-        return ""
-    if not public:
-        return "(not shown)"
-    text = value if isinstance(value, str) else json.dumps(value)
-    return "(contains a private key)" if "PRIVATE KEY-----" in text else text
-
-
-def _read_yaml(path: Path) -> dict[str, Any]:
-    try:
-        return load_untrusted_mapping(path.read_text(encoding="utf-8"))
-    except FileNotFoundError:
-        return {}
-    except (OSError, ValueError, yaml.YAMLError) as error:
-        raise ImagegenError(
-            f"cannot be read: {getattr(error, 'strerror', None) or 'it is not valid YAML'}",
-            where=str(path),
-            hint="run `imagegen check OUTPUT-DIR` for details, or replace the output: run "
-            "`imagegen build SPEC --force`",
-        ) from None
 
 
 def _parse_json(text: str) -> dict[str, Any]:

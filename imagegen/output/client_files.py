@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import PurePosixPath
 from typing import Any
 from urllib.parse import urlsplit
 
 from imagegen.base.problems import ImagegenError, Problem, create_note, create_warning
 from imagegen.cluster.cluster import Cluster
-from imagegen.documents.output_names import CLIENT, MONITORING, Software
+from imagegen.documents.output_names import CLIENT, MONITORING
 from imagegen.documents.templates import Templates
 from imagegen.etcd.versions import EXAMPLE_RELEASE, Version
-from imagegen.inputs.options import Options
 from imagegen.output.artifacts import Artifact
 from imagegen.pki.model import DEFAULT_CLIENT, Pki
 from imagegen.specification.model import Release, Spec
+from imagegen.specification.software import Software
 
 #: The client in the spec whose certificate each program uses, if the spec has that client.
 CLIENT_NAMES = {Software.KUBEADM: "kube-apiserver", Software.PATRONI: "patroni"}
@@ -74,14 +74,11 @@ def render_client_files(
         yield Artifact(path=PurePosixPath(CLIENT, name), data=text.encode())
 
 
-def select_served_software(options: Options, cluster: str) -> tuple[Software, ...]:
-    """Return the programs to write settings for, including those of earlier builds."""
-    folder = options.output / cluster / CLIENT
-    return tuple(
-        software
-        for software in Software
-        if software in options.served or (folder / software).is_dir()
-    )
+def list_shared_files(served: Iterable[Software]) -> set[str]:
+    """Return the files for clients that are not named after a client."""
+    names = ["ca.pem", "etcdctl.env"]
+    names += (f"{program}/{n}" for program in served for n in (*_FILES[program], f"{program}.yaml"))
+    return {f"{CLIENT}/{name}" for name in names}
 
 
 def check_served_software(

@@ -1,13 +1,14 @@
-"""Compare what a build would write with the existing output, for ``imagegen diff``."""
+"""Compare what a build would write with the last build, for ``imagegen diff``."""
 
 from __future__ import annotations
 
+import re
 from dataclasses import asdict, replace
 from typing import Any
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
-from imagegen.documents.templates import Templates
+from imagegen.documents.output_names import CLIENT
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import FileChanges, compare_files
@@ -15,14 +16,14 @@ from imagegen.output.changes import Change, compare_client_files, compare_member
 from imagegen.output.manifest import read_manifest
 from imagegen.output.packaging import assemble_output, package_members
 from imagegen.output.prepare import prepare_with_store
-from imagegen.output.previous_options import read_previous_options
+from imagegen.output.session import Session
 from imagegen.output.store_guard import check_store_matches
-from imagegen.store.store import Store
+from imagegen.pki.pem import KEY_ENDING
 
 
 @frozen
 class Comparison:
-    """The differences between a build and the existing output."""
+    """The differences between a build and the last one."""
 
     #: Differences in documents and client files, each described in the terms of its format.
     changes: tuple[Change, ...]
@@ -33,7 +34,7 @@ class Comparison:
     files: FileChanges
 
     def __bool__(self) -> bool:
-        return bool(self.files)
+        return bool(self.files or self.changes)
 
     def to_json(self) -> dict[str, Any]:
         """Return the comparison as ``diff --json`` prints it."""
@@ -51,36 +52,32 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
     Nothing is written. Certificates that a build would reissue are signed in memory, and differ in
     every run.
     """
-    store = Store(options.pki, loaded.spec.cluster)
-    stored = store.load_existing()
-    directory = options.output / loaded.spec.cluster
-    if not directory.is_dir():
+    options = replace(options, reissue=True, for_running_cluster=True)
+    session = Session(loaded, options)
+    stored, last, directory = session.stored, session.last_build, session.directory
+    if not last.members and not directory.is_dir():
         raise ImagegenError(
-            f"{loaded.spec.cluster} was not built into this directory",
+            f"{loaded.spec.cluster} was not built into this directory, and its store does not know "
+            "the last build",
             where=str(directory),
             hint="pass the parent of the cluster directory as OUT (default: out), and the same "
             "--pki as for the build",
         )
     previous = read_manifest(directory)
-    check_store_matches(previous, store, options)
-    prepared = prepare_with_store(
-        loaded, replace(options, reissue=True, for_running_cluster=True), stored
-    )
-    cluster, templates = prepared.cluster, Templates(options.templates)
-    member_options = read_previous_options(cluster.spec, directory, previous, options)
-    packaged = package_members(prepared, options, templates, member_options)
-    artifacts, obsolete = assemble_output(prepared, packaged, previous, options, templates)
-    files = {str(artifact.path): artifact.data for artifact in artifacts}
+    check_store_matches(previous, session.store, options)
+    prepared = prepare_with_store(session, options, stored)
+    files, build = assemble_output(prepared, package_members(prepared, session), previous, session)
     changes = [
         change
-        for member in cluster.members
-        for change in compare_member(cluster, member.name, files, directory)
+        for name, member in build.members.items()
+        if member.seed
+        for change in compare_member(prepared.cluster, name, last, member.seed)
     ]
-    built = {path.parent.name for path in directory.glob("members/*/user-data")}
-    previous_clients = {str(client.get("name")) for client in (previous or {}).get("clients", ())}
+    removed = last.client_files.keys() - build.client_files.keys()
+    clients = (re.fullmatch(f"{CLIENT}/([^/]+){KEY_ENDING}", name) for name in removed)
     return Comparison(
-        changes=(*changes, *compare_client_files(files, obsolete, directory)),
-        removed_members=tuple(sorted(built - {member.name for member in cluster.members})),
-        removed_clients=tuple(sorted(previous_clients - prepared.pki.client_credentials.keys())),
-        files=compare_files(artifacts, directory, obsolete),
+        changes=(*changes, *compare_client_files(last.client_files, build.client_files)),
+        removed_members=tuple(sorted(last.members.keys() - build.members.keys())),
+        removed_clients=tuple(sorted(match[1] for match in clients if match)),
+        files=compare_files(files.artifacts, directory, files.obsolete),
     )

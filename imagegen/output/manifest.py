@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, cast
+from urllib.parse import urlsplit
 
 from imagegen._version import __version__
 from imagegen.base.problems import ImagegenError, explain_os_errors
@@ -14,8 +15,10 @@ from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents.output_names import CLIENT, MANIFEST
 from imagegen.etcd.ids import format_id
+from imagegen.inputs.options import Options, resolve_document_secrets, resolve_targets
 from imagegen.pki.model import Credential, Pki
 from imagegen.pki.pem import describe_certificate
+from imagegen.specification.model import Spec
 
 HINT = "delete this file, then run `imagegen build SPEC --force`"
 
@@ -144,3 +147,21 @@ def _is_manifest(document: Any) -> bool:
         )
     except (AttributeError, KeyError, TypeError):
         return False
+
+
+def describe_options(spec: Spec, options: Options) -> dict[str, Any]:
+    """Return the options with which a member was built, without secrets.
+
+    ``secrets`` is null if each target decides how private keys are delivered.
+    ``document_secrets`` describes how the documents next to the seeds contain them.
+    """
+    url = options.payload.seed_url
+    return {
+        "targets": sorted(resolve_targets(spec, options)),
+        "secrets": options.secrets,
+        "document_secrets": resolve_document_secrets(spec, options),
+        "encoding": options.payload.encoding,
+        "limit": options.payload.limit,
+        # The manifest must not contain a password. A URL with one is only in boot-arguments.
+        "seed_url": None if url and "@" in urlsplit(url).netloc else url,
+    }

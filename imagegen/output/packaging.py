@@ -11,6 +11,7 @@ from typing import Any
 
 from imagegen.base.problems import Problem, raise_errors
 from imagegen.base.values import frozen
+from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
@@ -25,31 +26,42 @@ from imagegen.documents.output_names import (
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
-from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
+from imagegen.inputs.options import (
+    Options,
+    resolve_document_secrets,
+    resolve_secrets,
+    resolve_targets,
+)
 from imagegen.inputs.pinned_files import read_bundle
 from imagegen.media.iso_writer import build_image
 from imagegen.output.artifacts import Artifact
-from imagegen.output.client_files import render_client_files, select_served_software
+from imagegen.output.choices import record_choices
+from imagegen.output.client_files import (
+    list_shared_files,
+    render_client_files,
+)
 from imagegen.output.manifest import (
     build_manifest,
     describe_files,
     describe_member,
+    describe_options,
     list_client_files,
     list_files,
 )
 from imagegen.output.monitoring import FILES, render_monitoring
 from imagegen.output.prepare import PreparedCluster
-from imagegen.output.previous_options import record_options
+from imagegen.output.seed_summary import summarize_client_files, summarize_seed
+from imagegen.output.session import OutputFiles, Session
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
+from imagegen.store.last_build import BuiltMember, LastBuild, SeedSummary
 from imagegen.targets.target import (
     Payload,
     Target,
     check_capabilities,
     check_size,
-    choose_document_secrets,
     choose_secrets_by_target,
 )
 
@@ -60,6 +72,8 @@ class PackagedMembers:
 
     artifacts: list[Artifact]
     entries: list[dict[str, Any]]
+    #: What the store remembers of each member, by name.
+    built: dict[str, BuiltMember]
     warnings: list[Problem]
     #: For machines whose seed does not contain the bundle.
     bundle_iso: Artifact | None
@@ -71,43 +85,39 @@ class _PackagedMember:
 
     files: dict[str, bytes] = field(repr=False)
     entry: dict[str, Any]
+    seed: SeedSummary
     payloads: dict[Target, Payload] = field(repr=False)
     size_problems: list[Problem]
 
 
-def package_members(
-    prepared: PreparedCluster,
-    options: Options,
-    templates: Templates,
-    member_options: Mapping[str, Options] = {},
-) -> PackagedMembers:
-    """Package the documents of the selected members for every target. Nothing is written.
-
-    ``member_options`` has the options of members for which they differ from ``options``.
-    """
-    cluster = prepared.cluster
+def package_members(prepared: PreparedCluster, session: Session) -> PackagedMembers:
+    """Package the documents of the selected members for their targets. Nothing is written."""
+    cluster, options, templates = prepared.cluster, session.options, session.templates
     selected = [m for m in cluster.members if not options.members or m.name in options.members]
     bundle = read_bundle(cluster.spec, prepared.directory)
     artifacts: list[Artifact] = []
-    entries = []
+    entries, built = [], {}
     problems: list[Problem] = []
     payloads: dict[Target, Payload] = {}
     for member in selected:
-        own_options = member_options.get(member.name, options)
+        own_options = session.choose_options(member.name)
         # Measure smaller alternatives only for the first problem, because sizes hardly differ.
         packaged = _package_member(
             prepared, member, own_options, templates, bundle, measure=not problems
         )
         artifacts += [create_artifact(name, data) for name, data in packaged.files.items()]
         entries.append(packaged.entry)
+        choices = record_choices(cluster.spec, own_options)
+        built[member.name] = BuiltMember(choices=choices, seed=packaged.seed)
         problems += packaged.size_problems
         payloads |= packaged.payloads
     raise_errors(problems)
     needs_bundle_iso = bundle and not all(target.makes_seed for target in payloads)
-    module_warnings = _check_terraform(cluster, selected, artifacts, options.output / cluster.name)
+    module_warnings = _check_terraform(cluster, selected, artifacts, session.directory)
     return PackagedMembers(
         artifacts=artifacts,
         entries=entries,
+        built=built,
         warnings=[*problems, *check_capabilities(cluster.spec, payloads), *module_warnings],
         bundle_iso=_build_bundle_iso(cluster, bundle) if needs_bundle_iso else None,
     )
@@ -129,7 +139,7 @@ def _package_member(
     cluster, pki = prepared.cluster, prepared.pki
     choices = resolve_targets(cluster.spec, options), resolve_secrets(cluster.spec, options)
     secrets_by_target = choose_secrets_by_target(*choices)
-    document_secrets = options.plain or choose_document_secrets(*choices)
+    document_secrets = resolve_document_secrets(cluster.spec, options)
     # The documents next to the seeds come last, because all key deliveries use the same file names.
     deliveries = (*sorted({*secrets_by_target.values()} - {document_secrets}), document_secrets)
     rendered: dict[Secrets, NodeDocuments] = {}
@@ -153,9 +163,17 @@ def _package_member(
             render=render if measure and not problems else None,
         )
 
-    record = record_options(cluster.spec, options, document_secrets)
-    entry = describe_member(cluster, member, pki, files) | {"options": record}
-    return _PackagedMember(files=files, entry=entry, payloads=payloads, size_problems=problems)
+    entry = describe_member(cluster, member, pki, files)
+    entry["options"] = describe_options(cluster.spec, options)
+    plain = rendered[document_secrets]
+    meta_data, user_data = map(load_trusted_yaml, (plain.meta_data, plain.user_data))
+    return _PackagedMember(
+        files=files,
+        entry=entry,
+        seed=summarize_seed(meta_data, plain.network_config, user_data),
+        payloads=payloads,
+        size_problems=problems,
+    )
 
 
 def _build_bundle_iso(cluster: Cluster, bundle: Mapping[str, bytes]) -> Artifact:
@@ -178,15 +196,19 @@ def assemble_output(
     prepared: PreparedCluster,
     packaged: PackagedMembers,
     previous_manifest: Mapping[str, Any] | None,
-    options: Options,
-    templates: Templates,
-) -> tuple[list[Artifact], set[str]]:
-    """Return every file of a build, with its manifest, and the names of files to remove.
+    session: Session,
+) -> tuple[OutputFiles, LastBuild]:
+    """Return every file of a build, with its manifest, and what the store remembers of it.
 
     Members that are not built now keep their entries in ``previous_manifest``.
     """
-    cluster, pki = prepared.cluster, prepared.pki
-    served = select_served_software(options, cluster.name)
+    cluster, pki, options, last = (
+        prepared.cluster,
+        prepared.pki,
+        session.options,
+        session.last_build,
+    )
+    served, templates = session.served, session.templates
     previous_manifest = previous_manifest or {"members": []}
     by_name = {entry["name"]: entry for entry in (*previous_manifest["members"], *packaged.entries)}
     entries = [by_name[member.name] for member in cluster.members if member.name in by_name]
@@ -204,7 +226,18 @@ def assemble_output(
     ]
     obsolete = list_files(previous_manifest).keys() - list_files(manifest).keys()
     obsolete |= list_client_files(previous_manifest) - list_client_files(manifest)
-    return artifacts, obsolete | (FILES - {str(artifact.path) for artifact in artifacts})
+    written = {str(artifact.path): artifact.data for artifact in artifacts}
+    obsolete |= {*FILES, *list_shared_files(last.served)} - written.keys()
+    members = {**last.members, **packaged.built}
+    build = LastBuild(
+        members={m.name: members[m.name] for m in cluster.members if m.name in members},
+        served=served,
+        client_files=summarize_client_files(written, pki),
+    )
+    output = OutputFiles(
+        directory=session.directory, artifacts=artifacts, obsolete=obsolete, force=options.force
+    )
+    return output, build
 
 
 def _build_snapshot_iso(cluster: Cluster, options: Options) -> Artifact | None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,19 +18,19 @@ from imagegen.base.values import frozen
 from imagegen.cluster.adopted import find_adopted_among, note_unbuilt_members
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity, SnapshotRestored
+from imagegen.documents.output_names import CLIENT
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options, Start
 from imagegen.inputs.snapshot import check_snapshot_version
-from imagegen.output.manifest import read_manifest
-from imagegen.output.store_guard import check_store_may_be_created
+from imagegen.output.session import Session, open_session
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import Pki
 from imagegen.specification.model import Spec
 from imagegen.store.identity import build_record, determine_identity
 from imagegen.store.record import ClusterRecord
-from imagegen.store.store import Store, StoreContents, parse_stored_certificate
+from imagegen.store.store import StoreContents, parse_stored_certificate
 
 
 @frozen
@@ -46,20 +45,18 @@ class PreparedCluster(ResultWithProblems):
 
 def prepare(loaded: LoadedSpec, options: Options) -> PreparedCluster:
     """Load a cluster's identity and keys from its store. Create and save what is missing."""
-    store = Store(options.pki, loaded.spec.cluster)
-    check_store_may_be_created(store, options, loaded)
-    with store.lock():
-        stored = store.load()
-        prepared = prepare_with_store(loaded, options, stored)
-        store.save(build_record(prepared.cluster, stored.record if stored else None), prepared.pki)
+    with open_session(loaded, options, may_create=True) as session:
+        prepared = prepare_with_store(session, options, session.existing)
+        previous = session.existing.record if session.existing else None
+        session.commit(record=build_record(prepared.cluster, previous), pki=prepared.pki)
     return prepared
 
 
-def prepare_without_signing(
-    loaded: LoadedSpec, options: Options, stored: StoreContents
-) -> PreparedCluster:
+def prepare_without_signing(session: Session) -> PreparedCluster:
     """Return the cluster with the credentials in its store. Nothing is written."""
-    prepared = prepare_with_store(loaded, replace(options, for_running_cluster=True), stored)
+    loaded, stored = session.loaded, session.stored
+    options = replace(session.options, for_running_cluster=True)
+    prepared = prepare_with_store(session, options, stored)
     imported = loaded.imported.members if loaded.imported else {}
     what = "the store does not have this member's certificates yet"
     hint = "run imagegen build, which signs and saves them"
@@ -77,9 +74,10 @@ def prepare_without_signing(
 
 
 def prepare_with_store(
-    loaded: LoadedSpec, options: Options, stored: StoreContents | None
+    session: Session, options: Options, stored: StoreContents | None
 ) -> PreparedCluster:
-    """Return what :func:`prepare` would create with this store. Nothing is written."""
+    """Return what :func:`prepare` would create with these options and contents of the store."""
+    loaded = session.loaded
     if not options.for_running_cluster:
         raise_errors(loaded.seed_errors)
     spec = loaded.spec
@@ -103,10 +101,9 @@ def prepare_with_store(
         directory=loaded.path.parent,
         notes=issued.notes,
         problems=(
-            *loaded.problems,
-            *(stored.warnings if stored else ()),
+            *session.problems,
             *issued.warnings,
-            *(_note_valid_certificates(cluster, stored.pki, options) if stored else ()),
+            *(_note_valid_certificates(cluster, stored.pki, session) if stored else ()),
             *_list_notes(cluster, record, options),
         ),
     )
@@ -133,10 +130,10 @@ def _describe_restore(start: Start, spec: Spec, identity: Identity) -> SnapshotR
     )
 
 
-def _note_valid_certificates(cluster: Cluster, pki: Pki, options: Options) -> Iterator[Problem]:
+def _note_valid_certificates(cluster: Cluster, pki: Pki, session: Session) -> Iterator[Problem]:
     """Return notes on members and clients that the spec lacks while their certificates are valid.
 
-    A spec may lack a client by mistake, as after a restore of the store. So suggest a revocation
+    A spec may lack a client by mistake, as after a restore of the store. So mention a revocation
     only if the last build had the client. A member is missing only if it has left the cluster.
     """
     members = {name: credentials.server for name, credentials in pki.members.items()}
@@ -152,25 +149,17 @@ def _note_valid_certificates(cluster: Cluster, pki: Pki, options: Options) -> It
     for (kind, name), credential in missing.items():
         for certificate in parse_stored_certificate(credential.certificate_pem):
             expiry = certificate.not_valid_after_utc
-            if certificate.serial_number in revoked or expiry <= options.now:
+            if certificate.serial_number in revoked or expiry <= session.options.now:
                 continue
             accepted = f"the cluster accepts its certificate until {expiry:%Y-%m-%d}"
-            if kind == "member" or name in _list_built_clients(options.output / cluster.name):
-                message = f"is no longer in the spec, but {accepted}"
-                hint = f"revoke it: imagegen certs revoke SPEC --{kind} {name}"
-            else:
-                message = f"is in the store, but not in the spec; {accepted}"
-                hint = f"if it is still in use, add `{{name: {name}}}` to `clients` in the spec"
+            message = f"is no longer in the spec, but {accepted}"
+            hint = f"revoke it: imagegen certs revoke SPEC --{kind} {name}"
+            keep = f"if it is still in use, add `{{name: {name}}}` to `clients` in the spec"
+            if kind == "client" and f"{CLIENT}/{name}.pem" in session.last_build.client_files:
+                hint = f"{keep}. If you have removed it on purpose, {hint}"
+            elif kind == "client":
+                message, hint = f"is in the store, but not in the spec; {accepted}", keep
             yield create_note(f"{kind} {name}", message, hint)
-
-
-def _list_built_clients(directory: Path) -> set[str]:
-    """Return the clients of the last build; none if its manifest is missing or damaged."""
-    with suppress(ImagegenError):
-        return {
-            str(item.get("name")) for item in (read_manifest(directory) or {}).get("clients", ())
-        }
-    return set()
 
 
 def _list_notes(

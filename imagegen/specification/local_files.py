@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import fields, is_dataclass
+from pathlib import Path
 
 from imagegen.specification.model import Spec
 
 
-def list_local_files(spec: Spec) -> list[str]:
-    """Return the path of each file as the spec has it: absolute, or relative to the spec."""
+def list_local_files(spec: Spec, folder: Path) -> list[str]:
+    """Return the path of each file as the spec has it: absolute, or relative to ``folder``."""
     names: list[str | None] = [*_list_texts(spec.pki.imports)]
     names += (file.file for file in spec.install.bundled_files)
     if backup := spec.backup:
         names += backup.password_file, backup.environment_file, backup.ca_file, backup.ssh_key_file
+    if spec.templates:
+        paths = sorted(filter(Path.is_file, (folder / spec.templates).glob("[!.]*")))
+        names += (f"{spec.templates}/{path.name}" for path in paths)
     return list(dict.fromkeys(filter(None, names)))
 
 

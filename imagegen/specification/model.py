@@ -1001,6 +1001,11 @@ class Spec:
         "Your own cloud-config, such as packages, users, write_files and runcmd. It is appended "
         "to imagegen's.",
     )
+    templates: str | None = declare_setting(
+        kinds.LOCAL_FILE,
+        "Directory with your own templates, relative to the spec. The option `--templates` "
+        "overrides this. Default: the shipped templates.",
+    )
     ssh_authorized_keys: tuple[str, ...] = declare_setting(
         ListOf(kinds.SSH_PUBLIC_KEY), "SSH public keys for the image's default user."
     )

@@ -92,6 +92,7 @@ backup:
   keep: {hourly: 24, daily: 14, monthly: 6}
 renewal:
   url: https://www.example.org/etcd
+templates: my-templates
 """
 
 #: Features that users look for but that do not have a setting.

@@ -49,7 +49,7 @@ def build_starter_spec(
     sections = (
         install,
         _format_section("data_disk", disk),
-        _format_section("clients", [f"- name: {client}" for client in clients]),
+        _format_section("clients", [_format_client(name) for name in clients]),
         _format_section("ssh_authorized_keys", [f"- {_quote(key)}" for key in ssh_keys]) or _NO_KEY,
     )
     text = _TEXT.format(
@@ -100,6 +100,11 @@ def _plan_network(
         hint = f"use a first address from {router + 1} on, or another gateway"
         raise ImagegenError(f"--gateway: {router} is also the address of a member", hint=hint)
     return [first + index for index in range(members)], lan, router
+
+
+def _format_client(name: str) -> str:
+    """Return an entry of `clients`. A restore for Kubernetes relies on `for`."""
+    return f"- {{name: {name}, for: {name}}}" if name == "kube-apiserver" else f"- name: {name}"
 
 
 def _format_section(name: str, lines: Sequence[str]) -> str:

@@ -1,6 +1,6 @@
 """Write and read the file of a store backup.
 
-    CLUSTER/        each store, with its generations and links
+    CLUSTER/        each store, with its generations, links and state files
     _specs/         the specs, and the files that they name
 
 The file is a compressed tar archive, so ``tar xzf`` can restore a store too. The gzip checksum at
@@ -28,13 +28,15 @@ from imagegen.base.values import frozen
 from imagegen.store.access import check_readable
 from imagegen.store.generation import CLIENTS, MEMBERS, list_entries
 from imagegen.store.links import CURRENT, GENERATIONS, Layout, create_link
+from imagegen.store.state_files import SUBJECTS, list_state_files
 
 #: No cluster can have this name.
 SPECS = "_specs"
 #: Maximum size of a store's file in bytes, 100 times the size of a record with 1,000 members.
 LARGEST_FILE = 16 * 1024 * 1024
 _NAME = r"[^/.][^/]*"
-_STORE_FILE = re.compile(rf"{_NAME}/{GENERATIONS}/[0-9]+(/{_NAME})+")
+_STATE_FILE = "|".join(map(re.escape, SUBJECTS))
+_STORE_FILE = re.compile(rf"{_NAME}/({GENERATIONS}/[0-9]+(/{_NAME})+|{_STATE_FILE})")
 _CURRENT_LINK = re.compile(rf"(?!{SPECS}/){_NAME}/{CURRENT}")
 _SPEC_FILE = re.compile(rf"{SPECS}(/(?!\.\.?(/|$))[^/]+)+")
 
@@ -59,6 +61,8 @@ def list_store_entries(layout: Layout) -> list[Entry]:
     ]
     for number, folder in layout.list_folders().items():
         entries += _list_tree(f"{cluster}/{GENERATIONS}/{number}", folder)
+    for path in list_state_files(store):
+        entries += _list_tree(f"{cluster}/{path.name}", path)
     targets = {CURRENT: f"{GENERATIONS}/{layout.number}"}
     targets |= {path.name: f"{CURRENT}/{path.name}" for path in list_entries(layout.folder)}
     return entries + [

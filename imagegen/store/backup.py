@@ -35,6 +35,7 @@ from imagegen.store.spec_files import (
     find_specs,
     restore_files,
 )
+from imagegen.store.state_files import list_state_files
 from imagegen.store.store import Store
 
 #: What to do if a backup cannot be written, by the number of the error.
@@ -236,7 +237,9 @@ def _explain_difference(existing: Store) -> Problem:
     return Problem(where=str(existing.path), what=message, hint=hint)
 
 
-def _read_contents(store: Store) -> tuple[int, dict[int, dict[str, bytes]]]:
-    """Return the number of the current generation, and the files of every generation."""
+def _read_contents(store: Store) -> tuple[int, dict[str, dict[str, bytes]]]:
+    """Return the number of the current generation, and the contents of everything in a store."""
     layout = links.read_layout(store.path)
-    return layout.number, {n: links.read_contents(p) for n, p in layout.list_folders().items()}
+    paths = {str(number): folder for number, folder in layout.list_folders().items()}
+    paths |= {path.name: path for path in list_state_files(store.path)}
+    return layout.number, {name: links.read_contents(path) for name, path in paths.items()}

@@ -163,7 +163,7 @@ class DataLost:
 
 @frozen
 class ProgramsApplied:
-    """`imagegen apply` has updated a member's programs, or has written the script that does so."""
+    """`imagegen apply` of 0.3.0 has updated a member's programs. Only the migration reads this."""
 
     KIND: ClassVar = "programs-applied"
 

@@ -151,7 +151,8 @@ def collect_files(specs: Sequence[SpecFile]) -> tuple[dict[str, Path], list[Prob
             hint = f"Correct the errors that `{check}` lists, then make another backup"
             warnings.append(create_warning(str(file.path), message, hint))
         else:
-            sources |= {name.parent / n: file.path.parent / n for n in list_local_files(file.spec)}
+            folder = file.path.parent
+            sources |= {name.parent / n: folder / n for n in list_local_files(file.spec, folder)}
         for relative, source in sources.items():
             if not os.access(source, os.R_OK) or not source.is_file():
                 reason = "it is not a readable file"

@@ -20,6 +20,7 @@ These names are links through ``current``, which links to the latest of ``genera
 ``generations/2`` and so on. Every change writes a complete new generation and makes it current
 with one rename. Older generations are kept, the last 20 of them with their keys. Generations share
 no files, not even as hard links, so that damage to one does not reach the others.
+:mod:`imagegen.store.state_files` describes three files beside the generations.
 :mod:`imagegen.store.links` handles copies that have lost their links.
 """
 
@@ -37,12 +38,13 @@ from shlex import quote
 from cryptography import x509
 
 from imagegen.base import files
+from imagegen.base.json_values import format_json
 from imagegen.base.ownership import copy_owner
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import KEY_ENDING, parse_certificates
-from imagegen.store import generation, links
+from imagegen.store import generation, links, state_files
 from imagegen.store.access import check_readable, find_obstacle, open_lock
 from imagegen.store.generation import CLIENTS, MEMBERS, PASSWORDS, RECORD, explain_store_errors
 from imagegen.store.links import CURRENT, GENERATIONS, UNFINISHED
@@ -108,10 +110,17 @@ class Store:
         (self.path / GENERATIONS).mkdir(mode=0o700, exist_ok=True)
         links.remove_path(self.path / GENERATIONS / UNFINISHED)
         links.remove_path(self.path / UNFINISHED)
+        for name in state_files.SUBJECTS:
+            files.get_temporary_path(self.path / name).unlink(missing_ok=True)
         if self.is_empty and not current.is_symlink():
             links.link_current(self.path, 1)
         elif current.is_dir():
             files.get_temporary_path(current / RECORD).unlink(missing_ok=True)
+
+    @property
+    def is_read_only(self) -> bool:
+        """Tell whether this user can only read the locked store."""
+        return self._obstacle is not None
 
     def check_writable(self) -> None:
         """Raise an error if the locked store cannot be changed.
@@ -296,6 +305,17 @@ class Store:
                 raise ImagegenError(message, where=str(base / RECORD)) from None
             self._restore_links()
             files.replace_file(self.path / CURRENT / RECORD, text.encode("ascii"), keep_owner=True)
+
+    def save_state(self, name: str, content: object) -> None:
+        """Replace one of the files beside the generations if it differs. None deletes it."""
+        if not self._held:
+            raise RuntimeError("call Store.save_state only while Store.lock is held")
+        path, data = self.path / name, format_json(content).encode()
+        with explain_store_errors(self.path):
+            if content is None:
+                path.unlink(missing_ok=True)
+            elif not path.exists() or path.read_bytes() != data:
+                files.replace_file(path, data, keep_owner=True)
 
     @contextmanager
     def make_scratch_directory(self) -> Iterator[Path]:

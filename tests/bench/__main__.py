@@ -30,6 +30,7 @@ from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options
 from imagegen.media import nocloud as seed
 from imagegen.output.prepare import prepare_with_store
+from imagegen.output.session import Session
 from imagegen.store.identity import build_record
 from imagegen.store.store import Store
 
@@ -216,7 +217,8 @@ def measure_stages(work: Path, clusters: int = 20) -> dict[str, float]:
         if number == 1:
             seconds_by_stage.clear()  # the first build also compiles templates
         loaded = measure("read the spec", lambda s=spec: load_spec(s, now=now))
-        prepared = measure("issue", lambda item=loaded: prepare_with_store(item, options, None))
+        session = Session(loaded, options)
+        prepared = measure("issue", lambda item=session: prepare_with_store(item, options, None))
         cluster, pki = prepared.cluster, prepared.pki
         store = Store(work / "store", cluster.name)
         with store.lock():

@@ -10,6 +10,7 @@ from imagegen.documents.templates import Templates
 from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options
 from imagegen.output.prepare import prepare_with_store
+from imagegen.output.session import Session
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 
 #: With the same network settings as examples/icc-etcd.yaml.
@@ -58,7 +59,7 @@ def write_input(folder: Path, specs: list[Path]) -> None:
     for spec in specs:
         now = datetime.now(UTC)
         options = Options(now=now)
-        prepared = prepare_with_store(load_spec(spec, now=now), options, None)
+        prepared = prepare_with_store(Session(load_spec(spec, now=now), options), options, None)
         cluster, pki = prepared.cluster, prepared.pki
         shares_credential = cluster.one_credential
         directory = folder / cluster.name

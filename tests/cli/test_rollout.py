@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from imagegen.cli.rollout import InteractiveRollout, open_rollout
+from imagegen.cli.rollout import open_rollout
 from imagegen.day2.rollout.ssh import SshHosts
 from imagegen.day2.upgrade import plan_upgrade
 from imagegen.inputs.load import load_spec
@@ -16,15 +16,6 @@ from imagegen.inputs.options import Options
 from tests.conftest import EXAMPLES, NOW
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import Run
-
-
-def test_secrets_are_deleted_after_a_rollout(tmp_path: Path) -> None:
-    folder = tmp_path / "a"
-    folder.mkdir()
-    for name in ("apply.sh", "server-key.pem", "jwt-key.pem", "backup-password"):
-        (folder / name).touch()
-    InteractiveRollout.run_scripts(Mock(), tmp_path, ["a"])
-    assert [path.name for path in folder.iterdir()] == ["apply.sh"]
 
 
 def test_planned_members_are_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

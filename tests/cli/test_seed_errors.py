@@ -9,8 +9,8 @@ import pytest
 
 import imagegen
 from imagegen.base.problems import Severity
-from imagegen.live.client import SystemClock
-from imagegen.output.previous_options import read_previous_member_options
+from imagegen.day2.member.change import MemberRequest
+from imagegen.live.client import SystemClock, create_caller
 from tests.conftest import NOW
 from tests.helpers.command import Run, spec_of, tree
 
@@ -90,7 +90,7 @@ def test_the_seed_that_replaces_a_member_is_built(built: Path, tmp_path: Path) -
     loaded = imagegen.load_spec(tmp_path / "c.yaml", now=NOW)
     options = imagegen.Options(now=NOW, output=tmp_path / "out", pki=tmp_path / "pki", force=True)
     result = imagegen.build_cluster(
-        loaded, read_previous_member_options(loaded.spec, options, "c-1")
+        loaded, MemberRequest("replace", loaded, options, "c-1", create_caller).seed_options
     )
     assert any(word in problem.what for problem in result.warnings)
 

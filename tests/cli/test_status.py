@@ -115,7 +115,7 @@ def test_a_large_database_is_compared_only_on_request(
     output = capsys.readouterr().out
     assert "made: healthy" in output
     assert "note[data-not-compared]: made: " in output
-    assert "imagegen status SPEC --compare-data" in output
+    assert "cluster.yaml --compare-data" in output
     status([built.path], pki=built.pki, compare=True)
     assert "have the same keys" in capsys.readouterr().out
 

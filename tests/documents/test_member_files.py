@@ -11,11 +11,14 @@ from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.documents import guest, member_files
 from imagegen.documents.contents import Sources
 from imagegen.documents.member_files import MemberFile, Requires
+from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.path_conflicts import find_path_conflicts, list_guest_paths
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.output.changes import ChangeEffect, compare_member
+from imagegen.output.seed_summary import summarize_seed
 from imagegen.pki.issue import issue_pki
+from imagegen.store.last_build import BuiltMember, Choices, LastBuild, SeedSummary
 from tests.conftest import NOW, make_cluster
 from tests.documents.rendered import files_in
 
@@ -71,14 +74,16 @@ def test_running_members_lose_timers_that_the_spec_no_longer_has(section):
     assert obsolete & {TIMER, METRICS} == (set() if section else {TIMER, METRICS})
 
 
+def summarize(documents: NodeDocuments) -> SeedSummary:
+    meta_data, user_data = map(yaml.safe_load, (documents.meta_data, documents.user_data))
+    return summarize_seed(meta_data, documents.network_config, user_data)
+
+
 @pytest.mark.usefixtures("_example_timer")
-def test_diff_reports_what_a_change_requires(tmp_path):
-    (tmp_path / "members/a").mkdir(parents=True)
-    for name, data in render(SPEC).files().items():
-        (tmp_path / "members/a" / name).write_bytes(data)
+def test_diff_reports_what_a_change_requires():
+    last = LastBuild(members={"a": BuiltMember(choices=Choices(), seed=summarize(render(SPEC)))})
     new = render(f"{SPEC}{RENEWAL}hosts: [{{address: 10.0.0.9, names: [b]}}]\n")
-    files = {f"members/a/{name}": data for name, data in new.files().items()}
-    effects = {c.what: c.effect for c in compare_member(new.cluster, "a", files, tmp_path)}
+    effects = {c.what: c.effect for c in compare_member(new.cluster, "a", last, summarize(new))}
     assert effects[TIMER] is ChangeEffect.APPLY
     assert effects[guest.HOSTS] is ChangeEffect.IGNORED
     assert effects["/etc/etcd/ca.pem"] is ChangeEffect.RESTART

@@ -17,6 +17,7 @@ import pytest
 from imagegen._version import __version__
 from imagegen.documents import program
 from imagegen.documents.program import (
+    CONTRACT,
     OPTIONAL,
     PACKAGE,
     SOURCES,
@@ -61,7 +62,9 @@ def list_used_globals(code: CodeType) -> Iterator[str]:
 
 
 def test_every_module_belongs_to_a_command():
-    assert {name for entry in ENTRIES for name in list_modules(entry)} == MODULES.keys()
+    assert {name for entry in ENTRIES for name in list_modules(entry)} == MODULES.keys() - {
+        CONTRACT
+    }
     assert all(set(list_modules(entry)) & set(ENTRIES) == {entry} for entry in ENTRIES)
 
 

@@ -115,7 +115,7 @@ HARM = re.compile(
 #: drills, which affect only a lab, and the members' program, which cannot import this module.
 ALLOWED = {
     "imagegen/etcd/destructive_advice.py": r".",
-    "imagegen/cli/backup.py": r"^--(from-snapshot|new-cluster)$",
+    "imagegen/cli/backup.py": r"--from-snapshot $|^ --new-cluster --force$",
     "imagegen/cli/build.py": r".",
     "imagegen/cli/commands.py": r"^member (replace|remove) cluster.yaml ",
     "imagegen/documents/render.py": r"^--from-snapshot$",

@@ -770,7 +770,7 @@ def test_a_spec_without_a_store(tmp_path):
     )  # fmt: skip
     assert done.returncode == 1
     assert "no store found" in done.stderr
-    assert "imagegen build SPEC" in done.stderr
+    assert f"imagegen build {tmp_path / 'c.yaml'} --pki {tmp_path / 'pki'}`" in done.stderr
     assert not (tmp_path / "pki").exists()
 
 

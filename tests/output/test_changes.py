@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from imagegen.documents import guest
+from imagegen.documents.templates import read_shipped
 from imagegen.store.record import ObservedStatus
 from imagegen.store.store import Store
 from tests.conftest import EXAMPLES, NOW
@@ -75,9 +76,9 @@ def test_a_build_notes_settings_that_running_members_lack(built):
     (built / SPEC).write_text(moved)
     assert "ETCD_DATA_DIR\nhint: " in Run("apply", SPEC, cwd=built).err
     stderr = Run(*build, cwd=built).err
-    assert "ETCD_QUOTA_BACKEND_BYTES\nhint: run imagegen apply SPEC" in stderr
+    assert "ETCD_QUOTA_BACKEND_BYTES\nhint: run imagegen apply icc-etcd.yaml" in stderr
     assert "ETCD_DATA_DIR\nhint: " in stderr
-    assert "ETCD_DATA_DIR" not in Run("apply", SPEC, cwd=built).err
+    assert "ETCD_DATA_DIR" in Run("apply", SPEC, cwd=built).err, "a build does not move the data"
     (built / SPEC).write_text(text + "generation: 2\n")
     assert "imagegen apply" not in Run(*build, cwd=built).err
 
@@ -101,12 +102,12 @@ def test_effect_of_a_setting(built, name):
         assert effects[f"icc-etcd-{number}", what] == effect
 
 
-def test_changed_digests_are_shown_as_file_names(built):
+def test_one_change_has_one_effect(built):
     """A changed file also changes its digest for first boot, which means nothing to a reader."""
-    append(built, "hosts: [{address: 10.9.9.9, names: [x]}]\n")
-    run = Run("diff", SPEC, cwd=built)
-    [line] = {line.strip() for line in run.out.splitlines() if "first boot's files" in line}
-    assert line.endswith("files (all): old digests -> new digests of /etc/hosts")
+    append(built, "etcd: {quota: 4GiB}\n")
+    assert {(what, effect) for (_, what), effect in diff_effects(built).items()} == {
+        ("ETCD_QUOTA_BACKEND_BYTES", "restart")
+    }
 
 
 def test_backups_reach_running_members_by_apply(built):
@@ -121,14 +122,14 @@ def test_backups_reach_running_members_by_apply(built):
 
 def test_comments_in_units_do_not_matter(built):
     """Another version's comments are no reason to restart etcd, but settings are."""
-    path = built / "out/icc-etcd/members/icc-etcd-1/user-data"
-    text = path.read_text()
-    setting = "      StartLimitIntervalSec=0\n"
+    (built / "own").mkdir()
+    path, text = built / "own/etcd-dropin.conf.j2", read_shipped("etcd-dropin.conf.j2")
+    setting = "StartLimitIntervalSec=0\n"
     assert text.count(setting) == 1
-    path.write_text(text.replace(setting, f"      # Restart it without limit.\n\n{setting}"))
-    assert diff_effects(built) == {}
+    path.write_text(text.replace(setting, f"# Restart it without limit.\n\n{setting}"))
+    assert diff_effects(built, "--templates", "own") == {}
     path.write_text(text.replace(setting, setting.replace("0", "9")))
-    assert diff_effects(built) == {("icc-etcd-1", guest.ETCD_DROPIN): "restart"}
+    assert diff_effects(built, "--templates", "own")["icc-etcd-1", guest.ETCD_DROPIN] == "restart"
 
 
 def test_a_new_generation_repeats_first_boot(built):
@@ -215,19 +216,28 @@ def test_a_cluster_that_was_never_built(tmp_path):
     assert sorted(path.name for path in tmp_path.iterdir()) == [SPEC]
 
 
-def test_a_missing_output_directory(built):
-    """Without the earlier output there is nothing to compare with, even if the store exists."""
+@pytest.mark.parametrize("deleted", ["out", "out/icc-etcd/members"])
+def test_deleted_seeds_do_not_change_the_result(built, deleted):
+    shutil.rmtree(built / deleted)
+    assert diff_effects(built) == {}
+    append(built, "etcd: {quota: 4GiB}\n")
+    assert set(diff_effects(built).values()) == {"restart"}
+    assert "ETCD_QUOTA_BACKEND_BYTES (all): none -> 4294967296" in Run("diff", SPEC, cwd=built).out
+
+
+def test_without_any_record_of_the_last_build_the_changes_are_not_known(built):
+    (built / "pki/icc-etcd/build.json").unlink()
     run = Run("diff", SPEC, "elsewhere", cwd=built)
     assert run.status == 1
     assert "elsewhere/icc-etcd: " in run.err
+    shutil.rmtree(built / "out/icc-etcd/members")
+    assert set(diff_effects(built).values()) == {"unknown"}
 
 
-def test_a_damaged_document(built):
-    """A damaged document is named."""
+def test_a_damaged_document_is_listed_as_a_file_to_write(built):
     (built / "out/icc-etcd/members/icc-etcd-1/user-data").write_text("a: [")
-    run = Run("diff", SPEC, cwd=built)
-    assert run.status == 1
-    assert "icc-etcd-1/user-data: " in run.err
+    assert diff_effects(built) == {}
+    assert diff_files(built)["changed"] == ["members/icc-etcd-1/user-data"]
 
 
 # --- files ----------------------------------------------------------------------------
@@ -261,7 +271,7 @@ def test_adding_and_removing_a_client(built):
     }
     assert diff_effects(built)["", "client/backup.pem"] == "let-in"
     shown = Run("diff", SPEC, cwd=built).out
-    assert "imagegen certs revoke SPEC --client NAME" in shown
+    assert "imagegen certs revoke icc-etcd.yaml --client NAME" in shown
     assert "removed: client/backup-key.pem" in shown
     (built / "out/icc-etcd/client/mine.pem").write_text("added by the user")
     # The note is repeated until the certificate is revoked. Only the last build shows a removal.
@@ -269,8 +279,8 @@ def test_adding_and_removing_a_client(built):
         run = Run("build", SPEC, "--force", cwd=built)
         assert run.status == 0, run.err
         assert "note: client backup: " in run.err
-        assert ("imagegen certs revoke SPEC --client backup" in run.err) is is_removal
-        assert ("add `{name: backup}` to `clients`" in run.err) is not is_removal
+        assert ("imagegen certs revoke icc-etcd.yaml --client backup" in run.err) is is_removal
+        assert "add `{name: backup}` to `clients`" in run.err
     remaining = {path.name for path in (built / "out/icc-etcd/client").iterdir()}
     assert remaining == {"ca.pem", "client.pem", "client-key.pem", "etcdctl.env", "mine.pem"}
     assert Run("certs", "revoke", SPEC, "--client", "backup", cwd=built).status == 0

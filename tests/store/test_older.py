@@ -44,22 +44,18 @@ CHANGED = {
             ("first boot's address_timeout", "first boot's clock_timeout"),
             "waiting for an address and the clock has no time limit",
         ),
-        "first boot's files": "digests, to detect lost files",
         "first boot's http_url": "HTTP may have another port than gRPC",
         "first boot's install": "the etcd package is on hold",
     },
     "0.2.0": {
         "/usr/local/lib/imagegen/firstboot": "clearer messages",
-        "first boot's files": "digests of the program",
         "user-data bootcmd": "clearer messages",
     },
     "0.2.0+457a81a": {
         "/usr/local/lib/imagegen/firstboot": "it ignores the files of other users",
-        "first boot's files": "digests of the program",
     },
     "0.3.0": {
         "/usr/local/lib/imagegen/firstboot": "it names its version",
-        "first boot's files": "digests of the program",
     },
 }
 #: Files that have other comments, which `imagegen diff` ignores.
@@ -130,12 +126,14 @@ def test_old_store_loads_without_changes(older):
 
 
 def test_build_reproduces_the_old_output(older):
-    """Only documents and comments change, and the store does not."""
+    """Only documents and comments change, and the store only gets two more files."""
     before = tree(older.store)
     manifest = older.manifest
     run = build(older)
     assert "note:" not in run.out
-    assert tree(older.store) == before
+    after = tree(older.store)
+    assert after.keys() - before.keys() == {"build.json", "received.json"}
+    assert before.items() <= after.items()
     files = manifest["files"] | {
         name: facts for member in manifest["members"] for name, facts in member["files"].items()
     }

@@ -156,10 +156,11 @@ def test_a_new_spec_after_a_restore_does_not_lead_to_a_revocation(old, new, file
     write_backup(old.directory / "pki", file)
     new.succeed(f"store restore {file}")
     (new.directory / "cluster.yaml").write_text(spec_of("c") + "pki: {layout: lab}\n")
-    for _ in range(2):
-        notes = new.succeed("build cluster.yaml --verbose").err
-        assert "client kube-apiserver: is in the store" in notes
-        assert "certs revoke" not in notes
+    notes = new.succeed("build cluster.yaml --verbose").err
+    assert "hint: if it is still in use, add `{name: kube-apiserver}` to `clients`" in notes
+    notes = new.succeed("build cluster.yaml --verbose").err
+    assert "client kube-apiserver: is in the store" in notes
+    assert "certs revoke" not in notes
 
 
 def test_every_setting_that_names_a_file_is_listed():
@@ -170,7 +171,7 @@ def test_every_setting_that_names_a_file_is_listed():
         if is_dataclass(section)
         and any(setting.metadata.get("kind") is LOCAL_FILE for setting in fields(section))
     }
-    assert sections == {"ImportedCa", "ImportedCredential", "Import", "BackupSpec"}
+    assert sections == {"ImportedCa", "ImportedCredential", "Import", "BackupSpec", "Spec"}
     package = "etcd-server_3.5.16-4_amd64.deb"
     text = f"""{SPEC}
 backup:
@@ -187,4 +188,4 @@ pki:
     ca: {{certificate: e, key: f}}
     client: {{certificate: g, key: h}}
 """
-    assert set(list_local_files(parse_spec(text, source="")[0])) == {*"abcdefgh", package}
+    assert set(list_local_files(parse_spec(text, source="")[0], Path())) == {*"abcdefgh", package}

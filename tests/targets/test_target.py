@@ -13,16 +13,13 @@ import subprocess
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 import yaml
 
-from imagegen.base.problems import ImagegenError, select_warnings
-from imagegen.cli import member
+from imagegen.base.problems import select_warnings
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.media.iso_reader import read_seed
-from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import (
     Payload,
     PayloadOptions,
@@ -35,7 +32,7 @@ from imagegen.targets.target import (
 from tests.conftest import EXAMPLES, require_program
 from tests.documents.rendered import documents
 from tests.helpers.cloud_init import VERSIONS, run_in
-from tests.helpers.command import KEY, Run, spec_of, tree
+from tests.helpers.command import KEY, Run, tree
 
 URL = "https://seeds.example.org/etcd"
 
@@ -190,14 +187,6 @@ def test_only_builds_ask_for_consent_to_expose_keys(tmp_path):
         assert run.status == 0, run.err
 
 
-def test_a_new_target_for_a_member_needs_protected_keys(tmp_path, monkeypatch):
-    """The consent of the first build was for other targets."""
-    monkeypatch.setattr(member, "choose_caller", Mock(side_effect=AssertionError))
-    (tmp_path / "c.yaml").write_text(spec_of("c"))
-    with pytest.raises(ImagegenError, match="could read the private keys"):
-        member.replace(tmp_path / "c.yaml", "c", target=["ec2"], secrets=Secrets.EMBED)
-
-
 @pytest.mark.parametrize("end", ["?a=b", "#a", "/a;b"])
 def test_a_seed_url_with_a_query_is_rejected(tmp_path, end):
     """cloud-init would append the member's folder to the query."""
@@ -227,7 +216,10 @@ def test_a_seed_label_that_a_target_does_not_support(tmp_path):
     both = ("--target", "qemu", "--target", "proxmox")
     warning = Run("build", "own.yaml", *both, cwd=tmp_path).err
     assert re.search(r"install\.seed_label: .*proxmox\n", warning)
-    seeds = Run("build", "own.yaml", "--target", "qemu", "--output", "seeds", cwd=tmp_path)
+    seeds = Run(
+        "build", "own.yaml", "--target", "qemu", "--forget", "target", "--force", cwd=tmp_path
+    )
+    assert seeds.status == 0, seeds.err
     assert "seed_label" not in seeds.err
 
 
@@ -303,9 +295,11 @@ def test_adding_a_target_removes_none(tmp_path):
     """In any order and without --force. The earlier target keeps its options."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
     served = ("--target", "nocloud-dir", "--seed-url", "https://192.0.2.9/seeds")
+    iso = ("--target", "nocloud-iso")
     apart = ("--target", "ec2")  # Its plain user-data has no key and is kept.
-    for first, second in (((), served), (("--target", "proxmox"), ()), (apart, ())):
-        shutil.rmtree(tmp_path / "out", ignore_errors=True)
+    for first, second in (((), served), (("--target", "proxmox"), iso), (apart, iso)):
+        for name in ("out", "pki"):
+            shutil.rmtree(tmp_path / name, ignore_errors=True)
         assert Run("build", "smallest.yaml", *first, cwd=tmp_path).status == 0
         before = tree(tmp_path / "out/small")
         added = Run("build", "smallest.yaml", *second, cwd=tmp_path)

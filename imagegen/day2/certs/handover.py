@@ -1,7 +1,7 @@
 """Report certificates that are renewed in the store, but may not have been deployed.
 
-imagegen cannot see a client's files. Its only evidence is the output of the last build, from which
-the operator copies them.
+imagegen cannot see a client's files. Its only evidence is the last build, from whose output the
+operator copies them.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from imagegen.base.problems import Problem, Severity, create_note, create_warning
+from imagegen.base.problems import ImagegenError, Problem, Severity, create_note, create_warning
 from imagegen.base.timestamps import SOON
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
@@ -23,6 +23,8 @@ from imagegen.pki.pem import name_certificate_file
 from imagegen.specification.model import Spec
 from imagegen.store.earlier import list_earlier_authorities, list_earlier_certificates
 from imagegen.store.generation import name_client_pair, name_member_pair
+from imagegen.store.last_build import LastBuild
+from imagegen.store.state_files import BUILD, read_state
 from imagegen.store.store import Store, parse_stored_certificate
 
 
@@ -53,7 +55,7 @@ class Handover:
     def _check_file(
         self, where: str, file: Path, earlier: Sequence[x509.Certificate]
     ) -> Iterator[Problem]:
-        built = _read_certificate(file)
+        built = self._read_built(file)
         rebuild = f"Run `imagegen build SPEC --force`, then hand out {file}"
         if built and built in earlier:
             message = f"was renewed, but not handed out: {file} {self._describe_expiry(built)}"
@@ -67,6 +69,17 @@ class Handover:
                 yield create_note(where, message, f"Hand out {file}, if you have not done so")
             else:
                 yield create_warning(where, message, f"{rebuild}, if you have not done so")
+
+    def _read_built(self, file: Path) -> x509.Certificate | None:
+        """Return the certificate that the last build has written to a file for clients."""
+        last = LastBuild()
+        with suppress(ImagegenError):  # commands that need this record report its damage
+            last = read_state(self.store.path, BUILD, LastBuild) or last
+        text = last.client_files.get(f"{CLIENT}/{file.name}", "")
+        if not last.client_files:  # the build is older than this record
+            with suppress(OSError, UnicodeError):
+                text = file.read_text(encoding="ascii")
+        return next(iter(parse_stored_certificate(text)), None)
 
     def check_members(self) -> Iterator[Problem]:
         """Report earlier certificates that members may use. This cannot be confirmed offline."""
@@ -119,9 +132,3 @@ class Handover:
             if days < 0
             else f"expires in {format_count(days, 'day')}, on {date}"
         )
-
-
-def _read_certificate(file: Path) -> x509.Certificate | None:
-    with suppress(OSError, UnicodeError):
-        return next(iter(parse_stored_certificate(file.read_text(encoding="ascii"))), None)
-    return None

@@ -9,11 +9,9 @@ the check of the other members, and the cluster works again as soon as a majorit
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection
 from dataclasses import field, replace
 from datetime import datetime, timedelta
-from functools import partial
 from pathlib import Path
 
 from cryptography import x509
@@ -26,15 +24,13 @@ from imagegen.cluster.adopted import find_adopted_among, note_skipped_members
 from imagegen.cluster.cluster import TOKEN_KEY, Cluster
 from imagegen.day2.certs import certificates
 from imagegen.day2.certs.publish import check_published_directory, publish
-from imagegen.day2.rollout import scripts
-from imagegen.day2.rollout.member_update import MemberUpdate
-from imagegen.documents.contents import Sources
+from imagegen.day2.rollout.member_update import MemberUpdate, list_outdated_keys
+from imagegen.day2.rollout.scripts import commit_scripts
 from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import RENEW
-from imagegen.documents.templates import Templates
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
-from imagegen.output.artifacts import check_output_space
+from imagegen.output.session import Session, open_session
 from imagegen.pki.issue import create_token_key, issue_pki
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import (
@@ -48,8 +44,7 @@ from imagegen.pki.model import (
 from imagegen.pki.pem import parse_certificates
 from imagegen.pki.sign import renew_authority, resign_crls
 from imagegen.store.earlier import list_earlier_authorities
-from imagegen.store.identity import determine_identity
-from imagegen.store.store import Store
+from imagegen.store.runs import Run, Task, repeat_option
 
 
 @frozen
@@ -74,10 +69,15 @@ class RenewalRequest:
         if self.before is not None:
             limit = timedelta(days=self.before)
         elif self.publish:
-            limit = min(SOON, (certificate.not_after - certificate.not_before) / 3)
+            limit = _get_margin(certificate.not_after - certificate.not_before)
         else:
             return True
         return certificate.not_after - now < limit
+
+
+def _get_margin(lifetime: timedelta) -> timedelta:
+    """Return how long before its expiry a certificate with this lifetime has to be renewed."""
+    return min(SOON, lifetime / 3)
 
 
 @frozen
@@ -103,12 +103,13 @@ class RenewalPlan(ResultWithProblems):
     published: tuple[Path, ...] = ()
     #: Whether members also get the key for etcd's tokens, which etcd reads only at startup.
     with_token_key: bool = False
+    #: When the interrupted run over SSH began that this renewal continues.
+    continues: str | None = None
 
 
 def plan_renewal(loaded: LoadedSpec, options: Options, request: RenewalRequest) -> RenewalPlan:
     """Return what :func:`renew` would sign and write. Save nothing."""
-    with _open_plan(loaded, options, request) as (plan, _):
-        return plan
+    return renew(loaded, replace(options, dry_run=True), request)
 
 
 def renew(
@@ -117,106 +118,119 @@ def renew(
     request: RenewalRequest,
     *,
     announce: Callable[[RenewalPlan], object] = do_nothing,
+    over_ssh: bool = False,
 ) -> RenewalPlan:
     """Sign new certificates, save them as one generation of the store, and write the scripts.
 
     ``announce`` receives the plan before anything is saved. If a run is interrupted after signing,
     run it again with ``before=0``: it signs nothing more and writes the scripts from the store.
     If a certificate cannot be signed, or etcd would reject it, the store does not change.
+    ``over_ssh`` is for imagegen's own runner, which continues an interrupted run by itself.
     """
-    with _open_plan(loaded, options, request) as (plan, save):
-        announce(plan)
-        if plan.members and not request.publish:
-            check_output_space(plan.directory, 0)
-        save()
-        cluster, pki = plan.cluster, plan.pki
-        if request.publish:
-            return replace(plan, published=publish(cluster, pki, request.publish))
-        templates = Templates(options.templates)
-        updates = [
-            MemberUpdate(
-                purpose="New certificates",
-                sources=Sources(cluster=cluster, member=member, pki=pki, templates=templates),
-                kinds=(
-                    FileKind.CERTIFICATE,
-                    *([FileKind.KEY] if member.name in plan.with_keys else []),
-                    *([FileKind.CA, FileKind.CRL] if plan.with_cas else []),
-                    *([FileKind.TOKEN_KEY] if plan.with_token_key else []),
-                ),
-            )
-            for member in cluster.members
-            if member.name in plan.members
-        ]
-        if updates:
-            scripts.write_scripts(updates, plan.directory)
-    return plan
-
-
-@contextmanager
-def _open_plan(
-    loaded: LoadedSpec, options: Options, request: RenewalRequest
-) -> Iterator[tuple[RenewalPlan, Callable[[], object]]]:
-    """Lock the store. Yield the plan, and a function that saves its PKI."""
-    now, spec = options.now, loaded.spec
     if request.publish:
-        check_published_directory(request.publish, options, spec.cluster)
-    store = Store(options.pki, spec.cluster)
-    with store.open_locked() as stored:
-        identity = determine_identity(spec, stored.record, now=now)
-        cluster = Cluster(spec=spec, identity=identity)
-        owners = _choose_owners(cluster, loaded, request)
-        members = tuple(name for kind, name in owners if kind == "member")
-        due_leaves = frozenset(
-            (Role(item.role), item.owner)
-            for item in certificates.list_certificates(stored.pki, now=now)
-            if (item.kind, item.owner) in owners and request.is_due(item, now)
-        )
-        pki, authorities = _renew_authorities(loaded, stored.pki, request, options)
-        issued = issue_pki(
-            cluster,
-            stored=pki,
-            imported=loaded.imported,
-            now=now,
-            renewal=RenewedLeaves(leaves=due_leaves, new_keys=request.new_keys),
-            passphrase=options.passphrase,
-        )
-        pki, token_lines, token_warnings = _renew_token_key(cluster, issued.pki, request, members)
-        raise_errors(certificates.find_certificate_faults(cluster, stored.pki, pki, now))
-        old, new = stored.pki.client_credentials, pki.client_credentials
-        changed = tuple(name for name in new if new[name] != old.get(name))
-        with_older_keys = scripts.find_members_with_older_keys(store, pki)
-        plan = RenewalPlan(
-            cluster=cluster,
-            pki=pki,
-            signed=(*authorities, *issued.notes, *token_lines),
-            # After a renewal, every later run includes the CAs for members that do not have them
-            # yet.
-            with_cas=any(list_earlier_authorities(store, ca) for ca in pki.authorities),
-            with_token_key=spec.authentication
-            and bool(store.read_file_history(TOKEN_KEY) - {pki.token_key}),
-            ended=any(_get_signer(ca).not_valid_after_utc < now for ca in stored.pki.authorities),
-            problems=(
-                *loaded.problems,
-                *stored.warnings,
-                *issued.warnings,
-                *token_warnings,
-                *note_skipped_members(cluster),
+        check_published_directory(request.publish, options, loaded.spec.cluster)
+    task = describe_renewal(request)
+    with open_session(loaded, options) as session:
+        plan = _make_plan(session, request, session.runs.find(task) if over_ssh else None)
+        announce(plan)
+        if not request.publish:
+            updates = _list_updates(session, plan)
+            commit_scripts(session, task, updates, plan.directory, pki=plan.pki, over_ssh=over_ssh)
+            return plan
+        session.commit(pki=plan.pki)
+        if options.dry_run:
+            return plan
+        return replace(plan, published=publish(plan.cluster, plan.pki, request.publish))
+
+
+def describe_renewal(request: RenewalRequest) -> Task:
+    """Return the task of `imagegen certs renew`."""
+    arguments = (
+        *repeat_option("--member", request.members),
+        *repeat_option("--client", request.clients),
+        *(() if request.before is None else ("--before", str(request.before))),
+        *(("--new-keys",) if request.new_keys else ()),
+    )
+    return Task(command="certs renew", arguments=arguments)
+
+
+def _list_updates(session: Session, plan: RenewalPlan) -> list[MemberUpdate]:
+    return [
+        MemberUpdate(
+            purpose="New certificates",
+            sources=session.get_sources(member, plan.pki),
+            kinds=(
+                FileKind.CERTIFICATE,
+                *([FileKind.KEY] if member.name in plan.with_keys else []),
+                *([FileKind.CA, FileKind.CRL] if plan.with_cas else []),
+                *([FileKind.TOKEN_KEY] if plan.with_token_key else []),
             ),
-            directory=request.directory or options.output / cluster.name / RENEW,
-            members=members,
-            with_keys=tuple(n for n in members if request.new_keys or n in with_older_keys),
-            clients=changed,
-            new_keys=tuple(n for n in changed if n not in old or new[n].key_pem != old[n].key_pem),
         )
-        yield plan, partial(store.save, stored.record, pki)
+        for member in plan.cluster.members
+        if member.name in plan.members
+    ]
+
+
+def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | None) -> RenewalPlan:
+    """Sign what is due. After an interrupted run, that is only what has become urgent since."""
+    loaded, options, cluster = session.loaded, session.options, session.cluster
+    now, stored = options.now, session.stored.pki
+    if interrupted:
+        request = replace(request, new_keys=False)
+    owners = _choose_owners(cluster, loaded, request)
+    members = [member for member in cluster.members if ("member", member.name) in owners]
+    names = tuple(name for kind, name in owners if kind == "member")
+    due_leaves = frozenset(
+        (Role(item.role), item.owner)
+        for item in certificates.list_certificates(stored, now=now)
+        if (item.kind, item.owner) in owners and request.is_due(item, now)
+        if not interrupted or item.not_after - now < _get_margin(item.not_after - item.not_before)
+    )
+    threshold = SOON if request.before is None else timedelta(days=request.before)
+    if interrupted:
+        threshold = min(threshold, _get_margin(timedelta(days=loaded.spec.pki.ca_days)))
+    pki, authorities = _renew_authorities(loaded, stored, request, options, threshold)
+    issued = issue_pki(
+        cluster,
+        stored=pki,
+        imported=loaded.imported,
+        now=now,
+        renewal=RenewedLeaves(leaves=due_leaves, new_keys=request.new_keys),
+        passphrase=options.passphrase,
+    )
+    pki, token_lines, token_warnings = _renew_token_key(cluster, issued.pki, request, names)
+    raise_errors(certificates.find_certificate_faults(cluster, stored, pki, now))
+    old, new = stored.client_credentials, pki.client_credentials
+    changed = tuple(name for name in new if new[name] != old.get(name))
+    outdated = {member.name: list_outdated_keys(session, member, pki) for member in members}
+    return RenewalPlan(
+        cluster=cluster,
+        pki=pki,
+        signed=(*authorities, *issued.notes, *token_lines),
+        # After a renewal, every later run includes the CAs for members that do not have them yet.
+        with_cas=any(list_earlier_authorities(session.store, ca) for ca in pki.authorities),
+        with_token_key=any(FileKind.TOKEN_KEY in kinds for kinds in outdated.values()),
+        ended=any(_get_signer(ca).not_valid_after_utc < now for ca in stored.authorities),
+        problems=(
+            *session.problems,
+            *issued.warnings,
+            *token_warnings,
+            *note_skipped_members(cluster),
+        ),
+        directory=request.directory or session.directory / RENEW,
+        members=names,
+        with_keys=tuple(n for n in names if request.new_keys or FileKind.KEY in outdated[n]),
+        clients=changed,
+        new_keys=tuple(n for n in changed if n not in old or new[n].key_pem != old[n].key_pem),
+        continues=interrupted.started if interrupted else None,
+    )
 
 
 def _renew_authorities(
-    loaded: LoadedSpec, pki: Pki, request: RenewalRequest, options: Options
+    loaded: LoadedSpec, pki: Pki, request: RenewalRequest, options: Options, threshold: timedelta
 ) -> tuple[Pki, list[str]]:
-    """Renew each CA that expires soon. Return the new PKI and a line for each renewed CA."""
+    """Renew each CA that expires within ``threshold``. Return the PKI and a line for each."""
     now, passphrase = options.now.replace(microsecond=0), options.passphrase
-    threshold = SOON if request.before is None else timedelta(days=request.before)
     imported = loaded.imported
     imported_authorities = (imported.ca, imported.peer_ca) if imported else ()
     imported_texts = {authority.certificate_pem for authority in imported_authorities if authority}

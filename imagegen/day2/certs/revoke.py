@@ -12,9 +12,7 @@ Open connections are not checked again. They end when either side restarts.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
 from dataclasses import field, replace
-from functools import partial
 from pathlib import Path
 
 from imagegen.base.callbacks import do_nothing
@@ -33,26 +31,21 @@ from imagegen.day2.certs.certificate_selection import (
     RevocationRequest,
     select_certificates,
 )
-from imagegen.day2.rollout import scripts
 from imagegen.day2.rollout.member_update import MemberUpdate
-from imagegen.documents.contents import Sources
+from imagegen.day2.rollout.scripts import commit_scripts
 from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import REVOKE
-from imagegen.documents.templates import Templates
 from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.handshake import fetch_all_certificates
-from imagegen.output.applied_settings import record_applied_settings
-from imagegen.output.artifacts import check_output_space
-from imagegen.output.changes import compare_settings, read_built_settings
+from imagegen.output.session import Session, open_session
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Credential, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, encode_private_key, parse_certificates
 from imagegen.pki.sign import Signer, update_crl
 from imagegen.specification.model import Spec
-from imagegen.store.identity import determine_identity
-from imagegen.store.store import Store
+from imagegen.store.runs import Task, repeat_option
 
 #: The etcd settings that name the CRL of each port.
 CRL_SETTINGS = {Role.SERVER: "ETCD_CLIENT_CRL_FILE", Role.PEER: "ETCD_PEER_CRL_FILE"}
@@ -80,8 +73,7 @@ def plan_revocation(
     directory: Path | None = None,
 ) -> RevocationPlan:
     """Return what :func:`revoke` would revoke and write. Save nothing."""
-    with _open_plan(loaded, options, request, directory) as (plan, _):
-        return plan
+    return revoke(loaded, replace(options, dry_run=True), request, directory=directory)
 
 
 def revoke(
@@ -91,37 +83,39 @@ def revoke(
     *,
     directory: Path | None = None,
     announce: Callable[[RevocationPlan], object] = do_nothing,
+    over_ssh: bool = False,
 ) -> RevocationPlan:
     """Add certificates to the CRLs permanently, and write a script for each member.
 
     Certificates that are already revoked are not an error: the scripts are written again.
+    ``over_ssh`` is for imagegen's own runner.
     """
-    with _open_plan(loaded, options, request, directory) as (plan, save):
+    with open_session(loaded, options) as session:
+        plan = _make_plan(session, request, directory)
         announce(plan)
-        check_output_space(plan.directory, 0)
-        save()
-        cluster = plan.cluster
-        templates = Templates(options.templates)
         updates = [
             MemberUpdate(
                 purpose="Revoked certificates",
-                sources=Sources(cluster=cluster, member=member, pki=plan.pki, templates=templates),
+                sources=session.get_sources(member, plan.pki),
                 kinds=(FileKind.CRL,),
                 settings=_compose_crl_settings(plan),
             )
-            for member in cluster.members
+            for member in plan.cluster.members
         ]
-        scripts.write_scripts(updates, plan.directory)
+        task = describe_revocation(request)
+        commit_scripts(session, task, updates, plan.directory, pki=plan.pki, over_ssh=over_ssh)
     return plan
 
 
-def record_crl_settings(plan: RevocationPlan, options: Options) -> None:
-    """Record that all members have run their scripts, so that the next build does not warn."""
-    directory = options.output / plan.cluster.name
-    for member in plan.cluster.members:
-        built = read_built_settings(directory, member.name)
-        changes = compare_settings(member.name, built, built | _compose_crl_settings(plan))
-        record_applied_settings(directory, changes)
+def describe_revocation(request: RevocationRequest) -> Task:
+    """Return the task of `imagegen certs revoke`."""
+    arguments = (
+        *repeat_option("--client", request.clients),
+        *repeat_option("--member", request.members),
+        *repeat_option("--serial", (f"{serial:x}" for serial in request.serials)),
+        *repeat_option("--certificate", request.certificates),
+    )
+    return Task(command="certs revoke", arguments=arguments)
 
 
 def _compose_crl_settings(plan: RevocationPlan) -> dict[str, str]:
@@ -131,56 +125,50 @@ def _compose_crl_settings(plan: RevocationPlan) -> dict[str, str]:
     return settings
 
 
-@contextmanager
-def _open_plan(
-    loaded: LoadedSpec, options: Options, request: RevocationRequest, directory: Path | None
-) -> Iterator[tuple[RevocationPlan, Callable[[], object]]]:
-    """Lock the store. Yield the plan, and a function that saves its PKI."""
-    spec, store = loaded.spec, Store(options.pki, loaded.spec.cluster)
-    with store.open_locked() as stored:
-        identity = determine_identity(spec, stored.record, now=options.now)
-        cluster = Cluster(spec=spec, identity=identity)
-        pki = _add_signing_keys(stored.pki, loaded)
-        raise_errors(
-            Problem(
-                where="etcd.settings",
-                what=f"{setting} is set to your own CRL {spec.etcd.settings[setting]}",
-                hint="Add the certificate to that CRL, or remove the setting",
-            )
-            for setting in CRL_SETTINGS.values()
-            if spec.etcd.settings.get(setting)
+def _make_plan(
+    session: Session, request: RevocationRequest, directory: Path | None
+) -> RevocationPlan:
+    loaded, options, spec = session.loaded, session.options, session.spec
+    cluster, stored = session.cluster, session.stored
+    pki = _add_signing_keys(stored.pki, loaded)
+    raise_errors(
+        Problem(
+            where="etcd.settings",
+            what=f"{setting} is set to your own CRL {spec.etcd.settings[setting]}",
+            hint="Add the certificate to that CRL, or remove the setting",
         )
-        certificates = store.list_issued_certificates()
-        entries = select_certificates(request, cluster, pki, certificates, options.now)
-        own = _replace_own_certificate(cluster, pki, entries, loaded, options)
-        unconfirmed = []
-        if request.members or request.serials or request.certificates:
-            unconfirmed = list(_find_users(cluster, entries))
-            raise_errors(unconfirmed)
-        added = tuple(
-            entry
-            for entry in entries
-            if any(entry.serial not in pki.get_revoked_at(port) for port in entry.ports)
-        )
-        if added or pki.probe is None:
-            pki = _update_crls(pki, added, options)
-        pki = replace(pki, ca=stored.pki.ca, peer_ca=stored.pki.peer_ca, client=own or pki.client)
-        plan = RevocationPlan(
-            cluster=cluster,
-            pki=pki,
-            entries=entries,
-            added=added,
-            own=own is not None,
-            problems=(
-                *loaded.problems,
-                *stored.warnings,
-                *unconfirmed,
-                *_find_ignored_crl(spec),
-                *warn_of_missing_crl(cluster),
-            ),
-            directory=directory or options.output / cluster.name / REVOKE,
-        )
-        yield plan, partial(store.save, stored.record, pki)
+        for setting in CRL_SETTINGS.values()
+        if spec.etcd.settings.get(setting)
+    )
+    certificates = session.store.list_issued_certificates()
+    entries = select_certificates(request, cluster, pki, certificates, options.now)
+    own = _replace_own_certificate(cluster, pki, entries, loaded, options)
+    unconfirmed = []
+    if request.members or request.serials or request.certificates:
+        unconfirmed = list(_find_users(cluster, entries))
+        raise_errors(unconfirmed)
+    added = tuple(
+        entry
+        for entry in entries
+        if any(entry.serial not in pki.get_revoked_at(port) for port in entry.ports)
+    )
+    if added or pki.probe is None:
+        pki = _update_crls(pki, added, options)
+    pki = replace(pki, ca=stored.pki.ca, peer_ca=stored.pki.peer_ca, client=own or pki.client)
+    return RevocationPlan(
+        cluster=cluster,
+        pki=pki,
+        entries=entries,
+        added=added,
+        own=own is not None,
+        problems=(
+            *session.problems,
+            *unconfirmed,
+            *_find_ignored_crl(spec),
+            *warn_of_missing_crl(cluster),
+        ),
+        directory=directory or session.directory / REVOKE,
+    )
 
 
 def _replace_own_certificate(

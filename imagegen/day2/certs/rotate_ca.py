@@ -15,10 +15,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import field, replace
 from datetime import datetime
-from functools import partial
 from pathlib import Path
 
 from cryptography import x509
@@ -30,12 +28,11 @@ from imagegen.base.values import frozen
 from imagegen.cluster.adopted import find_rotation_obstacles
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2.certs.certificates import find_certificate_faults
-from imagegen.day2.rollout import scripts
-from imagegen.day2.rollout.member_update import MemberUpdate
-from imagegen.documents.contents import Sources
+from imagegen.day2.rollout.member_update import MemberUpdate, list_outdated_keys
+from imagegen.day2.rollout.runner import Rollout
+from imagegen.day2.rollout.scripts import commit_scripts
 from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import ROTATE_CA
-from imagegen.documents.templates import Templates
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.client import Caller, CallerFactory, create_caller
@@ -44,13 +41,13 @@ from imagegen.live.errors import UnreachableError
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import probe_members
 from imagegen.live.revocation_check import accepts_certificate
-from imagegen.output.artifacts import check_output_space
+from imagegen.output.session import Session, open_session
 from imagegen.pki import pem
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 from imagegen.pki.model import CertificateAuthority, Leaf, Pki, RenewedLeaves, Role, Rotation
 from imagegen.pki.sign import PROBE, Signer, create_authority, resign_crls
-from imagegen.store.identity import determine_identity
+from imagegen.store.runs import Task
 from imagegen.store.store import Store, StoreContents
 
 STEPS = {
@@ -58,6 +55,8 @@ STEPS = {
     2: "use certificates from the new CA",
     3: "trust only the new CA",
 }
+#: Without further options, this command repeats the present step.
+TASK = Task(command="certs rotate-ca")
 
 
 @frozen
@@ -94,8 +93,10 @@ def plan_rotation(
     who: CallerFactory = create_caller,
 ) -> RotationPlan:
     """Return the state to which :func:`rotate_ca` would advance the rotation. Save nothing."""
-    with _open_plan(loaded, options, name, go_on, offline, directory, who) as (plan, _):
-        return plan
+    options = replace(options, dry_run=True)
+    return rotate_ca(
+        loaded, options, name, go_on=go_on, offline=offline, directory=directory, who=who
+    )
 
 
 def rotate_ca(
@@ -108,22 +109,45 @@ def rotate_ca(
     directory: Path | None = None,
     announce: Callable[[RotationPlan], object] = do_nothing,
     who: CallerFactory = create_caller,
+    over_ssh: bool = False,
 ) -> RotationPlan:
     """Start the rotation of a CA, show its current step, or advance it to the next step.
 
     ``name`` is the name of the CA's files. None selects the only CA, or the CA being rotated.
     Without ``go_on``, a repeated call shows the same step and writes the same scripts.
+    ``over_ssh`` is for imagegen's own runner.
     """
-    with _open_plan(loaded, options, name, go_on, offline, directory, who) as (plan, save):
+    with open_session(loaded, options) as session:
+        plan = _make_plan(session, name, go_on, offline, directory, who)
         announce(plan)
-        check_output_space(plan.directory, 0)
-        save()
-        if plan.step:
-            scripts.write_scripts(_list_updates(plan, Templates(options.templates)), plan.directory)
+        updates = list(_list_updates(plan, session)) if plan.step else []
+        commit_scripts(session, TASK, updates, plan.directory, pki=plan.pki, over_ssh=over_ssh)
     return plan
 
 
-def _list_updates(plan: RotationPlan, templates: Templates) -> Iterator[MemberUpdate]:
+def rotate_over_ssh(
+    rollout: Rollout,
+    take_step: Callable[..., RotationPlan],
+    *,
+    go_on: bool,
+    saved: Callable[[RotationPlan], object] = do_nothing,
+) -> RotationPlan:
+    """Take one step, or all remaining ones if clients do not use this CA. Return the last one.
+
+    ``take_step`` is :func:`rotate_ca` with the arguments that stay the same.
+    """
+    while True:
+        plan = take_step(go_on=go_on, who=rollout.who, over_ssh=True)
+        saved(plan)
+        rollout.reload()
+        if plan.step:
+            rollout.run_scripts(TASK, plan.directory, plan.order)
+        if not plan.step or plan.concerns_clients:
+            return plan
+        go_on = True
+
+
+def _list_updates(plan: RotationPlan, session: Session) -> Iterator[MemberUpdate]:
     """Yield what each member needs for the present step."""
     assert plan.step  # tells mypy that the rotation has not ended
     # In step 2 the members already trust both CAs; only their order changes.
@@ -132,49 +156,45 @@ def _list_updates(plan: RotationPlan, templates: Templates) -> Iterator[MemberUp
         keys = [FileKind.KEY] if member.name in plan.with_keys else []
         yield MemberUpdate(
             purpose=f"Rotation of {plan.name}, step {plan.step}: {STEPS[plan.step]}",
-            sources=Sources(cluster=plan.cluster, member=member, pki=plan.pki, templates=templates),
+            sources=session.get_sources(member, plan.pki),
             # The script verifies a CRL before it installs it, so the current CA signs it.
             kinds=(FileKind.CERTIFICATE, FileKind.CRL, *keys, *cas),
         )
 
 
-@contextmanager
-def _open_plan(
-    loaded: LoadedSpec,
-    options: Options,
+def _make_plan(
+    session: Session,
     name: str | None,
     go_on: bool,
     offline: bool,
     directory: Path | None,
     who: CallerFactory,
-) -> Iterator[tuple[RotationPlan, Callable[[], object]]]:
-    """Lock the store. Yield the plan, and a function that saves its PKI."""
-    store = Store(options.pki, loaded.spec.cluster)
-    with store.open_locked() as stored:
-        identity = determine_identity(loaded.spec, stored.record, now=options.now)
-        cluster, pki = Cluster(spec=loaded.spec, identity=identity), stored.pki
-        raise_errors(find_rotation_obstacles(cluster))
-        name = _choose_ca(pki, name, loaded, go_on=go_on)
-        if go_on and not offline:
-            raise_errors(_check_step(cluster, pki, options, store, who))
-        if go_on:
-            pki = _advance_rotation(cluster, pki, options)
-        elif pki.rotation is None:
-            pki = _start_rotation(cluster, pki, name, options)
-        leader = None if offline else _find_leader(cluster, stored, store, who)
-        plan = RotationPlan(
-            cluster=cluster,
-            pki=pki,
-            name=name,
-            step=pki.rotation.step if pki.rotation else None,
-            moved=pki != stored.pki,
-            order=tuple(sorted((m.name for m in cluster.members), key=lambda n: n == leader)),
-            leader=leader,
-            with_keys=scripts.find_members_with_older_keys(store, pki),
-            problems=(*loaded.problems, *stored.warnings),
-            directory=directory or options.output / cluster.name / ROTATE_CA,
-        )
-        yield plan, partial(store.save, stored.record, pki)
+) -> RotationPlan:
+    loaded, options, store, stored = session.loaded, session.options, session.store, session.stored
+    cluster, pki = session.cluster, stored.pki
+    raise_errors(find_rotation_obstacles(cluster))
+    name = _choose_ca(pki, name, loaded, go_on=go_on)
+    if go_on and not offline:
+        raise_errors(_check_step(cluster, pki, options, store, who))
+    if go_on:
+        pki = _advance_rotation(cluster, pki, options)
+    elif pki.rotation is None:
+        pki = _start_rotation(cluster, pki, name, options)
+    leader = None if offline else _find_leader(cluster, stored, store, who)
+    return RotationPlan(
+        cluster=cluster,
+        pki=pki,
+        name=name,
+        step=pki.rotation.step if pki.rotation else None,
+        moved=pki != stored.pki,
+        order=tuple(sorted((m.name for m in cluster.members), key=lambda n: n == leader)),
+        leader=leader,
+        with_keys=tuple(
+            m.name for m in cluster.members if FileKind.KEY in list_outdated_keys(session, m, pki)
+        ),
+        problems=session.problems,
+        directory=directory or session.directory / ROTATE_CA,
+    )
 
 
 def _choose_ca(pki: Pki, name: str | None, loaded: LoadedSpec, *, go_on: bool) -> str:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from imagegen.base.problems import ImagegenError, Problem, ProblemsError
-from imagegen.day2.rollout.runner import Progress, Rollout
+from imagegen.day2.rollout.events import Progress
+from imagegen.day2.rollout.runner import Rollout
 from imagegen.day2.rollout.ssh import SshError
 from imagegen.documents import guest
 

@@ -6,7 +6,6 @@ it also works if the store is lost or already belongs to a new cluster.
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Callable
 from dataclasses import replace
@@ -15,9 +14,10 @@ from pathlib import Path, PurePosixPath
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
+from imagegen.day2.rollout.script_result import run_for_result
 from imagegen.day2.rollout.ssh import SshHosts
 from imagegen.documents.contents import MachineSources
-from imagegen.documents.launcher import render_launcher
+from imagegen.documents.launcher import compose_script_config, render_launcher
 from imagegen.documents.output_names import RESCUE, SCRIPT
 from imagegen.documents.templates import Templates
 from imagegen.inputs.snapshot import Snapshot, write_snapshot
@@ -32,8 +32,6 @@ _USAGE = (
     "It makes a snapshot from a copy of etcd's data directory, and does not change the member.",
     "The copy and the snapshot are in /var/tmp. TMPDIR selects another directory.",
 )
-#: The script's last line.
-_WROTE = re.compile(r"wrote (/.+) with revision \w+")
 
 
 @frozen
@@ -64,7 +62,8 @@ def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> Re
     [member, *_] = cluster.members
     member = replace(member, plan=replace(member.plan, name=name))
     sources = MachineSources(cluster=cluster, member=member, templates=Templates())
-    text = render_launcher(sources, "rescue", {}, purpose="Rescue of data", usage=_USAGE)
+    config = compose_script_config(cluster, member)
+    text = render_launcher(sources, "rescue", config, purpose="Rescue of data", usage=_USAGE)
     script = Artifact(path=PurePosixPath(name, SCRIPT), data=text.encode(), mode=0o700)
     write_artifacts([script], output / spec.cluster, RESCUE, force=True)
     return RescueScript(
@@ -80,21 +79,18 @@ def fetch_rescued_snapshot(
     script: RescueScript, file: Path, *, owner: str, interactive: bool, say: Callable[[str], object]
 ) -> Snapshot:
     """Run the script over SSH, and move its snapshot to ``file``. ``owner`` locks the member."""
-    name, lines = script.name, [""]
-
-    def report(line: str) -> None:
-        lines.append(line)
-        say(line.removeprefix("imagegen: "))
-
+    name = script.name
     manually = f"Copy {script.path} to the machine of {name}, and run it there as root"
     with SshHosts(script.cluster, owner=owner, interactive=interactive) as hosts:
         if name not in hosts:
             raise ImagegenError("has no address in the spec", where=name, hint=manually)
         host = hosts[name]
         host.connect(say)
-        status = host.run_script(script.path.parent, ("sh", SCRIPT), report)
-        if status or not (wrote := _WROTE.search(lines[-1])):
-            raise ImagegenError("the script has not made a snapshot", where=name, hint=manually)
-        snapshot = write_snapshot(host.read_file(wrote[1]), file, source=f"{name}:{wrote[1]}")
-        host.run(f"rm -- {shlex.quote(wrote[1])}")
+        try:
+            path = run_for_result(host, script.path.parent, say)["snapshot"]
+        except (ImagegenError, KeyError):
+            message = "the script has not made a snapshot"
+            raise ImagegenError(message, where=name, hint=manually) from None
+        snapshot = write_snapshot(host.read_file(path), file, source=f"{name}:{path}")
+        host.run(f"rm -- {shlex.quote(path)}")
     return snapshot

@@ -8,7 +8,7 @@ store, so an interrupted change can be completed by another run.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from functools import cached_property
@@ -38,7 +38,6 @@ from imagegen.day2.member.safety import (
     find_wrong_package,
 )
 from imagegen.documents.output_names import get_member_folder
-from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
@@ -50,15 +49,14 @@ from imagegen.live.findings.trust import find_unknown_cas
 from imagegen.live.hash_check import hash_members
 from imagegen.live.messages import ListedMember
 from imagegen.output.artifacts import check_output_space
-from imagegen.output.build import BuiltCluster, build_cluster
+from imagegen.output.build import BuiltCluster, check_choices, commit_build
 from imagegen.output.manifest import read_manifest
 from imagegen.output.packaging import package_members
 from imagegen.output.prepare import PreparedCluster, prepare_with_store
-from imagegen.output.previous_options import read_previous_member_options
+from imagegen.output.session import Session, open_session
 from imagegen.output.store_guard import check_store_matches
 from imagegen.store.record import ClusterRecord, Event, MemberAdded, MemberPromoted, MemberRemoved
-from imagegen.store.renamed import check_not_renamed
-from imagegen.store.store import Store, StoreContents
+from imagegen.store.store import StoreContents
 
 #: The hint for every failed step: each run starts by reading the state of the cluster.
 RETRY_HINT = "Run this command again. Completed steps are kept, and it continues from there"
@@ -81,17 +79,19 @@ class MemberRequest:
     #: The ID of a member to replace even if it still answers.
     lost: int | None = None
 
-    @cached_property
-    def store(self) -> Store:
-        """Return the cluster's store."""
-        store = Store(self.options.pki, self.loaded.spec.cluster)
-        check_not_renamed(self.loaded.spec, store)
-        return store
+    @property
+    def seed_options(self) -> Options:
+        """Return the options that build only this member, and overwrite its previous seed."""
+        return replace(self.options, members=(self.name,), force=True, for_running_cluster=True)
+
+    def open(self) -> AbstractContextManager[Session]:
+        """Lock the store for one step."""
+        return open_session(self.loaded, self.seed_options)
 
     @cached_property
     def executor(self) -> MembershipExecutor:
         """Return the executor that changes the member list."""
-        return MembershipExecutor(self.store.path, self.who, self.say)
+        return MembershipExecutor(self.options.pki / self.loaded.spec.cluster, self.who, self.say)
 
 
 @frozen
@@ -99,7 +99,7 @@ class JoinResult:
     """The result of adding or replacing a member."""
 
     plan: MembershipPlan
-    #: The member's documents and seed; None if there was nothing to do.
+    #: The member's documents and seed; None in a dry run, or if there was nothing to do.
     built: BuiltCluster | None = None
     #: The directory of these files.
     folder: Path | None = None
@@ -119,8 +119,7 @@ def plan_addition(
     loaded: LoadedSpec, options: Options, name: str, *, who: CallerFactory = create_caller
 ) -> MembershipPlan:
     """Return the steps of :func:`add_member`. Raise its errors, but change nothing."""
-    request = MemberRequest("add", loaded, options, name, who)
-    return _make_plan(request, request.store.load_existing())
+    return add_member(loaded, replace(options, dry_run=True), name, who=who).plan
 
 
 def add_member(
@@ -150,8 +149,7 @@ def plan_replacement(
     who: CallerFactory = create_caller,
 ) -> MembershipPlan:
     """Return the steps of :func:`replace_member`. Raise its errors, but change nothing."""
-    request = MemberRequest("replace", loaded, options, name, who, lost=lost)
-    return _make_plan(request, request.store.load_existing())
+    return replace_member(loaded, replace(options, dry_run=True), name, lost=lost, who=who).plan
 
 
 def replace_member(
@@ -182,8 +180,7 @@ def plan_removal(
     loaded: LoadedSpec, options: Options, name: str, *, who: CallerFactory = create_caller
 ) -> MembershipPlan:
     """Return the steps of :func:`remove_member`. Raise its errors, but change nothing."""
-    request = MemberRequest("remove", loaded, options, name, who)
-    return _make_plan(request, request.store.load_existing())
+    return remove_member(loaded, replace(options, dry_run=True), name, who=who)
 
 
 def remove_member(
@@ -200,25 +197,28 @@ def remove_member(
     ``announce`` receives the plan before its first step, and ``say`` a line for each step.
     """
     request = MemberRequest("remove", loaded, options, name, who, say, announce)
-    with request.store.open_locked() as stored:
-        plan = _change_members(request, stored)
-        for member in stored.record.current_members.values():
-            if member.member_id == plan.subject.known_id:
-                request.store.record_event(MemberRemoved(at=options.now, name=member.name))
+    with request.open() as session:
+        plan = _change_members(request, session)
+        members = session.stored.record.current_members.values()
+        removed = [member.name for member in members if member.member_id == plan.subject.known_id]
+        session.commit(events=[MemberRemoved(at=options.now, name=name) for name in removed])
     return plan
 
 
 def _join(request: MemberRequest, wait: float, wrote: Callable[[JoinResult], object]) -> JoinResult:
     """Take all remaining steps until the member is in the cluster and can vote."""
-    with request.store.open_locked() as stored:
-        plan = _change_members(request, stored)
+    with request.open() as session:
+        plan = _change_members(request, session)
+    if request.options.dry_run:
+        return JoinResult(plan=plan)
     request = replace(request, name=plan.subject.name)  # it may have named an adopted member
     if not plan.steps:
         _record_promotion(request)
         return JoinResult(plan=plan, promoted=True)
     if not wait:  # its seed would be the same, and the member cannot start from it a second time
         _check_learner_answers(plan)
-    built = _write_seed(request)
+    with request.open() as session:
+        built = commit_build(session)
     result = JoinResult(plan=plan, built=built, folder=_get_folder(built, request.name))
     wrote(result)
     if not _promote(request, built, wait):
@@ -227,21 +227,15 @@ def _join(request: MemberRequest, wait: float, wrote: Callable[[JoinResult], obj
     return replace(result, promoted=True)
 
 
-def _write_seed(request: MemberRequest) -> BuiltCluster:
-    """Build only this member, and overwrite its previous seed."""
-    options = read_previous_member_options(request.loaded.spec, request.options, request.name)
-    return build_cluster(request.loaded, replace(options, force=True))
-
-
 def _get_folder(built: BuiltCluster, name: str) -> Path:
     return built.directory / get_member_folder(name)
 
 
 def _record_promotion(request: MemberRequest) -> None:
-    with request.store.open_locked() as stored:
-        joined_member = stored.record.joined_members.get(request.name)
+    with request.open() as session:
+        joined_member = session.stored.record.joined_members.get(request.name)
         if joined_member and not joined_member.promoted:
-            request.store.record_event(MemberPromoted(at=request.options.now, name=request.name))
+            session.commit(events=[MemberPromoted(at=request.options.now, name=request.name)])
 
 
 def _check_learner_answers(plan: MembershipPlan) -> None:
@@ -252,13 +246,14 @@ def _check_learner_answers(plan: MembershipPlan) -> None:
             raise explain_silent_learner(plan.view, learner)
 
 
-def _change_members(request: MemberRequest, stored: StoreContents) -> MembershipPlan:
+def _change_members(request: MemberRequest, session: Session) -> MembershipPlan:
     """Plan the change, then take the steps that edit the member list and record a new member."""
-    plan = _make_plan(request, stored)
-    request.store.check_writable()
+    plan = _make_plan(request, session)
+    if not request.options.dry_run:
+        session.store.check_writable()
     request.announce(plan)
-    executor, view = request.executor, plan.view
-    for step in plan.steps:
+    executor, view, stored = request.executor, plan.view, session.stored
+    for step in () if request.options.dry_run else plan.steps:
         with _add_retry_hint():
             if step.act is StepKind.MOVE_LEADER:
                 executor.move_leader(view, step.member_id)
@@ -268,21 +263,12 @@ def _change_members(request: MemberRequest, stored: StoreContents) -> Membership
             elif step.act is StepKind.ADD:
                 raise_errors(find_down_members(view))
                 added = executor.add_learner(view, plan.subject.peer_url)
-                _record_join(request, plan, added.member.member_id, added.members, stored)
+                member_id, members = added.member.member_id, added.members
+                session.commit(events=_list_join_events(request, plan, member_id, members, stored))
             elif step.act is StepKind.RECORD:
-                _record_join(request, plan, step.member_id, view.members, stored)
+                events = _list_join_events(request, plan, step.member_id, view.members, stored)
+                session.commit(events=events)
     return plan
-
-
-def _record_join(
-    request: MemberRequest,
-    plan: MembershipPlan,
-    member_id: int,
-    listed_members: Iterable[ListedMember],
-    stored: StoreContents,
-) -> None:
-    for event in _list_join_events(request, plan, member_id, listed_members, stored):
-        request.store.record_event(event)
 
 
 def _list_join_events(
@@ -303,14 +289,14 @@ def _list_join_events(
     yield MemberAdded(at=at, name=subject.name, members=members, replaces=subject.known_id)
 
 
-def _make_plan(request: MemberRequest, stored: StoreContents) -> MembershipPlan:
+def _make_plan(request: MemberRequest, session: Session) -> MembershipPlan:
     """Return the remaining steps, based on the current state of the cluster."""
-    expected = ExpectedCluster.from_stored(request.loaded.spec, stored, request.store.path)
+    expected = ExpectedCluster.from_stored(session.spec, session.stored, session.store.path)
     if request.verb == "remove":
         plan = _plan_leaving(request, expected)
     else:
         plan = _plan_joining(request, expected)
-        _check_new_member(request, plan, expected)
+        _check_new_member(replace(request, name=plan.subject.name), plan, expected)
     return _compare_removed_data(plan, request)
 
 
@@ -333,16 +319,18 @@ def _check_new_member(
     request: MemberRequest, plan: MembershipPlan, expected: ExpectedCluster
 ) -> None:
     """Check that the new member will work, before the cluster is changed."""
-    spec, name, view = request.loaded.spec, plan.subject.name, plan.view
+    spec, name, view = request.loaded.spec, request.name, plan.view
+    session = Session(request.loaded, request.seed_options)
     if plan.steps:
-        _check_output_locations(request, name)
+        check_choices(session, [name])
+        _check_output_locations(session, name)
         raise_errors(find_quota_problems(expected.cluster, name, view))
     if any(step.act is StepKind.ADD for step in plan.steps):
         raise_errors(find_unknown_cas(expected, view))
-        raise_errors(find_version_problems(spec, view, request.store.path))
+        raise_errors(find_version_problems(spec, view, session.store.path))
         if expected.record.is_adopted:
             raise_errors(find_wrong_package(spec))
-        _check_seed(request, plan, _predict_store(request, plan, expected.stored))
+        _check_seed(request, session, plan, _predict_store(request, plan, expected.stored))
 
 
 def _compare_removed_data(plan: MembershipPlan, request: MemberRequest) -> MembershipPlan:
@@ -353,10 +341,9 @@ def _compare_removed_data(plan: MembershipPlan, request: MemberRequest) -> Membe
     return replace(plan, view=hash_members(plan.view, request.executor.caller))
 
 
-def _check_output_locations(request: MemberRequest, name: str) -> None:
+def _check_output_locations(session: Session, name: str) -> None:
     """Check that the change can be recorded and the seed can be written."""
-    store, options = request.store, request.options
-    directory = options.output / store.cluster
+    store, options, directory = session.store, session.options, session.directory
     check_store_matches(read_manifest(directory), store, options)
     for place in (store.path, options.output, directory / get_member_folder(name)):
         check_output_space(place, REQUIRED_SPACE)
@@ -377,27 +364,28 @@ def _predict_store(
     return replace(stored, record=record)
 
 
-def _check_seed(request: MemberRequest, plan: MembershipPlan, stored: StoreContents) -> None:
+def _check_seed(
+    request: MemberRequest, session: Session, plan: MembershipPlan, stored: StoreContents
+) -> None:
     """Build the seed in memory, from the store as it will be."""
-    loaded, name = request.loaded, plan.subject.name
-    options = read_previous_member_options(loaded.spec, request.options, name)
-    prepared = _prepare_member(replace(request, name=name), options, stored)
+    name, now = request.name, request.options.now
+    prepared = _prepare_member(request, session, stored)
     if prepared.pki.members[name] != stored.pki.members.get(name):
-        expected = ExpectedCluster.from_stored(loaded.spec, stored, request.store.path)
+        expected = ExpectedCluster.from_stored(session.spec, stored, session.store.path)
         others = {probe.name for probe in plan.view.own_probes} - {name}
-        raise_errors(find_early_signing(expected, request.executor.caller, options.now, others))
-    package_members(prepared, options, Templates(options.templates))
+        raise_errors(find_early_signing(expected, request.executor.caller, now, others))
+    package_members(prepared, session)
 
 
 def _prepare_member(
-    request: MemberRequest, options: Options, stored: StoreContents
+    request: MemberRequest, session: Session, stored: StoreContents
 ) -> PreparedCluster:
     """Return the cluster with the member's keys. If --reissue would fix an error, suggest it."""
     try:
-        return prepare_with_store(request.loaded, options, stored)
+        return prepare_with_store(session, session.options, stored)
     except ImagegenError as error:
         try:
-            prepare_with_store(request.loaded, replace(options, reissue=True), stored)
+            prepare_with_store(session, replace(session.options, reissue=True), stored)
         except ImagegenError:
             raise error from None
         command = f"imagegen member {request.verb} SPEC {request.name} --reissue"

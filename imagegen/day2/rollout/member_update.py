@@ -7,9 +7,10 @@ from dataclasses import field, replace
 from pathlib import PurePosixPath
 
 from imagegen.base.values import frozen
-from imagegen.cluster.cluster import format_url_host
+from imagegen.cluster.cluster import Member, format_url_host
 from imagegen.documents import guest
-from imagegen.documents.contents import Sources
+from imagegen.documents.contents import Sources, render_settings
+from imagegen.documents.env_file import parse_env, quote_env
 from imagegen.documents.member_files import (
     TIMER_SECTIONS,
     FileKind,
@@ -19,7 +20,11 @@ from imagegen.documents.member_files import (
     list_member_files,
     render_member_files,
 )
+from imagegen.documents.template_faults import get_program_version
+from imagegen.output.session import Session
 from imagegen.pki import pem
+from imagegen.pki.model import Pki
+from imagegen.store.received import Delivery, compute_digest
 
 #: The files of metrics that the timer of each section writes.
 _METRICS = {
@@ -57,6 +62,29 @@ class MemberUpdate:
         is_timer = self.has_timers and file.section in TIMER_SECTIONS
         return file.kind in self.kinds or is_timer or file.path == guest.PROGRAM
 
+    def format_lines(self) -> dict[str, str]:
+        """Return each setting's line, as the template writes it. An empty line removes it."""
+        text = render_settings(self.sources) if self.settings else ""
+        own = {line.partition("=")[0]: line for line in text.splitlines()}
+        lines = {}
+        for name, value in self.settings.items():
+            if name in own and parse_env(own[name]) == {name: value}:
+                lines[name] = own[name]
+            else:
+                lines[name] = f"{name}={quote_env(value)}" if value else ""
+        return lines
+
+    @property
+    def program_version(self) -> str:
+        """Return the version of the member's programs, if this update replaces all of them."""
+        return get_program_version(self.sources.templates) if self.has_timers else ""
+
+    def describe_delivery(self, files: Collection[RenderedFile]) -> Delivery:
+        """Return what the store records of this update."""
+        digests = dict.fromkeys(self.list_obsolete_paths(files), "")
+        digests |= {item.path: compute_digest(item.data) for item in files}
+        return Delivery(settings=self.settings, files=digests, programs=self.program_version)
+
     def list_obsolete_paths(self, files: Collection[RenderedFile]) -> list[str]:
         """Return the timer files that this update does not install."""
         if not self.has_timers:
@@ -90,3 +118,13 @@ class MemberUpdate:
             return PurePosixPath(file.path).name
         role = "server" if file.path == cluster.credential_paths.server_key else "peer"
         return pem.name_key_file("member" if cluster.one_credential else role)
+
+
+def list_outdated_keys(session: Session, member: Member, pki: Pki) -> set[FileKind]:
+    """Return the kinds of private keys of which a member may have others than ``pki``."""
+    received = session.get_received(member)
+    keys = render_member_files(
+        session.get_sources(member, pki),
+        lambda file: file.kind in (FileKind.KEY, FileKind.TOKEN_KEY),
+    )
+    return {key.file.kind for key in keys if received.may_have_other(key.path, key.data)}

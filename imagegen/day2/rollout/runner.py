@@ -3,74 +3,80 @@
 The members' scripts check the other members before they restart etcd, so a change that needs no
 restart also works while a member is down. The order is chosen again before each member, because
 the leader can change meanwhile.
+
+Every change over SSH goes through :meth:`Rollout.deliver`. It asks the operator, locks the members,
+continues an interrupted run, and records each step in the store.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import asdict
-from enum import StrEnum
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from imagegen.base.problems import ImagegenError, ProblemsError
 from imagegen.base.values import frozen
-from imagegen.day2.rollout.ssh import LOST, LockedError, SshError, SshHosts
+from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
+from imagegen.day2.rollout.journal import Journal
+from imagegen.day2.rollout.script_result import read_confirmed, run_for_result
+from imagegen.day2.rollout.ssh import LockedError, SshError, SshHosts, list_secrets
 from imagegen.live.client import PATIENCE, TIMEOUT, CallerFactory
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import DeniedError
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import probe_members
+from imagegen.output.session import Session
+from imagegen.store.received import Delivery
+from imagegen.store.runs import Task
 
 #: Seconds until a changed member must be healthy. Its script has already waited for it.
 HEALTH_TIMEOUT = 60.0
 #: How often each script may run. If a CA has expired, the first run cannot finish, because it needs
 #: the new certificates of the other members.
 ATTEMPTS = 2
-#: The last line of a script that has finished its work.
-_DONE = "done"
-
-
-class Progress(StrEnum):
-    """The stages of a change to one member."""
-
-    RUNNING = "running"
-    DONE = "done"
-    FAILED = "failed"
 
 
 @frozen
-class Event:
-    """A message about one member."""
+class Once:
+    """An action that a member must not get twice in one run, such as a restart."""
 
-    member: str
-    progress: Progress
-    message: str
-
-    def to_json(self) -> dict[str, str]:
-        """Return the event for ``--json``."""
-        return asdict(self)
+    name: str
+    #: Returns a text that changes whenever a member has had this action.
+    read_mark: Callable[[str], str]
+    #: What to do for a member that has had it.
+    instead: Callable[[str], bool] = lambda _: True
 
 
 class Rollout:
-    """A change of several members, which reports its progress to ``tell``."""
+    """The connections to a cluster's members, and the changes that are made through them."""
 
     def __init__(
         self,
-        expected: ExpectedCluster,
+        session: Session,
         hosts: SshHosts,
         who: CallerFactory,
-        tell: Callable[[Event], object],
+        observer: Observer,
+        variables: Sequence[str] = (),
     ) -> None:
-        self.expected, self.hosts, self._tell = expected, hosts, tell
+        """``variables`` are assignments for the environment of scripts."""
+        self.loaded, self.options = session.loaded, session.options
+        self.expected = _expect(session)
+        self.hosts, self._observer, self._variables = hosts, observer, variables
         self.who = hosts.route(who)
-        self.clock = who(expected.store_path).clock
+        self.clock = who(self.expected.store_path).clock
         #: The errors of members that are down.
         self._unreachable: list[SshError] = []
+        #: What the script of the present member has confirmed.
+        self._confirmed: Delivery | None = None
+
+    def reload(self) -> None:
+        """Read the store again, after an operation has changed it."""
+        self.expected = _expect(Session(self.loaded, self.options))
 
     def report(self, name: str, message: str, progress: Progress = Progress.RUNNING) -> None:
         """Report the progress of a member."""
-        self._tell(Event(member=name, progress=progress, message=message))
+        self._observer.tell(MemberEvent(member=name, progress=progress, message=message))
 
     def probe(self, timeout: float = TIMEOUT) -> ClusterState:
         """Return the present state of the cluster."""
@@ -82,15 +88,63 @@ class Rollout:
         leader = view.get_name(view.leader)
         return sorted(names, key=lambda name: name == leader)
 
-    def run(
-        self, names: Sequence[str], change: Callable[[str], bool], *, healthy_within: float = 0
+    def show_order(self, names: Iterable[str]) -> None:
+        """Tell the observer in which order the members would be changed now."""
+        view = self.probe()
+        self._observer.show_order(self.sort(names, view), view.get_name(view.leader))
+
+    def run_scripts(
+        self,
+        task: Task,
+        directory: Path,
+        names: Sequence[str],
+        *,
+        restart: bool = False,
+        files: Sequence[Path] = (),
     ) -> None:
-        """Call ``change`` for each member that ``connect`` returned, one after another.
+        """Run the script in each member's folder, next to copies of ``files``.
+
+        A continued run repeats the scripts, which skip what is done, but not the ``restart``.
+        """
+        run = partial(self.run_script, directory=directory, files=files)
+        if restart:
+            once = Once(name="restart", read_mark=self._read_etcd_start, instead=run)
+            self.deliver(task, names, partial(run, arguments=("restart",)), once=once)
+        else:
+            self.deliver(task, names, run)
+
+    def deliver(
+        self,
+        task: Task,
+        names: Sequence[str],
+        change: Callable[[str], bool],
+        *,
+        once: Once | None = None,
+        healthy_within: float = 0,
+    ) -> None:
+        """Call ``change`` for one member after another. A dry run only shows their order.
 
         If it returns False, call it again after the other members. Stop if a member cannot be
         changed, or is unhealthy afterwards. With ``healthy_within``, members need to be healthy
         only this many seconds after the last one has changed.
         """
+        if not names:  # all members are adopted
+            return
+        self.show_order(names)
+        if self.options.dry_run:
+            return
+        self._observer.confirm()
+        connected = self.connect(names)
+        journal = Journal(self.loaded, self.options, task, names)
+        take_turn = partial(self._take_turn, journal, change, once, is_checked=not healthy_within)
+        with self._observer.watch(list(self.hosts)):
+            self._change_in_order(connected, take_turn)
+            for name in connected if healthy_within else ():
+                self.wait_until_healthy(name, healthy_within)
+            if self._unreachable:
+                raise ProblemsError(error.problems[0] for error in self._unreachable)
+
+    def _change_in_order(self, names: Sequence[str], take_turn: Callable[[str], bool]) -> None:
         remaining, attempts = list(names), dict.fromkeys(names, 0)
         previous_leader = None
         while remaining:
@@ -105,9 +159,7 @@ class Rollout:
             self.report(name, "connected")
             attempts[name] += 1
             try:
-                if change(name):
-                    if not healthy_within:
-                        self.wait_until_healthy(name, HEALTH_TIMEOUT)
+                if take_turn(name):
                     remaining.remove(name)
                     self.report(name, "done", Progress.DONE)
                 elif attempts[name] == ATTEMPTS:
@@ -115,10 +167,30 @@ class Rollout:
             except ImagegenError as error:
                 self.report(name, error.problems[0].what, Progress.FAILED)
                 raise
-        for name in names if healthy_within else ():
-            self.wait_until_healthy(name, healthy_within)
-        if self._unreachable:
-            raise ProblemsError(error.problems[0] for error in self._unreachable)
+
+    def _take_turn(
+        self,
+        journal: Journal,
+        change: Callable[[str], bool],
+        once: Once | None,
+        name: str,
+        *,
+        is_checked: bool,
+    ) -> bool:
+        """Change a member, and record it once it is healthy. Return whether it has finished."""
+        mark = once.read_mark(name) if once else ""
+        if once and journal.run.has_changed(name, mark):
+            self.report(name, f"had its {once.name} in the interrupted run")
+            change = once.instead
+        journal.begin_turn(name, mark)
+        self._confirmed = None
+        if not change(name):
+            return False
+        if is_checked:
+            self.wait_until_healthy(name, HEALTH_TIMEOUT)
+        [member] = (member for member in self.expected.cluster.members if member.name == name)
+        journal.end_turn(member, self._confirmed)
+        return True
 
     def connect(self, names: Sequence[str]) -> list[str]:
         """Lock all members. Return those that can be changed, without those that are down.
@@ -140,12 +212,15 @@ class Rollout:
         self._unreachable = [error for name, error in errors.items() if name in names]
         return [name for name in names if name not in errors]
 
-    def read_etcd_start(self, name: str) -> str:
+    def _read_etcd_start(self, name: str) -> str:
         """Return a marker that changes whenever a member's etcd starts."""
         lines = [""]
-        self.hosts[name].run(
-            "systemctl show --value --property=InvocationID etcd", say=lines.append
-        )
+        show = "systemctl show --value --property=InvocationID etcd"
+        if self.hosts[name].run(show, say=lines.append):  # an error would look like a restart
+            hint = "Run this command again"
+            raise ImagegenError(
+                f"cannot ask systemd about etcd: {lines[-1]}", where=name, hint=hint
+            )
         return lines[-1]
 
     def wait_until_healthy(self, name: str, seconds: float) -> None:
@@ -164,25 +239,30 @@ class Rollout:
             self.clock.sleep(1)
 
     def run_script(
-        self, name: str, directory: Path, command: Sequence[str], files: Iterable[Path] = ()
+        self, name: str, directory: Path, arguments: Sequence[str] = (), files: Iterable[Path] = ()
     ) -> bool:
-        """Run a member's script next to these files. Return whether it has finished its work."""
-        lines = [""]
+        """Run a member's script next to these files. Return whether it has finished its work.
+
+        If it has, delete this machine's copies of the secrets next to it.
+        """
 
         def say(line: str) -> None:
-            line = line.removeprefix("imagegen: ").removeprefix(f"{name}: ")
-            lines.append(line)
-            if line != _DONE:  # this is reported when the member is also healthy
+            if line != "done":  # this is reported when the member is also healthy
                 self.report(name, line)
 
-        status = self.hosts[name].run_script(directory / name, command, say, files)
-        if status == LOST:
-            message = "the SSH connection was lost; a script that has started continues without it"
-            hint = "Run this command again. It continues where this run has stopped"
-            raise ImagegenError(message, where=name, hint=hint)
-        if status:
-            hints = (line.removeprefix("hint: ") for line in lines if line.startswith("hint: "))
-            errors = [line for line in lines if line and not line.startswith("hint: ")]
-            message = errors[-1] if errors else f"the script has failed with exit status {status}"
-            raise ImagegenError(message, where=name, hint=next(hints, ""))
-        return lines[-1] == _DONE
+        host, folder = self.hosts[name], directory / name
+        result = run_for_result(
+            host, folder, say, arguments=arguments, variables=self._variables, files=files
+        )
+        if result["state"] != "done":
+            return False
+        self._confirmed = read_confirmed(result)
+        for secret in list_secrets(folder):
+            secret.unlink()
+        return True
+
+
+def _expect(session: Session) -> ExpectedCluster:
+    """Return the cluster without the members of the spec that it does not have yet."""
+    expected = ExpectedCluster.from_stored(session.spec, session.stored, session.store.path)
+    return replace(expected, cluster=session.cluster)

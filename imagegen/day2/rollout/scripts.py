@@ -6,25 +6,26 @@ The program in it is :mod:`imagegen.on_member.scripts.apply`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path, PurePosixPath
-from typing import Any
 
 from imagegen.cluster.cluster import TOKEN_KEY, Cluster, Member
 from imagegen.cluster.identity import MemberAdopted
+from imagegen.day2.rollout.journal import begin_run
 from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
-from imagegen.documents.env_file import quote_env
 from imagegen.documents.firstboot_config import compose_tls_config
-from imagegen.documents.launcher import render_launcher
+from imagegen.documents.launcher import compose_script_config, render_launcher
 from imagegen.documents.member_files import RenderedFile
 from imagegen.documents.output_names import SCRIPT
-from imagegen.output.artifacts import Artifact, FileChanges, write_artifacts
+from imagegen.on_member.common.contract import ApplyConfig, FileEntry
+from imagegen.output.artifacts import Artifact
+from imagegen.output.session import OutputFiles, Session
 from imagegen.pki import pem
 from imagegen.pki.model import Pki
-from imagegen.store.generation import name_member_pair
-from imagegen.store.store import Store
+from imagegen.store.received import Certainty
+from imagegen.store.runs import Task
 
 #: Every name that a secret next to a script can have.
 _SECRETS = (*map(pem.name_key_file, ("server", "peer", "member")), *SECRET_NAMES, TOKEN_KEY)
@@ -35,22 +36,46 @@ _USAGE = (
 )
 
 
-def write_scripts(updates: Iterable[MemberUpdate], directory: Path) -> FileChanges:
-    """Write a folder for each update into ``directory``, and delete outdated secrets there.
+def commit_scripts(
+    session: Session,
+    task: Task,
+    updates: Sequence[MemberUpdate],
+    directory: Path,
+    *,
+    pki: Pki | None = None,
+    over_ssh: bool = False,
+) -> None:
+    """Save the PKI, record what the scripts deliver, and write a folder for each update.
 
-    Folders of other members do not change.
+    Outdated secrets in these folders are deleted. Folders of other members do not change. With
+    ``over_ssh``, the runner brings the scripts to the members, which then confirm them.
     """
-    artifacts = [artifact for update in updates for artifact in _render_folder(update)]
+    artifacts: list[Artifact] = []
+    received = {}
+    certainty = Certainty.POSSIBLE if over_ssh else Certainty.WRITTEN
+    for update in updates:
+        member, files = update.sources.member, update.render_files()
+        artifacts += _render_folder(update, files)
+        delivery = update.describe_delivery(files)
+        received[member.member_id] = session.get_received(member).add(delivery, certainty)
     written = {str(artifact.path) for artifact in artifacts}
     secrets = {f"{artifact.path.parent}/{name}" for artifact in artifacts for name in _SECRETS}
-    return write_artifacts(
-        artifacts, directory.parent, directory.name, obsolete=secrets - written, force=True
+    scripts = OutputFiles(directory=directory, artifacts=artifacts, obsolete=secrets - written)
+    names = [update.sources.member.name for update in updates]
+    changes_store = pki is not None and pki != session.stored.pki
+    session.commit(
+        pki=pki,
+        received=received,
+        runs=None if over_ssh else session.runs.hand_over(task, names),
+        files=scripts if updates else None,
     )
+    if over_ssh and changes_store:  # the change has begun, even if no member can be reached
+        begin_run(session, task, names)
 
 
-def _render_folder(update: MemberUpdate) -> list[Artifact]:
+def _render_folder(update: MemberUpdate, files: Sequence[RenderedFile]) -> list[Artifact]:
     """Render the script for one member, with its secrets beside it (mode 0600)."""
-    sources, files = update.sources, update.render_files()
+    sources = update.sources
     folder = PurePosixPath(sources.member.name)
     secrets = [
         Artifact(path=folder / update.name_beside(item.file), data=item.data)
@@ -73,19 +98,18 @@ def _render_folder(update: MemberUpdate) -> list[Artifact]:
     return [Artifact(path=folder / SCRIPT, data=script.encode(), mode=0o700), *secrets]
 
 
-def _compose_config(update: MemberUpdate, files: Sequence[RenderedFile]) -> dict[str, Any]:
+def _compose_config(update: MemberUpdate, files: Sequence[RenderedFile]) -> ApplyConfig:
     """Return the configuration of the command `apply`."""
     cluster, member = update.sources.cluster, update.sources.member
     paths = [item.path for item in files]
     return {
+        **compose_script_config(cluster, member),
         "files": [_describe_file(update, item) for item in files],
         "obsolete": update.list_obsolete_paths(files),
         "timers": guest.list_timers(paths),
         "needs_restic": guest.BACKUP_PROGRAM in paths,
-        "lines": {
-            name: f"{name}={quote_env(value)}" if value else ""
-            for name, value in update.settings.items()
-        },
+        "lines": update.format_lines(),
+        "programs": update.program_version,
         "known_settings": update.known_settings,
         "named_files": {
             name: path
@@ -113,36 +137,21 @@ def _get_http_url(cluster: Cluster, member: Member | MemberAdopted) -> str:
     return own_url or member.client_url
 
 
-def _describe_file(update: MemberUpdate, item: RenderedFile) -> dict[str, Any]:
+def _describe_file(update: MemberUpdate, item: RenderedFile) -> FileEntry:
     """Return one of the member's files in the format that the script reads."""
     file = item.file
-    names = ("path", "kind", "owner", "mode", "requires")
-    entry = {name: getattr(file, name) for name in names}
-    optional = {
+    entry: FileEntry = {
+        "path": file.path,
+        "kind": file.kind,
+        "owner": file.owner,
+        "mode": file.mode,
+        "requires": file.requires,
         "key": file.key,
         "ca": file.ca,
         "urls": update.list_served_urls(file.path),
         # Members with `first_boot: plain` do not get the program.
         "only_replace": file.path == guest.PROGRAM,
     }
-    entry |= {name: value for name, value in optional.items() if value}
     if file.is_secret:
-        return entry | {"beside": update.name_beside(file)}
-    return entry | {"encoding": file.encoding, "content": item.encoded}
-
-
-def find_members_with_older_keys(store: Store, pki: Pki) -> tuple[str, ...]:
-    """Return members that may still use an older private key than ``pki`` contains.
-
-    The store cannot tell whether a script was run, so every earlier key in the store counts. The
-    script skips a key that is already installed.
-    """
-    return tuple(
-        name
-        for name, member in pki.members.items()
-        if any(
-            store.read_file_history(pem.name_key_file(name_member_pair(name, role)))
-            - {member.get_credential(role).key_pem}
-            for role in pki.roles
-        )
-    )
+        return {**entry, "beside": update.name_beside(file)}
+    return {**entry, "encoding": file.encoding, "content": item.encoded}

@@ -87,7 +87,12 @@ class SshError(ImagegenError):
 
 
 class LockedError(SshError):
-    """Another run is changing the member."""
+    """Another run is changing the member. ``owner`` is as from :func:`describe_owner`."""
+
+    def __init__(self, name: str, owner: str) -> None:
+        hint = "Wait until that run has finished, then run this command again"
+        super().__init__(f"is locked by {owner}", where=name, hint=hint)
+        self.owner = owner
 
 
 class SshHost:
@@ -117,7 +122,7 @@ class SshHost:
         try:
             self._lock(say, patience=5)
         except LockedError as error:
-            if not _is_abandoned(error.problems[0].what, self._owner):
+            if not _is_abandoned(error.owner, self._owner):
                 raise
             say(f"waiting for the lock of your interrupted run, at most {ALIVE_TIMEOUT} s")
             self._lock(say, patience=ALIVE_TIMEOUT + ALIVE_INTERVAL)
@@ -162,9 +167,7 @@ class SshHost:
         """Return the error for a connection that ended with this output."""
         text, name = "\n".join(output), self.member.name
         if _BUSY in text:
-            message = f"is locked by {text.partition(_BUSY)[2]}"
-            hint = "Wait until that run has finished, then run this command again"
-            return LockedError(message, where=name, hint=hint)
+            return LockedError(name, text.partition(_BUSY)[2])
         message = (
             f"cannot run programs as root over SSH: {output[-1] if output else 'ssh has ended'}"
         )
@@ -327,9 +330,9 @@ def describe_owner(user: str, now: datetime) -> str:
     return f"{user}@{socket.gethostname()} (process {os.getpid()}) since {now:%Y-%m-%d %H:%M:%SZ}"
 
 
-def _is_abandoned(message: str, owner: str) -> bool:
+def _is_abandoned(holder: str, owner: str) -> bool:
     """Tell whether a lock belongs to this user on this machine, and to no other running process."""
-    theirs, own = _OWNER.search(message), _OWNER.search(owner)
+    theirs, own = _OWNER.search(holder), _OWNER.search(owner)
     if not theirs or not own or theirs[1] != own[1]:
         return False
     try:

@@ -19,7 +19,7 @@ from imagegen.pki.model import Role
 from imagegen.pki.pem import parse_certificates
 from imagegen.store.earlier import RenewedAuthority, list_earlier_certificates
 from imagegen.store.generation import name_member_pair
-from imagegen.store.member_programs import list_outdated_members
+from imagegen.store.program_faults import list_outdated_members
 
 #: A member reports the start of its etcd only in whole seconds.
 _TOLERANCE = timedelta(seconds=2)
@@ -90,7 +90,7 @@ def _needs_script(
     if not (renewal and renewal.url):
         return True
     pair = name_member_pair(name, known.stored.pki.get_role_at(role))
-    return name not in list_outdated_members(known.record) and any(
+    return name not in list_outdated_members(known.record, known.received) and any(
         old.not_valid_after_utc == authority.earlier_expiry
         for old in list_earlier_certificates(known.history, pair, stored_pem)
     )

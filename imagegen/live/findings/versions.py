@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from imagegen.etcd.advisories import check_release
 from imagegen.etcd.versions import check_upgrade_step, is_corrupting
 from imagegen.live.findings.context import Finding, FindingContext, error, warning
-from imagegen.store.member_programs import check_member_programs
+from imagegen.store.program_faults import check_member_programs
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report versions that do not work together, corrupt data or lack fixes."""
-    for problem in check_member_programs(context.known.cluster.spec, context.known.record):
+    known = context.known
+    for problem in check_member_programs(known.cluster.spec, known.record, known.received):
         yield Finding.from_problem(problem, kind="member-programs")
     if not (running := context.versions):
         return

@@ -7,19 +7,19 @@ import pwd
 import re
 import sys
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig, Storage
 from imagegen.on_member.common.errors import StrangeDataError
 from imagegen.on_member.common.files import open_path
 from imagegen.on_member.common.progress import Progress
 
 
-def has_data(config: dict[str, Any]) -> bool:
+def has_data(config: Storage) -> bool:
     """Tell whether etcd has ever started on this machine, which creates a WAL."""
     return bool(list_wal_files(config))
 
 
-def has_lost_wal(config: dict[str, Any]) -> bool:
+def has_lost_wal(config: Storage) -> bool:
     """Tell whether etcd's database exists without its WAL. Creating a new WAL would lose writes."""
     data = Path(config["data_dir"])
     database = Path(data, "member/snap/db")
@@ -30,12 +30,12 @@ def has_lost_wal(config: dict[str, Any]) -> bool:
         return any(b"peerURLs" in line for line in file)
 
 
-def list_wal_files(config: dict[str, Any]) -> list[Path]:
+def list_wal_files(config: Storage) -> list[Path]:
     """Return the files of etcd's WAL, the oldest first."""
     return sorted(Path(config["wal_dir"] or Path(config["data_dir"], "member/wal")).glob("*.wal"))
 
 
-def check_owner(config: dict[str, Any], progress: Progress) -> None:
+def check_owner(config: FirstBootConfig, progress: Progress) -> None:
     """Refuse the data of another member, as on its disk or on a clone of its machine.
 
     etcd would run as that member, or give its name and addresses to this one. If no WAL file
@@ -101,7 +101,7 @@ def read_wal_owner(path: Path) -> tuple[int, ...]:
     )
 
 
-def hand_over(config: dict[str, Any], progress: Progress) -> None:  # noqa: ARG001 - a step
+def hand_over(config: FirstBootConfig, progress: Progress) -> None:  # noqa: ARG001 - a step
     """Give etcd's user its keys and directories; the user exists only after the installation."""
     user = pwd.getpwnam(config["owner"])
     for file in config["owned"]:

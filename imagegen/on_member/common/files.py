@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from io import BufferedWriter
 from pathlib import Path
@@ -14,7 +14,7 @@ from imagegen.on_member.common.errors import FailedError
 CONFIG = "/etc/imagegen/member.json"
 
 
-def locate(config: dict[str, Any], path: str) -> Path:
+def locate(config: Mapping[str, Any], path: str) -> Path:
     """Return a path below the root directory, for which tests use a directory of their own."""
     return Path(config.get("root", "/"), path)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import Any
 
 from imagegen.on_member.common.connections import (
     connect,
@@ -15,10 +14,11 @@ from imagegen.on_member.common.connections import (
     get,
     is_same_id,
 )
+from imagegen.on_member.common.contract import EtcdConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
 
 
-def probe(config: dict[str, Any]) -> tuple[str, str]:
+def probe(config: EtcdConfig) -> tuple[str, str]:
     """Check that etcd runs as this member, with a vote, in a cluster that has a quorum.
 
     Returns a description of the member, and the active alarm, if any. The requests work
@@ -52,7 +52,7 @@ def probe(config: dict[str, Any]) -> tuple[str, str]:
         )
 
 
-def get_alarm(connection: HTTPConnection, config: dict[str, Any]) -> str:
+def get_alarm(connection: HTTPConnection, config: EtcdConfig) -> str:
     """Check that this member answers at a URL and has a quorum; return its active alarm, if any."""
     _, metrics, _ = exchange(connection, "/metrics")
     for actual in re.findall(r'^etcd_server_id{server_id="(\w+)"}', metrics.decode(), re.MULTILINE):

@@ -9,8 +9,9 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
+from imagegen.on_member.common.contract import EtcdConfig
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.system import backoff
 
@@ -20,7 +21,7 @@ ASK_EVERY = 2
 class Progress:
     """The progress of this member: result.json, and one console line for each change."""
 
-    def __init__(self, config: dict[str, Any], step: str) -> None:
+    def __init__(self, config: EtcdConfig, step: str) -> None:
         self.config = config
         self.path = Path(config["state_dir"], "result.json")
         self.finished = Path(config["finished"])
@@ -75,7 +76,7 @@ class Progress:
     def _write(self, before: dict[str, Any], changes: dict[str, Any]) -> None:
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         self._count_seconds()
-        identity = ("instance_id", "cluster", "cluster_id", "member", "member_id")
+        identity: Final = ("instance_id", "cluster", "cluster_id", "member", "member_id")
         result = {
             **{key: self.config[key] for key in identity},
             "started_at": before.get("started_at", now),

@@ -11,9 +11,9 @@ import time
 import zlib
 from http.client import HTTPException
 from pathlib import Path
-from typing import Any
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
+from imagegen.on_member.common.contract import EtcdConfig, InstallFile
 from imagegen.on_member.common.copies import copy_from_disk, hash_file
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import link, locate
@@ -29,7 +29,7 @@ from imagegen.on_member.common.system import (
 LARGEST, LONGEST = 1 << 28, 3600  # limits of a download in bytes and seconds; a release has 25 MB
 
 
-def install_files(config: dict[str, Any], progress: Progress) -> None:
+def install_files(config: EtcdConfig, progress: Progress) -> None:
     """Install the files that the seed pins by digest: unpack a release, or install packages."""
     options = config["install"]
     machine = os.uname().machine
@@ -54,9 +54,7 @@ def install_files(config: dict[str, Any], progress: Progress) -> None:
         path.unlink()
 
 
-def fetch_file(
-    file: dict[str, Any], config: dict[str, Any], progress: Progress, folder: Path
-) -> Path:
+def fetch_file(file: InstallFile, config: EtcdConfig, progress: Progress, folder: Path) -> Path:
     """Download or copy a file, retrying until it is available, and check its digest."""
     path = Path(folder, file["name"])
     source = file.get("url") or f"a disk labelled {' or '.join(config['install']['discs'])}"
@@ -75,7 +73,7 @@ def fetch_file(
     return path
 
 
-def download(file: dict[str, Any], path: Path) -> str:
+def download(file: InstallFile, path: Path) -> str:
     """Download a file once; return the problem, and delete an incomplete file."""
     # None disables the proxies of the environment.
     proxy = dict.fromkeys(("http", "https"), file["proxy"]) if file.get("proxy") else None
@@ -102,7 +100,7 @@ def download(file: dict[str, Any], path: Path) -> str:
     return ""
 
 
-def copy_from_any_disk(path: Path, config: dict[str, Any]) -> str:
+def copy_from_any_disk(path: Path, config: EtcdConfig) -> str:
     """Copy a file from the first disk that has it; return the problem if none has."""
     labels = config["install"]["discs"]
     problem = f"no disk labelled {' or '.join(labels)}"
@@ -115,7 +113,7 @@ def copy_from_any_disk(path: Path, config: dict[str, Any]) -> str:
     return f"{path.name}: {problem}"
 
 
-def unpack(config: dict[str, Any], path: Path) -> None:
+def unpack(config: EtcdConfig, path: Path) -> None:
     """Install a release next to the others, completely or not at all, and check its version."""
     home = locate(config, f"opt/etcd/{config['install']['version']}")
     new = home.with_name(f".{home.name}.new")
@@ -141,7 +139,7 @@ def unpack(config: dict[str, Any], path: Path) -> None:
     new.replace(home)
 
 
-def activate_release(config: dict[str, Any]) -> None:
+def activate_release(config: EtcdConfig) -> None:
     """Point the links to the release with one rename, and create a user for etcd."""
     release, owner = config["install"]["version"], config["owner"]
     if not release:

@@ -6,8 +6,8 @@ import os
 import shutil
 import time
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig, RestoredMember
 from imagegen.on_member.common.copies import copy_from_disk, hash_file
 from imagegen.on_member.common.data import give_directory, has_data
 from imagegen.on_member.common.errors import FailedError
@@ -16,7 +16,7 @@ from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import get_last_line, run_program
 
 
-def take_snapshot(config: dict[str, Any], progress: Progress) -> None:
+def take_snapshot(config: FirstBootConfig, progress: Progress) -> None:
     """Wait for the snapshot with the expected digest."""
     snapshot = config["snapshot"]
     if has_data(config):
@@ -37,7 +37,7 @@ def take_snapshot(config: dict[str, Any], progress: Progress) -> None:
             time.sleep(ASK_EVERY)
 
 
-def restore(config: dict[str, Any], progress: Progress) -> None:
+def restore(config: FirstBootConfig, progress: Progress) -> None:
     """Create the data directory from the snapshot."""
     snapshot = config["snapshot"]
     file = Path(snapshot["file"])
@@ -52,7 +52,7 @@ def restore(config: dict[str, Any], progress: Progress) -> None:
     file.unlink()
 
 
-def unpack_snapshot(config: dict[str, Any], file: Path) -> None:
+def unpack_snapshot(config: RestoredMember, file: Path) -> None:
     """Create this member's new data in the folder `restored` of the data directory."""
     snapshot, restored = config["snapshot"], Path(config["data_dir"], "restored")
     tool = shutil.which("etcdutl") or shutil.which("etcdctl")
@@ -77,7 +77,7 @@ def unpack_snapshot(config: dict[str, Any], file: Path) -> None:
         raise FailedError(f"{Path(tool).name} snapshot restore: {get_last_line(output)}")
 
 
-def activate_snapshot(config: dict[str, Any]) -> None:
+def activate_snapshot(config: RestoredMember) -> None:
     """Move the new data to its place. The WAL comes last, and makes it valid."""
     data = Path(config["data_dir"])
     restored = data / "restored"

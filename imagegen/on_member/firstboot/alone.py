@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import time
-from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.firstboot.rule import may_bootstrap
 
 
-def bootstrap_alone(config: dict[str, Any], progress: Progress) -> str:
+def bootstrap_alone(config: FirstBootConfig, progress: Progress) -> str:
     """Let the only member bootstrap its cluster before the deadline: there are no others to ask."""
     while not may_bootstrap(config):
         # Do not refuse this member permanently, because the clock may be wrong after power-on.

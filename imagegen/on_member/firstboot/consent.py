@@ -10,6 +10,7 @@ from threading import Thread
 from typing import Any
 
 from imagegen.on_member.common.connections import ANSWER_TIMEOUT, find_member
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import REFUSED, NotYetError
 from imagegen.on_member.common.files import locate
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
@@ -25,7 +26,7 @@ from imagegen.on_member.firstboot.witness import Witness
 OPERATOR = "run/imagegen-without"  # directory for requests of `without`, which is lost at a reboot
 
 
-def ask_others(config: dict[str, Any], progress: Progress) -> str:
+def ask_others(config: FirstBootConfig, progress: Progress) -> str:
     """Ask all other members, and answer them, until etcd may start; return the reason."""
     queue: SimpleQueue[tuple[str, dict[str, Any], str]] = SimpleQueue()
     for member in config["others"]:
@@ -53,7 +54,7 @@ def ask_others(config: dict[str, Any], progress: Progress) -> str:
 class Answers:
     """The answers of the other members since this process began to ask."""
 
-    def __init__(self, config: dict[str, Any]) -> None:
+    def __init__(self, config: FirstBootConfig) -> None:
         self.config = config
         self.heard: dict[str, dict[str, Any]] = {}
         self.notes = {member["name"]: "" for member in config["others"]}
@@ -131,7 +132,7 @@ def keep_asking(
         time.sleep(ASK_EVERY)
 
 
-def skip_member(config: dict[str, Any], name: str) -> int:
+def skip_member(config: FirstBootConfig, name: str) -> int:
     """Ask the process that is waiting on this machine to continue without another member."""
     reason = Progress(config, "without").read().get("reason", "")
     sys.stdout.write(reason.replace("; ", "\n") + "\n")

@@ -6,15 +6,15 @@ import json
 import os
 import time
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import get_last_line, run_program, run_systemctl
 from imagegen.on_member.firstboot.disk_order import name_next_disk
 
 
-def prepare_data_disk(config: dict[str, Any], progress: Progress) -> None:
+def prepare_data_disk(config: FirstBootConfig, progress: Progress) -> None:
     """Format the data disk if it is blank, and mount it; fail if it has other data."""
     disk = config["data_disk"]
     device, label = disk["device"], disk["label"]

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import shutil
-from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import locate
 from imagegen.on_member.common.packages import is_installed, try_install
@@ -13,7 +13,7 @@ from imagegen.on_member.common.release import activate_release, install_files
 from imagegen.on_member.common.system import get_etcd_version, parse_version
 
 
-def install(config: dict[str, Any], progress: Progress) -> None:
+def install(config: FirstBootConfig, progress: Progress) -> None:
     """Install the packages, retrying until the mirror answers, and check etcd's version."""
     options = config["install"]
     packages, held = options["packages"], options.get("hold", "")
@@ -43,7 +43,7 @@ def install(config: dict[str, Any], progress: Progress) -> None:
         )
 
 
-def describe_image(config: dict[str, Any]) -> str:
+def describe_image(config: FirstBootConfig) -> str:
     """Describe the golden image of this machine for a message; empty if there is none."""
     record = locate(config, "etc/imagegen-image.json")
     return f" ({record}: {' '.join(record.read_text().split())})" if record.exists() else ""

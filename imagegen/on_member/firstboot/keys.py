@@ -5,9 +5,9 @@ from __future__ import annotations
 import ssl
 import time
 from pathlib import Path
-from typing import Any
 
 from imagegen.on_member.common.connections import describe
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import LaterError
 from imagegen.on_member.common.files import CONFIG, locate, write_file
 from imagegen.on_member.common.mounts import mount
@@ -15,7 +15,7 @@ from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import run_program, run_systemctl
 
 
-def take_keys(config: dict[str, Any], progress: Progress) -> None:
+def take_keys(config: FirstBootConfig, progress: Progress) -> None:
     """Wait for private keys that match the certificates in user-data.
 
     They arrive on a disk, or the operator copies them to the member.

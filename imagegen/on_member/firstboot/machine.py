@@ -6,15 +6,15 @@ import hashlib
 import os
 import socket
 import time
-from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import LostError
 from imagegen.on_member.common.files import locate, write_file
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import parse_time, run_program
 
 
-def check_files(config: dict[str, Any], progress: Progress) -> None:
+def check_files(config: FirstBootConfig, progress: Progress) -> None:
     """Flush cloud-init's files to the disk and compare them with the seed.
 
     cloud-init does not sync. For half a minute a power cut leaves empty files, and marks that
@@ -38,7 +38,7 @@ def check_files(config: dict[str, Any], progress: Progress) -> None:
         progress.say("waiting", f"{path} differs from the seed; continuing")
 
 
-def ignore_missing_seed(config: dict[str, Any]) -> None:
+def ignore_missing_seed(config: FirstBootConfig) -> None:
     """Make cloud-init do nothing if the seed is missing at a later boot.
 
     Some images list one datasource and None. cloud-init then uses the first one without
@@ -51,14 +51,14 @@ def ignore_missing_seed(config: dict[str, Any]) -> None:
         write_file(path, "datasource_list: [ NoCloud, ConfigDrive ]\n")
 
 
-def is_seed_detachable(config: dict[str, Any]) -> bool:
+def is_seed_detachable(config: FirstBootConfig) -> bool:
     """Tell whether cloud-init read its documents from a disk that can be detached."""
     path = locate(config, "var/lib/cloud/instance/datasource")
     source = path.read_text() if path.exists() else ""
     return ("NoCloud" in source or "ConfigDrive" in source) and "/dev/" in source
 
 
-def wait_for_addresses(config: dict[str, Any], progress: Progress) -> None:
+def wait_for_addresses(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until an interface has each advertised address, because etcd binds to them."""
     while missing := [address for address in config["addresses"] if not can_bind(address)]:
         present = " ".join(run_program("ip", "-brief", "address")[1].split())
@@ -80,7 +80,7 @@ def can_bind(address: str) -> bool:
     return True
 
 
-def wait_for_clock(config: dict[str, Any], progress: Progress) -> None:
+def wait_for_clock(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until the certificates are valid; they are backdated, so this is rarely necessary."""
     not_before = parse_time(config["not_before"])
     while time.time() < not_before:

@@ -9,9 +9,9 @@ import time
 from collections import deque
 from contextlib import suppress
 from threading import Thread
-from typing import Any
 
 from imagegen.on_member.common.connections import ANSWER_TIMEOUT, describe, load_credential
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.progress import ASK_EVERY
 
 LINGER = 2 * ASK_EVERY
@@ -21,7 +21,7 @@ CALLERS = 64  # simultaneous connections to the peer port; five other members ne
 class PeerPort:
     """The peer port of a member without data, which answers "no data" until this process ends."""
 
-    def __init__(self, config: dict[str, Any], refused: str = "") -> None:
+    def __init__(self, config: FirstBootConfig, refused: str = "") -> None:
         ids = {key: config[key] for key in ("cluster_id", "member_id")}
         # The answer is an object, not a list, so that etcd does not read it as a member list.
         body = json.dumps({"waiting": True, **ids, **({"refused": refused} if refused else {})})

@@ -62,18 +62,19 @@ import time
 from typing import Any
 
 from imagegen.on_member.common.connections import find_member
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import RefusedError
 from imagegen.on_member.common.system import parse_time
 
 
-def may_bootstrap(config: dict[str, Any]) -> bool:
+def may_bootstrap(config: FirstBootConfig) -> bool:
     """Tell whether this member may still bootstrap its cluster, not only join a running one."""
     until = config["bootstrap_until"]
     in_time = not until or time.time() <= parse_time(until)
     return config["initial_cluster_state"] == "new" and in_time
 
 
-def is_accepted(config: dict[str, Any], name: str, answer: dict[str, Any]) -> bool:
+def is_accepted(config: FirstBootConfig, name: str, answer: dict[str, Any]) -> bool:
     """Apply rule 1 to one answer: tell whether a quorum accepts this member.
 
     A machine without data answers ``{"empty": True}``, and an etcd ``{"members": [...],
@@ -95,7 +96,7 @@ def is_accepted(config: dict[str, Any], name: str, answer: dict[str, Any]) -> bo
     return bool(answer["quorum"])
 
 
-def list_missing(config: dict[str, Any], answers: dict[str, Any]) -> list[str]:
+def list_missing(config: FirstBootConfig, answers: dict[str, Any]) -> list[str]:
     """Return the names of the members whose answer rule 2 still needs."""
     missing = []
     for member in config["others"]:
@@ -108,7 +109,7 @@ def list_missing(config: dict[str, Any], answers: dict[str, Any]) -> list[str]:
     return missing
 
 
-def is_second_of_two(config: dict[str, Any], answers: dict[str, Any]) -> bool:
+def is_second_of_two(config: FirstBootConfig, answers: dict[str, Any]) -> bool:
     """Apply rule 3: tell whether the only other member lists just itself and this one."""
     lists = [answer.get("members", ()) for answer in answers.values()]
     return len(config["others"]) == 1 and [len(members) for members in lists] == [2]

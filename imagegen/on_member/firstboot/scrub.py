@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import time
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.files import locate, write_file
 from imagegen.on_member.common.progress import Progress
 
@@ -14,7 +14,7 @@ from imagegen.on_member.common.progress import Progress
 COPIES = ("user-data", "user-data.txt", "user-data.txt.i", "cloud-config.txt", "obj.pkl")
 
 
-def scrub(config: dict[str, Any], progress: Progress) -> None:
+def scrub(config: FirstBootConfig, progress: Progress) -> None:
     """Disable cloud-init, then delete its copies of the private keys."""
     lock = locate(config, "etc/cloud/cloud-init.disabled")
     # A running cloud-init could write some of the copies again.

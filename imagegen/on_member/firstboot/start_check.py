@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import check_owner, has_data, has_lost_wal
 from imagegen.on_member.common.errors import FailedError, RefusedError, StrangeDataError
 from imagegen.on_member.common.progress import Progress
@@ -15,7 +15,7 @@ from imagegen.on_member.firstboot.consent import ask_others
 from imagegen.on_member.firstboot.twins import find_twin
 
 
-def start_check(config: dict[str, Any], progress: Progress) -> None:
+def start_check(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until etcd may start, or raise an error. The module `rule` explains when."""
     disk = config["data_disk"]
     if disk and not Path(disk["mount_point"]).is_mount():
@@ -56,6 +56,6 @@ def start_check(config: dict[str, Any], progress: Progress) -> None:
     progress.report("starting", f"etcd may start: {consent}", final=True)
 
 
-def is_refused(config: dict[str, Any], progress: Progress) -> bool:
+def is_refused(config: FirstBootConfig, progress: Progress) -> bool:
     """Tell whether this member was refused because of its empty data directory."""
     return progress.read().get("state") == "refused" and not Path(config["gate"]).exists()

@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import hand_over, has_data
 from imagegen.on_member.common.errors import FailedError, LaterError, NotYetError
 from imagegen.on_member.common.files import link, locate, write_file
@@ -29,7 +30,7 @@ from imagegen.on_member.firstboot.scrub import scrub
 from imagegen.on_member.firstboot.start_check import is_refused
 
 
-def run(config: dict[str, Any], progress: Progress) -> None:
+def run(config: FirstBootConfig, progress: Progress) -> None:
     """Continue first boot where it stopped, until this member is healthy or refused."""
     if progress.finished.exists():
         return
@@ -64,7 +65,7 @@ def run(config: dict[str, Any], progress: Progress) -> None:
             return
 
 
-def answer_until_data_returns(config: dict[str, Any], progress: Progress) -> None:
+def answer_until_data_returns(config: FirstBootConfig, progress: Progress) -> None:
     """Keep answering "no data" after a refusal, because other members may need it to start."""
     port = PeerPort(config, refused=progress.read()["reason"])
     while not has_data(config):
@@ -74,7 +75,7 @@ def answer_until_data_returns(config: dict[str, Any], progress: Progress) -> Non
     restart_program()
 
 
-def start(config: dict[str, Any], progress: Progress) -> None:
+def start(config: FirstBootConfig, progress: Progress) -> None:
     """Allow etcd to start, and start it without waiting, because it is ready only with a quorum."""
     service, gate = config["service"], Path(config["gate"])
     unit = show_unit(
@@ -102,7 +103,7 @@ def start(config: dict[str, Any], progress: Progress) -> None:
     run_systemctl("restart" if is_running else "start", "--no-block", service)
 
 
-def follow(config: dict[str, Any], progress: Progress) -> None:
+def follow(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until this member is healthy in its cluster, or refused by the start check."""
     service = config["service"]
     for pause in backoff(1, 5):

@@ -7,12 +7,12 @@ import socket
 import time
 from contextlib import suppress
 from struct import pack
-from typing import Any
 
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.system import run_program
 
 
-def find_twin(config: dict[str, Any]) -> str:
+def find_twin(config: FirstBootConfig) -> str:
     """Find another machine that uses an address of this machine, as with a copied seed or disk."""
     return next(filter(None, map(find_twin_at, config["addresses"])), "")
 

@@ -15,6 +15,7 @@ from imagegen.on_member.common.connections import (
     get,
     is_same_id,
 )
+from imagegen.on_member.common.contract import FirstBootConfig, Peer
 from imagegen.on_member.common.errors import NotYetError
 from imagegen.on_member.common.progress import ASK_EVERY
 
@@ -29,7 +30,7 @@ class Witness:
     members while it replays its WAL, and for a moment shows none of them as started.
     """
 
-    def __init__(self, member: dict[str, Any], config: dict[str, Any]) -> None:
+    def __init__(self, member: Peer, config: FirstBootConfig) -> None:
         self.member, self.config = member, config
         self.context = create_client_tls(config["tls"], "peer")
         self.connection: HTTPConnection | None = None

@@ -9,15 +9,16 @@ passed, and each file is replaced by one rename, so the script can be interrupte
 
 from __future__ import annotations
 
+import hashlib
 import shutil
 import sys
 from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
 
 from imagegen.on_member.common.certificates import install_certificate
+from imagegen.on_member.common.contract import ApplyConfig, ScriptResult
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.openssl import read_field
@@ -40,7 +41,7 @@ from imagegen.on_member.scripts.settings import (
 from imagegen.on_member.scripts.timers import update_timers
 
 
-def apply(config: dict[str, Any], folder: Path, always_restart: bool) -> None:
+def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResult:
     """Check the new files, install them, restart etcd if necessary, and check the result."""
     if not shutil.which("openssl"):
         raise FailedError("openssl is not installed")
@@ -69,7 +70,7 @@ def apply(config: dict[str, Any], folder: Path, always_restart: bool) -> None:
             change_settings(config, settings)
         report_unknown_settings(config)
         if may_restart and restart.is_due and not restart.run():
-            return
+            return {"state": "waiting"}
 
         wait_until_served(config, files, tls)
         if may_restart and (
@@ -78,6 +79,19 @@ def apply(config: dict[str, Any], folder: Path, always_restart: bool) -> None:
             raise FailedError(f"etcd is unhealthy: {trouble}", "check its log")
     update_timers(config)
     announce(config, "done")
+    paths = (*(str(file.path) for file in files), *config["obsolete"])
+    digests = {path: read_digest(Path(path)) for path in paths}
+    return {
+        "state": "done",
+        "lines": config["lines"],
+        "digests": digests,
+        "programs": config["programs"],
+    }
+
+
+def read_digest(path: Path) -> str:
+    """Return the SHA-256 of a file, or an empty text if it does not exist."""
+    return hashlib.sha256(path.read_bytes()).hexdigest() if path.exists() else ""
 
 
 def needs_restart(file: NewFile) -> bool:
@@ -85,7 +99,7 @@ def needs_restart(file: NewFile) -> bool:
     return file.is_new and (file.requires == "restart" or file.kind == "key")
 
 
-def install_new_files(config: dict[str, Any], files: Sequence[NewFile]) -> None:
+def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
     """Install the files that differ from those of the member."""
     keys = {str(file.path): file for file in files if file.kind == "key" and file.is_new}
     for file in files:
@@ -105,7 +119,7 @@ def install_new_files(config: dict[str, Any], files: Sequence[NewFile]) -> None:
             announce(config, f"replaced {replaced.path}")
 
 
-def find_owner(config: dict[str, Any], file: NewFile) -> tuple[int, int]:
+def find_owner(config: ApplyConfig, file: NewFile) -> tuple[int, int]:
     """Return the user and the group of a file. etcd's files get those of its private key."""
     if file.entry["owner"] == "root:root":
         return 0, 0
@@ -113,9 +127,7 @@ def find_owner(config: dict[str, Any], file: NewFile) -> tuple[int, int]:
     return status.st_uid, status.st_gid
 
 
-def wait_until_served(
-    config: dict[str, Any], files: Iterable[NewFile], tls: dict[str, str]
-) -> None:
+def wait_until_served(config: ApplyConfig, files: Iterable[NewFile], tls: dict[str, str]) -> None:
     """Wait until etcd presents each new certificate."""
     for file in files:
         certificate = file.content or b""

@@ -8,9 +8,9 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
 
 from imagegen.on_member.common.connections import connect, create_client_tls, get
+from imagegen.on_member.common.contract import UpgradeConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import link, write_file
 from imagegen.on_member.common.health import get_alarm
@@ -34,7 +34,7 @@ class EndedError(FailedError):
 class Etcd:
     """The etcd of this machine: its unit, its installed releases, and the answers of members."""
 
-    def __init__(self, config: dict[str, Any]) -> None:
+    def __init__(self, config: UpgradeConfig) -> None:
         self.config, self.service = config, config["service"]
         self.releases, self.unit = Path(config["releases"]), Path(config["unit"])
         self.tls = {role: create_client_tls(config["tls"], role) for role in ("client", "peer")}
@@ -77,7 +77,7 @@ class Etcd:
             link(path, before)
         else:
             path.unlink(missing_ok=True)
-        activate_release({**self.config, "install": {"version": release}})
+        activate_release(self.config | {"install": self.config["install"] | {"version": release}})
         if not self.unit.exists():  # etcd came in a package, and used its unit until now
             for unit, text in self.config["units"].items():
                 write_file(Path(unit), text)

@@ -6,9 +6,9 @@ import base64
 import gzip
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any
 
 from imagegen.on_member.common.certificates import read_file, read_key
+from imagegen.on_member.common.contract import ApplyConfig, FileEntry
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.openssl import (
     is_key_of,
@@ -36,7 +36,7 @@ class NewFile:
     because the operator may have deleted it after an earlier run.
     """
 
-    def __init__(self, entry: dict[str, Any], folder: Path) -> None:
+    def __init__(self, entry: FileEntry, folder: Path) -> None:
         self.entry = entry
         self.path = Path(entry["path"])
         self.kind: str = entry["kind"]
@@ -115,7 +115,7 @@ def check_new_certificate(file: NewFile, staged: dict[str, str], member: str) ->
         raise FailedError(message, "use the newest script")
 
 
-def check_new_cas(config: dict[str, Any], files: Sequence[NewFile], tls: dict[str, str]) -> None:
+def check_new_cas(config: ApplyConfig, files: Sequence[NewFile], tls: dict[str, str]) -> None:
     """Check that each new CA file still trusts the installed certificates."""
     cas = {str(file.path): file for file in files if file.kind == "ca"}
     for role in ("client", "peer"):

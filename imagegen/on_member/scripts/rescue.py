@@ -24,6 +24,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from imagegen.on_member.common.contract import ScriptConfig, ScriptResult
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.system import get_last_line
 from imagegen.on_member.scripts.rescue_wal import commit_all_entries
@@ -39,7 +40,7 @@ COPY_ATTEMPTS = 3
 REVISION = re.compile(rb"^etcd_debugging_mvcc_current_revision (\S+)", re.MULTILINE)
 
 
-def rescue(config: dict[str, Any], _folder: Path, _option: bool) -> None:
+def rescue(config: ScriptConfig, _folder: Path, _option: bool) -> ScriptResult:
     """Write a snapshot to TMPDIR or /var/tmp, and print its path and revision."""
     settings = dict(line.split("=", 1) for line in read_variables(Path(config["settings"])))
     data_dir = Path(settings["ETCD_DATA_DIR"])
@@ -62,6 +63,7 @@ def rescue(config: dict[str, Any], _folder: Path, _option: bool) -> None:
             database = copy / DATABASE
         snapshot = write_snapshot_file(database, parent, config["member"])
     announce(config, f"wrote {snapshot} with revision {revision}")
+    return {"state": "done", "snapshot": str(snapshot)}
 
 
 def list_data_files(data_dir: Path, wal_dir: Path) -> dict[str, Path]:

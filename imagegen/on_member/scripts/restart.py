@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from imagegen.on_member.common.certificates import read_file
 from imagegen.on_member.common.connections import create_client_tls
+from imagegen.on_member.common.contract import ApplyConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.openssl import parse_date, read_field
@@ -34,7 +34,7 @@ class Restart:
     cannot check them, and etcd becomes healthy only when a majority has the new files.
     """
 
-    def __init__(self, config: dict[str, Any], tls: dict[str, str], cas: Sequence[Path]) -> None:
+    def __init__(self, config: ApplyConfig, tls: dict[str, str], cas: Sequence[Path]) -> None:
         self.config, self.tls, self.has_cas = config, tls, bool(cas)
         self.pending, self.saved = Path(config["pending"]), Path(config["saved_settings"])
         expiries = [parse_date(read_field(read_file(ca), "-enddate")) for ca in cas]

@@ -13,9 +13,9 @@ import shutil
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from imagegen.on_member.common.certificates import read_file
+from imagegen.on_member.common.contract import RestoreConfig, ScriptResult
 from imagegen.on_member.common.copies import hash_file
 from imagegen.on_member.common.data import has_data, list_wal_files, read_wal_owner
 from imagegen.on_member.common.errors import FailedError
@@ -29,7 +29,7 @@ from imagegen.on_member.scripts.settings import change_settings, list_changed_se
 BARRIER = Path("/etc/systemd/system/etcd.service.d/90-imagegen-restore.conf")
 
 
-def restore_in_place(config: dict[str, Any], folder: Path, _: bool) -> None:
+def restore_in_place(config: RestoreConfig, folder: Path, _: bool) -> ScriptResult:
     """Replace this member's data and identity, and start etcd without waiting for a quorum."""
     # A release's etcdutl is linked there, and sudo may have left it out of PATH.
     os.environ["PATH"] = f"/usr/local/bin:{os.environ.get('PATH', os.defpath)}"
@@ -53,16 +53,17 @@ def restore_in_place(config: dict[str, Any], folder: Path, _: bool) -> None:
     for kept in filter(Path.exists, list_kept_folders(config)):
         announce(config, f"warning: the old data is in {kept}; delete it once you do not need it")
     announce(config, "done")
+    return {"state": "done"}
 
 
-def is_restored(config: dict[str, Any]) -> bool:
+def is_restored(config: RestoreConfig) -> bool:
     """Tell whether the WAL, which a restore writes last, belongs to the new cluster."""
     with suppress(IndexError, OSError, ValueError):
         return read_wal_owner(list_wal_files(config)[-1])[1] == int(config["cluster_id"], 16)
     return False
 
 
-def find_snapshot(config: dict[str, Any], folder: Path) -> Path:
+def find_snapshot(config: RestoreConfig, folder: Path) -> Path:
     """Return the file with the expected digest: next to the script, or where imagegen puts it."""
     snapshot = config["snapshot"]
     for file in (*sorted(folder.glob("*.db")), Path(snapshot["file"])):
@@ -81,7 +82,7 @@ def check_free_space(data: Path, file: Path) -> None:
         raise FailedError(f"{data} has {free >> 20} MiB free, but needs {needed >> 20} MiB")
 
 
-def stop_etcd(config: dict[str, Any]) -> None:
+def stop_etcd(config: RestoreConfig) -> None:
     """Stop etcd. With incomplete data, it could otherwise start as an empty member."""
     announce(config, "stopping etcd")
     write_file(BARRIER, "[Unit]\n# imagegen is restoring a snapshot.\nConditionPathExists=!/\n")
@@ -89,7 +90,7 @@ def stop_etcd(config: dict[str, Any]) -> None:
     run_systemctl("stop", "etcd")
 
 
-def start_etcd(config: dict[str, Any]) -> None:
+def start_etcd(config: RestoreConfig) -> None:
     """Let etcd start again."""
     announce(config, "starting etcd")
     BARRIER.unlink(missing_ok=True)
@@ -99,7 +100,7 @@ def start_etcd(config: dict[str, Any]) -> None:
     run_systemctl("start", "--no-block", "etcd")
 
 
-def change_identity(config: dict[str, Any]) -> None:
+def change_identity(config: RestoreConfig) -> None:
     """Give the new IDs to etcd and to imagegen's programs on this member."""
     announce(config, f"changing to cluster {config['cluster_id']}")
     if changes := list_changed_settings(config):
@@ -112,13 +113,13 @@ def change_identity(config: dict[str, Any]) -> None:
             )
 
 
-def list_kept_folders(config: dict[str, Any]) -> list[Path]:
+def list_kept_folders(config: RestoreConfig) -> list[Path]:
     """Return where the old data stays: in the data directory, and in a separate WAL directory."""
     folders = filter(None, (config["data_dir"], config["wal_dir"]))
     return [Path(folder, f"before-{config['cluster_id']}") for folder in folders]
 
 
-def keep_old_data(config: dict[str, Any]) -> None:
+def keep_old_data(config: RestoreConfig) -> None:
     """Move the old data aside. What an interrupted run has already moved stays as it is."""
     announce(config, "moving the old data aside")
     old = [

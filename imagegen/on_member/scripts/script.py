@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from imagegen.on_member.common.contract import ScriptConfig, ScriptResult
 from imagegen.on_member.common.errors import FailedError, NotYetError
 
 #: The file descriptor on which the launcher passes the configuration (launcher.sh.j2).
@@ -19,11 +20,11 @@ CONFIG_DESCRIPTOR = 3
 STOP_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
 
 
-def run_script(command: Callable[[dict[str, Any], Path, bool], None], option: str = "") -> int:
+def run_script(command: Callable[[Any, Path, bool], ScriptResult], option: str = "") -> int:
     """Run a script's command, print the error that ends it, and return the exit status.
 
     The command gets the configuration, the script's directory, and whether the operator has passed
-    the script's only argument, ``option``.
+    the script's only argument, ``option``. Its result is printed only if imagegen asks for it.
     """
     folder, *arguments = sys.argv[1:]
     if arguments not in ([], [option]):
@@ -36,17 +37,20 @@ def run_script(command: Callable[[dict[str, Any], Path, bool], None], option: st
         config = json.load(file)
     try:
         check_machine(config)
-        command(config, Path(folder).absolute(), bool(arguments))
+        result = command(config, Path(folder).absolute(), bool(arguments))
     except (FailedError, NotYetError, OSError) as failure:
         hint = getattr(failure, "hint", "")
         with suppress(OSError):
             sys.stderr.write(f"imagegen: {config['member']}: {failure}\n")
             sys.stderr.write(f"hint: {hint}\n" if hint else "")
-        return 1
-    return 0
+        result = {"state": "failed", "error": str(failure), "hint": hint}
+    if os.environ.get("IMAGEGEN_RESULT"):
+        with suppress(OSError):
+            print("imagegen-result", json.dumps(result), flush=True)
+    return int(result["state"] == "failed")
 
 
-def check_machine(config: dict[str, Any]) -> None:
+def check_machine(config: ScriptConfig) -> None:
     """Check that this machine is the member that the script was made for."""
     member, host = config["member"], os.uname().nodename.partition(".")[0]
     if os.geteuid():
@@ -79,6 +83,6 @@ def say(text: str) -> None:
         print(f"imagegen: {text}", flush=True)
 
 
-def announce(config: dict[str, Any], text: str) -> None:
+def announce(config: ScriptConfig, text: str) -> None:
     """Print a line with the name of the member."""
     say(f"{config['member']}: {text}")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import ApplyConfig, SettingsConfig
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.system import show_unit
@@ -15,7 +15,7 @@ VARIABLE = re.compile(r"^(ETCD_[A-Z0-9_]*)=(.*)$", re.MULTILINE)
 QUOTES = re.compile(r"""^['"]|['"]$""")
 
 
-def list_changed_settings(config: dict[str, Any]) -> dict[str, str]:
+def list_changed_settings(config: SettingsConfig) -> dict[str, str]:
     """Return the new line of each variable that has to change. An empty line removes it."""
     lines = Path(config["settings"]).read_text().splitlines()
     return {
@@ -25,14 +25,14 @@ def list_changed_settings(config: dict[str, Any]) -> dict[str, str]:
     }
 
 
-def check_named_files(config: dict[str, Any]) -> None:
+def check_named_files(config: ApplyConfig) -> None:
     """Check that the files exist that the new settings name."""
     for name, path in config["named_files"].items():
         if not Path(path).exists():
             raise FailedError(f"cannot set {name}: {path} does not exist, so etcd could not start")
 
 
-def change_settings(config: dict[str, Any], changes: dict[str, str]) -> None:
+def change_settings(config: SettingsConfig, changes: dict[str, str]) -> None:
     """Set and remove variables with one rename. Save the old settings first."""
     path, saved = Path(config["settings"]), Path(config["saved_settings"])
     old, status = path.read_text(), path.stat()
@@ -45,7 +45,7 @@ def change_settings(config: dict[str, Any], changes: dict[str, str]) -> None:
         announce(config, f"set {line} in {path}" if line else f"removed {name} from {path}")
 
 
-def drop_outdated_copy(config: dict[str, Any]) -> None:
+def drop_outdated_copy(config: ApplyConfig) -> None:
     """Delete the saved settings of an interrupted run if etcd is already running with newer ones.
 
     Restoring them could make etcd accept revoked clients again.
@@ -73,7 +73,7 @@ def read_variables(path: Path) -> set[str]:
     return {f"{name}={QUOTES.sub('', value)}" for name, value in variables}
 
 
-def report_unknown_settings(config: dict[str, Any]) -> None:
+def report_unknown_settings(config: ApplyConfig) -> None:
     """Warn about variables that the member has and the spec does not."""
     path, known = config["settings"], config["known_settings"]
     for name, _ in VARIABLE.findall(Path(path).read_text()) if known else ():

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import shutil
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import ApplyConfig
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import open_path
 from imagegen.on_member.common.packages import try_install
@@ -14,7 +14,7 @@ from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.script import announce
 
 
-def remove_obsolete_files(config: dict[str, Any]) -> bool:
+def remove_obsolete_files(config: ApplyConfig) -> bool:
     """Remove timers that are not in the spec, and their files. Return whether there were any."""
     paths = [path for path in map(Path, config["obsolete"]) if path.exists()]
     for path in paths:
@@ -27,7 +27,7 @@ def remove_obsolete_files(config: dict[str, Any]) -> bool:
     return bool(paths)
 
 
-def install_restic(config: dict[str, Any]) -> None:
+def install_restic(config: ApplyConfig) -> None:
     """Install restic, unless the member has it."""
     if shutil.which("restic"):
         return
@@ -38,7 +38,7 @@ def install_restic(config: dict[str, Any]) -> None:
         raise FailedError(f"cannot install restic: {problem}", "install it, then run this again")
 
 
-def update_timers(config: dict[str, Any]) -> None:
+def update_timers(config: ApplyConfig) -> None:
     """Make systemd load the new files, and run only the timers in the spec."""
     timers = config["timers"]
     if config["needs_restic"]:

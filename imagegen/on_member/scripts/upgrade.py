@@ -26,8 +26,8 @@ import re
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import ScriptResult, UpgradeConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import link
 from imagegen.on_member.common.system import get_etcd_version, parse_version
@@ -45,7 +45,7 @@ from imagegen.on_member.scripts.upgrade_files import (
 from imagegen.on_member.scripts.upgrade_wal import prepare_wal, restore_snapshot_interval
 
 
-def upgrade(config: dict[str, Any], folder: Path, back: bool) -> None:
+def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
     """Switch this member to the requested release, or leave the current one in place."""
     etcd = Etcd(config)
     etcd.releases.mkdir(parents=True, exist_ok=True)
@@ -85,9 +85,10 @@ def upgrade(config: dict[str, Any], folder: Path, back: bool) -> None:
     with suppress(OSError):  # it is empty on members without the first-boot program
         Path(config["state_dir"]).parent.rmdir()
     say("done")
+    return {"state": "done"}
 
 
-def report_ignored_settings(config: dict[str, Any], release: str) -> None:
+def report_ignored_settings(config: UpgradeConfig, release: str) -> None:
     """List the settings that a release ignores, which etcd mentions only in its log."""
     names = re.findall(r"^(ETCD_\w+)=", Path(config["settings"]).read_text(), re.MULTILINE)
     if ignored := [name for name in names if name in config["unknown"]]:

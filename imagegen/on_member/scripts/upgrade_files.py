@@ -6,8 +6,8 @@ import os
 import re
 import shutil
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import Installation
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.packages import APT_GET, try_install
@@ -39,7 +39,7 @@ def fetch(etcd: Etcd, release: str, folder: Path) -> None:
         shutil.rmtree(etcd.config["state_dir"], ignore_errors=True)
 
 
-def hold_package(install: dict[str, Any]) -> None:
+def hold_package(install: Installation) -> None:
     """Put etcd's package on hold if it is installed, unless the spec says otherwise."""
     is_missing, output = run_program("dpkg-query", "--search", PACKAGED)
     if not is_missing:

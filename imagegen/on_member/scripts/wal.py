@@ -21,6 +21,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from imagegen.on_member.common.contract import UpgradeConfig
 from imagegen.on_member.common.data import list_wal_files
 from imagegen.on_member.common.system import parse_version
 
@@ -32,7 +33,7 @@ ENTRY, SNAPSHOT = 2, 5  # record types in the WAL
 NORMAL = 0  # type of an entry that is not a membership change
 
 
-def find_unreadable(config: dict[str, Any], release: str) -> str:
+def find_unreadable(config: UpgradeConfig, release: str) -> str:
     """Return the first entry since the last snapshot that a release cannot read, or "".
 
     Raises:
@@ -64,7 +65,7 @@ def check_entry(entry: dict[int, Any], release: tuple[int, ...]) -> str:
     return f"{method.decode()} {key.decode()}"
 
 
-def find_marked_members(config: dict[str, Any]) -> dict[str, str]:
+def find_marked_members(config: UpgradeConfig) -> dict[str, str]:
     """Return names and IDs of the members that this member's database marks as removed."""
     members = {config["member"]: config["member_id"]}
     members |= {member["name"]: member["member_id"] for member in config["others"]}
@@ -89,7 +90,7 @@ def parse_v2_request(data: bytes) -> tuple[bytes, bytes]:
     return (request[2], request.get(3, b"")) if method else (b"", b"")
 
 
-def find_last_snapshot(config: dict[str, Any]) -> int:
+def find_last_snapshot(config: UpgradeConfig) -> int:
     """Return the index of the last complete snapshot: etcd reads only the entries after it."""
     recorded = {
         read_fields(data).get(1, 0)
@@ -100,7 +101,7 @@ def find_last_snapshot(config: dict[str, Any]) -> int:
     return max(list_snapshots(config) & recorded, default=0)
 
 
-def list_snapshots(config: dict[str, Any]) -> set[int]:
+def list_snapshots(config: UpgradeConfig) -> set[int]:
     """Return the index of each snapshot file."""
     files = Path(config["data_dir"], "member/snap").glob("*.snap")
     return {int(path.stem.partition("-")[2], 16) for path in files}

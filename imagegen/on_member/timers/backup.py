@@ -19,8 +19,8 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
+from imagegen.on_member.common.contract import BackupConfig
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import open_path, write_file
 from imagegen.on_member.common.system import run_program, show_unit
@@ -44,7 +44,7 @@ GAUGES = (
 )
 
 
-def run_backup(config: dict[str, Any], state: Path) -> int:
+def run_backup(config: BackupConfig, state: Path) -> int:
     """Do what is due, and return the exit status for the kind of failure."""
     signal.signal(signal.SIGINT, lambda *_: None)  # restic also gets it, and removes its lock
     work = state / "work"
@@ -63,9 +63,7 @@ def run_backup(config: dict[str, Any], state: Path) -> int:
     return 0
 
 
-def list_samples(
-    config: dict[str, Any], gauges: dict[str, float], since: float
-) -> Iterator[Sample]:
+def list_samples(config: BackupConfig, gauges: dict[str, float], since: float) -> Iterator[Sample]:
     """Yield the metrics about the backups. ``since`` is when this member got its configuration."""
     # These two exist from the first day, so that alerts fire even if no backup has ever worked.
     newest, proven = (
@@ -80,7 +78,7 @@ def list_samples(
     return ((f"backup_{name}", {}, float(value)) for name, value in (values | gauges).items())
 
 
-def publish(config: dict[str, Any], state: Path) -> None:
+def publish(config: BackupConfig, state: Path) -> None:
     """Write the metrics of the run that has just ended."""
     reason = os.environ["SERVICE_RESULT"].replace("success", "")
     known = {str(FIRST_STATUS + number): failure for number, failure in enumerate(FAILURES)}

@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from imagegen.on_member.common.contract import BackupConfig
 from imagegen.on_member.common.system import parse_time
 from imagegen.on_member.timers.backup_tools import BackupError, run_tool
 
@@ -65,7 +66,7 @@ class Listing:
 class Repository:
     """The backups of one cluster. restic gets the address and the password from the environment."""
 
-    def __init__(self, config: dict[str, Any]) -> None:
+    def __init__(self, config: BackupConfig) -> None:
         self.host, self.tag = f"--host={config['cluster']}", f"cluster-id={config['cluster_id']}"
         self.options = []
         if sftp := os.path.expandvars(config["sftp_command"]):

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from imagegen.on_member.common.contract import BackupConfig
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.timers.backup_proof import count_restored_keys
 from imagegen.on_member.timers.backup_repository import Listing, Repository, Saved
@@ -31,7 +32,7 @@ class BackupRun:
     work/        a snapshot during a run; restic stores this path in each backup
     """
 
-    def __init__(self, config: dict[str, Any], state: Path, repository: Repository) -> None:
+    def __init__(self, config: BackupConfig, state: Path, repository: Repository) -> None:
         self.config, self.state, self.repository = config, state, repository
         self.file = state / "work/etcd.db"
         # The address can contain a password.

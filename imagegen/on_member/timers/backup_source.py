@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from imagegen.on_member.common.contract import BackupConfig
 from imagegen.on_member.timers.backup_tools import (
     BackupError,
     check_space,
@@ -70,7 +71,7 @@ def check_majority(status: dict[str, Any]) -> None:
         raise BackupError("data", f"{finding}; run: imagegen status SPEC --compare-data")
 
 
-def save_snapshot(config: dict[str, Any], file: Path) -> str:
+def save_snapshot(config: BackupConfig, file: Path) -> str:
     """Save a checked snapshot, and return the tags that describe it."""
     first = read_revision()  # without a quorum, the data may be outdated
     status = ask_etcd("endpoint", "status")[0]["Status"]

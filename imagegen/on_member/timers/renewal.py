@@ -18,11 +18,11 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any
 from urllib.request import urlopen
 
 from imagegen.on_member.common.certificates import install_certificate, read_file
 from imagegen.on_member.common.connections import connect, create_client_tls, exchange, get
+from imagegen.on_member.common.contract import RenewalConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.openssl import parse_date, read_crl_field, read_field
@@ -42,7 +42,7 @@ NEXT_RUN = 1800
 SIZE_LIMIT = 1 << 20
 
 
-def renew(config: dict[str, Any], state: Path) -> None:
+def renew(config: RenewalConfig, state: Path) -> None:
     """Update this member's files, and report the results."""
     samples: list[Sample] = [("renewal_last_run_timestamp_seconds", {}, time.time())]
     for name, files in (config["crls"] | config["certificates"]).items():
@@ -63,7 +63,7 @@ def renew(config: dict[str, Any], state: Path) -> None:
         write_metrics(Path(config["metrics"], "imagegen_alarms.prom"), labels, alarms)
 
 
-def try_update(config: dict[str, Any], state: Path, name: str, present: Files) -> str:
+def try_update(config: RenewalConfig, state: Path, name: str, present: Files) -> str:
     """Install the published version of a file if it is valid and newer; return why it is not."""
     try:
         new = fetch_published(f"{config['url']}/{name}")
@@ -121,7 +121,7 @@ def is_time(schedule_file: Path, name: str, content: bytes, expiry: float) -> bo
     return bool(now >= start)
 
 
-def install_and_test(config: dict[str, Any], present: Files, new: bytes) -> None:
+def install_and_test(config: RenewalConfig, present: Files, new: bytes) -> None:
     """Replace a file that etcd reads for each connection, and restore it if connections fail."""
     path = Path(present["path"])
     old, working = read_file(path), list(find_connections(config))
@@ -149,7 +149,7 @@ def install_published(present: Files, content: bytes) -> None:
         write_file(Path(present["path"]), content)
 
 
-def find_connections(config: dict[str, Any]) -> Iterator[tuple[str, Files]]:
+def find_connections(config: RenewalConfig) -> Iterator[tuple[str, Files]]:
     """Yield URLs that currently accept connections, of this member and of one other member."""
     yield from (item for item in config["own_urls"].items() if connects(*item))
     for urls in random.sample(config["other_urls"], len(config["other_urls"])):
@@ -187,7 +187,7 @@ def list_alarms(url: str, files: Files) -> list[Sample]:
     return [("alarm_active", {"alarm_type": a}, int(code != 200)) for a, code in statuses.items()]
 
 
-def list_lifetimes(config: dict[str, Any]) -> Iterator[Sample]:
+def list_lifetimes(config: RenewalConfig) -> Iterator[Sample]:
     """Yield metrics for the lifetimes of the installed certificates and CRLs."""
     certificates = {f[part] for f in config["certificates"].values() for part in ("path", "ca")}
     crls = {files["path"] for files in config["crls"].values()}

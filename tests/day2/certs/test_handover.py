@@ -54,8 +54,10 @@ def test_after_a_build_the_certificate_in_use_is_not_known(renewed):
     assert renewed.run(301, "certs list", "--within", "30").err == ""
 
 
-def test_without_an_output_it_is_a_warning(renewed):
+def test_the_store_knows_what_the_last_build_has_written(renewed):
     shutil.move(renewed.folder / "out", renewed.folder / "elsewhere")
+    assert renewed.run(280, "certs list", "--within", "30").status == 1
+    (renewed.folder / "pki/small/build.json").unlink()  # as in a store of 0.3.0
     run = renewed.run(280, "certs list", "--within", "30")
     assert run.status == 0
     assert "warning: small: client app: was renewed, and it is not known which" in run.err

@@ -163,7 +163,7 @@ def test_new_keys_are_delivered_until_the_member_has_them(place, monkeypatch):
     begun = rotate_ca(place.loaded, place.options(), "peer-ca")
     assert begun.with_keys == ("small-1",)
     assert (place.folder / "out/small/rotate-ca/small-1/peer-key.pem").exists()
-    # Once the store has deleted the previous key, the script comes without a key.
+    # This also holds once the store has deleted the previous key.
     monkeypatch.setattr(store_module, "KEEPS_KEYS", 1)
     renew(place.loaded, place.options(), RenewalRequest(clients=("backup",)))
     after = place.pki
@@ -171,7 +171,7 @@ def test_new_keys_are_delivered_until_the_member_has_them(place, monkeypatch):
         renew(place.loaded, place.options(), RenewalRequest(before=0, members=("small-1",))).signed
         == ()
     )
-    assert {path.name for path in folder.iterdir()} == {"apply.sh"}
+    assert (folder / "peer-key.pem").exists()
     assert place.pki.members == after.members
 
 

@@ -97,7 +97,7 @@ def test_status_without_a_store_finds_the_running_members(built, tmp_path_factor
     """A build would create CAs that these members reject."""
     other = tmp_path_factory.mktemp("other")
     (other / "c.yaml").write_text(SPEC.replace("cluster: c", "cluster: renamed"))
-    assert "imagegen build SPEC" in Run("status", "c.yaml", cwd=other).err
+    assert "imagegen build c.yaml" in Run("status", "c.yaml", cwd=other).err
     with serving(built / "pki/c/members/a/peer", "127.99.7.1", 2380):
         run = Run("status", "c.yaml", cwd=other)
     assert run.status == 1
@@ -109,7 +109,7 @@ def test_old_disks_are_saved_before_they_are_discarded(built):
     run = Run(*NEW_CLUSTER, cwd=built)
     assert run.status == 0
     assert "warning: a, b: the old disks could not be checked" in run.err
-    assert "imagegen snapshot rescue SPEC FILE --from NAME" in run.err
+    assert "imagegen snapshot rescue c.yaml FILE --from NAME" in run.err
 
 
 def test_another_server_at_the_address_is_ignored(built, tmp_path_factory):

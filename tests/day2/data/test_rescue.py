@@ -16,7 +16,7 @@ from tests.helpers.command import Run
 from tests.live.builders import SPEC
 
 RESCUE = ("snapshot", "rescue", "cluster.yaml", "saved.db", "--from")
-WROTE = "imagegen: b: wrote /var/tmp/b.db with revision 9"
+WROTE = 'imagegen-result {"state": "done", "snapshot": "/var/tmp/b.db"}'
 
 
 @pytest.fixture
@@ -53,7 +53,7 @@ def test_an_existing_file_is_kept(folder: Path) -> None:
     [
         (0, WROTE, SNAPSHOT, True),
         (0, WROTE, SNAPSHOT[:-1], False),
-        (1, WROTE, SNAPSHOT, False),
+        (1, "imagegen: b: wrote /var/tmp/b.db with revision 9", SNAPSHOT, False),
         (0, "imagegen: b: warning", SNAPSHOT, False),
     ],
     ids=["complete", "cut off", "failed", "no file"],
@@ -61,7 +61,7 @@ def test_an_existing_file_is_kept(folder: Path) -> None:
 def test_the_file_on_the_member_is_deleted_only_after_it_was_saved(
     folder, monkeypatch, status, last_line, content, is_saved
 ):
-    def run_script(_host: SshHost, _folder: Path, _command: object, say) -> int:
+    def run_script(_host: SshHost, _folder: Path, _command: object, say, _files) -> int:
         say(last_line)
         return status
 

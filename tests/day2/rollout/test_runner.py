@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from imagegen.base.problems import ImagegenError, ProblemsError
-from imagegen.day2.reboot import NEEDS_REBOOT, reboot_member
-from imagegen.day2.rollout.runner import Event, Progress, Rollout
+from imagegen.day2.reboot import NEEDS_REBOOT, reboot_members
+from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
+from imagegen.day2.rollout.runner import Rollout
 from imagegen.day2.rollout.ssh import LOST, LockedError, SshError
-from imagegen.live.expected import ExpectedCluster
+from imagegen.output.session import Session
+from imagegen.store.runs import Task
 from tests.conftest import NOW
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.guest_root import GuestRoot
+
+TASK = Task(command="apply")
 
 
 class Host:
@@ -39,7 +45,7 @@ class Host:
             return LOST
         if "reboot-required" in program:
             return int(self.name not in self.cluster.outdated)
-        if "systemctl" in program:
+        if '"systemctl", "reboot"' in program:
             assert self.cluster.leader != self.name
             say("rebooting")
             self.cluster.restart(self.name)
@@ -72,16 +78,16 @@ class ScriptedCluster(SimulatedCluster):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
         self.ran: list[str] = []
-        self.events: list[Event] = []
+        self.events: list[MemberEvent] = []
         self.unreachable: set[str] = set()
         self.outdated: set[str] = set()
         #: The connection is lost before programs that contain one of these texts.
         self.lost: set[str] = set()
         self.on_script: Callable[[str], tuple[int, str]] = lambda name: (0, "done")
         self.hosts = Hosts({name: Host(self, name) for name in self.names})
-        self.rollout = Rollout(
-            ExpectedCluster.load(self.spec, self.pki), self.hosts, self.who, self.events.append
-        )
+        observer = Observer()
+        observer.tell = self.events.append
+        self.rollout = Rollout(Session(self.loaded, self.options), self.hosts, self.who, observer)
 
     @property
     def leader(self) -> str:
@@ -98,8 +104,7 @@ class ScriptedCluster(SimulatedCluster):
         self.etcd.start(name)
 
     def roll_out(self) -> None:
-        names = self.rollout.connect(self.names)
-        self.rollout.run(names, lambda name: self.rollout.run_script(name, Path(), ()))
+        self.rollout.run_scripts(TASK, self.output / "apply", self.names)
 
 
 @pytest.fixture
@@ -171,10 +176,9 @@ def test_a_running_member_must_be_reachable(cluster: ScriptedCluster) -> None:
     assert not cluster.ran
 
 
-def reboot(cluster: ScriptedCluster, **options: bool) -> None:
-    names = cluster.rollout.connect(cluster.names)
-    cluster.rollout.run(
-        names, lambda name: reboot_member(cluster.rollout, name, clock=lambda: NOW, **options)
+def reboot(cluster: ScriptedCluster, if_required: bool = False, defragment: bool = False) -> None:
+    reboot_members(
+        cluster.rollout, if_required=if_required, defragment=defragment, clock=lambda: NOW
     )
 
 
@@ -233,7 +237,7 @@ def test_a_locked_member_stops_the_rollout_even_if_its_etcd_is_down(cluster, mon
     """Another run may be restarting it."""
 
     def refuse(*_: object) -> None:
-        raise LockedError("is locked by another operator")
+        raise LockedError("c", "another operator")
 
     cluster.stop("c")
     monkeypatch.setattr(cluster.hosts["c"], "connect", refuse)
@@ -248,7 +252,7 @@ def test_members_have_to_be_healthy_at_the_end_if_not_in_between(cluster: Script
         return True
 
     with pytest.raises(ImagegenError, match="unhealthy"):
-        cluster.rollout.run(cluster.names, stop, healthy_within=5)
+        cluster.rollout.deliver(TASK, cluster.names, stop, healthy_within=5)
     assert not cluster.etcd.together
 
 
@@ -271,4 +275,65 @@ def test_a_member_that_answers_without_a_quorum_is_unhealthy(cluster, healthy_wi
         return True
 
     with pytest.raises(ImagegenError, match="c: etcd is unhealthy"):
-        cluster.rollout.run(cluster.names, cut_off_the_last, healthy_within=healthy_within)
+        cluster.rollout.deliver(
+            TASK, cluster.names, cut_off_the_last, healthy_within=healthy_within
+        )
+
+
+def test_secrets_are_deleted_once_their_member_has_them(cluster: ScriptedCluster) -> None:
+    folders = [cluster.output / "apply" / name for name in cluster.names]
+    for folder in folders:
+        folder.mkdir(parents=True)
+        for name in ("apply.sh", "server-key.pem", "jwt-key.pem", "backup-password"):
+            (folder / name).touch()
+    cluster.on_script = lambda name: (0, "done") if len(cluster.ran) == 1 else (1, "failed")
+    with pytest.raises(ImagegenError, match="failed"):
+        cluster.roll_out()
+    counts = {folder.name: len([*folder.iterdir()]) for folder in folders}
+    assert counts == dict.fromkeys(cluster.names, 4) | {cluster.ran[0]: 1}
+
+
+def test_the_result_of_a_script_counts_and_not_its_last_words(cluster: ScriptedCluster) -> None:
+    result = {"state": "failed", "error": "the disk is full", "hint": "free some space"}
+    cluster.on_script = lambda name: (1, f"imagegen-result {json.dumps(result)}")
+    with pytest.raises(ImagegenError) as error:
+        cluster.roll_out()
+    assert (error.value.problems[0].what, error.value.problems[0].hint) == (
+        result["error"],
+        result["hint"],
+    )
+    assert not any("imagegen-result" in event.message for event in cluster.events)
+
+
+def interrupt_reboot(cluster: ScriptedCluster, monkeypatch, **options: bool) -> None:
+    """Press Ctrl-C while the first machine starts its etcd."""
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.rollout, "wait_until_healthy", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            reboot(cluster, **options)
+    cluster.etcd.pass_time(10)
+
+
+def test_a_machine_that_has_rebooted_unseen_does_not_reboot_again(cluster, monkeypatch) -> None:
+    interrupt_reboot(cluster, monkeypatch)
+    reboot(cluster)
+    assert [host.boots for host in cluster.hosts.values()] == [1, 1, 1]
+    reboot(cluster)
+    assert [host.boots for host in cluster.hosts.values()] == [2, 2, 2]
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ({}, {"if_required": True, "defragment": True}),
+        ({}, {"defragment": True}),
+        ({"if_required": True}, {"if_required": True}),
+    ],
+)
+def test_other_options_do_not_continue_a_reboot(cluster, monkeypatch, first, second) -> None:
+    """With --if-required, even the same options ask each machine again."""
+    cluster.outdated = set(cluster.names)
+    interrupt_reboot(cluster, monkeypatch, **first)
+    reboot(cluster, **second)
+    assert sorted(host.boots for host in cluster.hosts.values()) == [1, 1, 2]
+    assert not Session(cluster.loaded, cluster.options).runs.runs

@@ -1,4 +1,4 @@
-"""Test imagegen.store.member_programs: the warning about programs of earlier versions."""
+"""Test imagegen.store.program_faults: the warning about programs of earlier versions."""
 
 from __future__ import annotations
 
@@ -46,7 +46,8 @@ def add_section(folder: Path, section: str) -> None:
 @pytest.mark.parametrize("version", FAULTY_VERSIONS)
 def test_an_older_store_warns_until_each_member_has_an_apply(version, section, tmp_path):
     put_in_place(version, "separate", tmp_path)
-    assert WARNING not in build(tmp_path)
+    assert "user etcd can become root" in build(tmp_path)
+    assert list_status_warnings(tmp_path) == ["a, b, c"]
     add_section(tmp_path, section)
     output = build(tmp_path)
     assert WARNING in output
@@ -63,7 +64,6 @@ def test_writing_scripts_does_not_show_that_a_cluster_has_run(tmp_path):
     put_in_place(FAULTY_VERSIONS[-1], "lab", tmp_path)
     assert Run("apply", "cluster.yaml", "--now", NOW, cwd=tmp_path).status == 0
     record = Store(tmp_path / "pki", CLUSTER).load_existing().record
-    assert record.events
     assert not record.has_run
 
 

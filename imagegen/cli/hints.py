@@ -1,0 +1,67 @@
+"""Complete the commands in messages with the spec and the directories of the running command.
+
+Messages are written with the word SPEC, as in ``imagegen status SPEC``. JSON keeps that word.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from imagegen.base.problems import Problem
+from imagegen.cli.commands import COMMANDS
+from imagegen.cli.groups import Command, Group, load_function, running_parameters
+
+#: The command that brings the seeds up to date.
+REBUILD = "imagegen build SPEC --force"
+#: The options that are passed on, with their defaults.
+_DIRECTORIES = {"pki": "pki", "output": "out"}
+#: A command up to SPEC, and its options if they end the line. Otherwise their end is not certain.
+_COMMAND = re.compile(
+    r"(?P<head>\bimagegen (?P<words>[a-z][a-z -]*?)(?: N| \d+)? )SPEC\b"
+    r"(?P<options>(?: --[a-z-]+(?: \d\w*)?)+$)?",
+    re.MULTILINE,
+)
+
+
+def select_spec(spec: Path) -> None:
+    """Tell which of several specs the next messages are about."""
+    running_parameters["spec"] = spec
+
+
+def complete_commands(text: str, spec: Path | None = None) -> str:
+    """Return a text whose commands can be pasted. By default they are for the selected spec."""
+    if not isinstance(path := spec or running_parameters.get("spec"), str | Path):
+        return text
+
+    def complete(match: re.Match[str]) -> str:
+        options = (*(match["options"] or "").split(), *_list_options(match["words"].split()))
+        return match["head"] + shlex.join(map(str, (path, *options)))
+
+    return _COMMAND.sub(complete, text)
+
+
+def complete_problems(problems: Iterable[Problem], spec: Path) -> list[Problem]:
+    """Return problems whose hints are for this one of several specs."""
+    return [replace(problem, hint=complete_commands(problem.hint, spec)) for problem in problems]
+
+
+def _list_options(words: Sequence[str]) -> Iterator[object]:
+    """Yield the running command's directories, as far as the command ``words`` accepts them."""
+    for name, default in _DIRECTORIES.items():
+        value = running_parameters.get(name)
+        if value and Path(value) != Path(default) and name in _list_parameters(words):
+            yield from (f"--{name}", value)
+
+
+def _list_parameters(words: Sequence[str]) -> Collection[str]:
+    entry: Command | Group | None = Group("", COMMANDS)
+    for word in words:
+        entry = entry.commands.get(word) if isinstance(entry, Group) else None
+    if not isinstance(entry, Command):
+        return ()
+    return inspect.signature(load_function(entry, *words)).parameters

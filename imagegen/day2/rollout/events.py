@@ -1,0 +1,48 @@
+"""Tell the operator what a run over SSH does."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import asdict
+from enum import StrEnum
+
+from imagegen.base.values import frozen
+
+
+class Progress(StrEnum):
+    """The stages of a change to one member."""
+
+    RUNNING = "running"
+    DONE = "done"
+    FAILED = "failed"
+
+
+@frozen
+class MemberEvent:
+    """A message about one member."""
+
+    member: str
+    progress: Progress
+    message: str
+
+    def to_json(self) -> dict[str, str]:
+        """Return the event for ``--json``."""
+        return asdict(self)
+
+
+class Observer:
+    """Whoever watches a run. This one shows nothing, and agrees to everything."""
+
+    def tell(self, event: MemberEvent) -> None:
+        """Receive a message about a member."""
+
+    def show_order(self, names: Sequence[str], leader: str) -> None:
+        """Receive the order in which the members would be changed now."""
+
+    def confirm(self) -> None:
+        """Raise an exception if the members may not be changed."""
+
+    def watch(self, names: Sequence[str], /) -> AbstractContextManager[object]:
+        """Return the context in which the members of a cluster are changed."""
+        return nullcontext(names)

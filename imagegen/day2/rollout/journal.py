@@ -1,0 +1,64 @@
+"""Keep the store's records while a run changes members.
+
+The store is locked only for each entry, so that other commands work while a member restarts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+
+from imagegen.base.timestamps import format_timestamp
+from imagegen.cluster.cluster import Member
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.output.session import Session, open_session
+from imagegen.store.received import Certainty, Delivery
+from imagegen.store.runs import Run, Task
+
+
+def begin_run(session: Session, task: Task, names: Sequence[str]) -> Run:
+    """Record that a task begins for these members, or continue its unfinished run."""
+    generation, run = session.store.current_generation, session.runs.find(task)
+    if run is None:
+        run = Run(
+            task=task,
+            store_id=session.stored.record.store_id,
+            generation=generation,
+            started=format_timestamp(session.options.now),
+            members=(),
+        )
+    elif run.generation != generation:
+        run = run.forget_progress()
+    run = replace(run, generation=generation, members=tuple(names))
+    session.commit(runs=session.runs.hand_over(task, names).update(run))
+    return run
+
+
+class Journal:
+    """The progress of one run. With a read-only store, it exists only in memory."""
+
+    def __init__(
+        self, loaded: LoadedSpec, options: Options, task: Task, names: Sequence[str]
+    ) -> None:
+        self._open = partial(open_session, loaded, options)
+        with self._open() as session:
+            self.run = begin_run(session, task, names)
+
+    def begin_turn(self, name: str, mark: str) -> None:
+        """Record that a member is about to change."""
+        self.run = self.run.begin_turn(name, mark)
+        with self._open() as session:
+            session.commit(runs=session.runs.update(self.run))
+
+    def end_turn(self, member: Member, confirmed: Delivery | None) -> None:
+        """Record that a member has finished, and what its script has confirmed."""
+        self.run = self.run.end_turn(member.name)
+        with self._open() as session:
+            received = session.get_received(member).add(
+                confirmed or Delivery(), Certainty.CONFIRMED
+            )
+            session.commit(
+                received={member.member_id: received}, runs=session.runs.update(self.run)
+            )

@@ -1,0 +1,70 @@
+"""Run a script on a member, and read the result that it reports in its last line."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from imagegen.base.problems import ImagegenError
+from imagegen.day2.rollout.ssh import LOST, SshHost
+from imagegen.documents.env_file import parse_env
+from imagegen.documents.output_names import SCRIPT
+from imagegen.on_member.common.contract import ScriptResult
+from imagegen.store.received import Delivery
+
+#: The variable that asks a script for its result, and the beginning of that line.
+RESULT_REQUEST, RESULT_PREFIX = "IMAGEGEN_RESULT=1", "imagegen-result "
+
+
+def run_for_result(
+    host: SshHost,
+    folder: Path,
+    say: Callable[[str], object],
+    *,
+    arguments: Sequence[str] = (),
+    variables: Sequence[str] = (),
+    files: Iterable[Path] = (),
+) -> ScriptResult:
+    """Run the script in a member's folder, and pass its lines for people to ``say``."""
+    name, lines, results = folder.name, [""], list[ScriptResult]()
+
+    def receive(line: str) -> None:
+        if line.startswith(RESULT_PREFIX):
+            with suppress(ValueError):  # the connection was lost within this line
+                results.append(json.loads(line.removeprefix(RESULT_PREFIX)))
+        else:
+            lines.append(line.removeprefix("imagegen: ").removeprefix(f"{name}: "))
+            say(lines[-1])
+
+    command = (*variables, RESULT_REQUEST, "sh", SCRIPT, *arguments)
+    status = host.run_script(folder, command, receive, files)
+    if status == LOST:
+        message = "the SSH connection was lost; a script that has started continues without it"
+        hint = "Run this command again. It continues where this run has stopped"
+        raise ImagegenError(message, where=name, hint=hint)
+    result = results[-1] if results else _guess_result(lines, status)
+    if result["state"] == "failed":
+        raise ImagegenError(result["error"], where=name, hint=result["hint"])
+    return result
+
+
+def _guess_result(lines: Sequence[str], status: int) -> ScriptResult:
+    """Return the result of a script that did not start, was killed, or is one of imagegen 0.2.0."""
+    if not status:
+        return {"state": "done" if lines[-1] == "done" else "waiting"}
+    hints = (line.removeprefix("hint: ") for line in lines if line.startswith("hint: "))
+    errors = [line for line in lines if line and not line.startswith("hint: ")]
+    error = errors[-1] if errors else f"the script has failed with exit status {status}"
+    return {"state": "failed", "error": error, "hint": next(hints, "")}
+
+
+def read_confirmed(result: ScriptResult) -> Delivery:
+    """Return what a member has confirmed to have."""
+    lines = result.get("lines", {})
+    return Delivery(
+        settings={name: parse_env(line).get(name, "") for name, line in lines.items()},
+        files=result.get("digests", {}),
+        programs=result.get("programs", ""),
+    )

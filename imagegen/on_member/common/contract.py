@@ -1,0 +1,250 @@
+"""The contract between imagegen and the programs on the members: configurations and results.
+
+imagegen composes a configuration as one of these types, and the program reads it as the same type.
+A module that several programs share asks only for the part that it needs. Only type checkers read
+this module: it is not a part of any program.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+
+#: null, if the spec does not have a feature. Unlike None, this needs no check in the optional
+#: modules, which run only for a spec with their feature. Each line of first boot counts.
+Unused: TypeAlias = Any
+
+
+class Identity(TypedDict):
+    """The names and IDs with which a member reports its progress."""
+
+    cluster: str
+    cluster_id: str
+    member: str
+    member_id: str
+    instance_id: str
+
+
+class Storage(TypedDict):
+    """Where etcd keeps its data."""
+
+    data_dir: str
+    wal_dir: str | None
+
+
+class Peer(TypedDict):
+    """Another member."""
+
+    name: str
+    member_id: str
+    peer_url: str
+
+
+class InstallFile(TypedDict):
+    """A release archive or a package, from a URL or from a disk."""
+
+    name: str
+    architecture: str
+    sha256: str
+    url: NotRequired[str]
+    proxy: NotRequired[str]
+    package: NotRequired[str | Unused]
+
+
+class Installation(TypedDict):
+    """How a member gets etcd."""
+
+    mode: str
+    packages: list[str]
+    minimum_version: str | None
+    hold: NotRequired[str]
+    seed_label: NotRequired[str]
+    version: NotRequired[str | None]
+    #: The labels of the disks that may have the files.
+    discs: NotRequired[list[str]]
+    files: NotRequired[list[InstallFile]]
+
+
+class EtcdConfig(Identity, Storage):
+    """What first boot and an upgrade need to install etcd and to watch it."""
+
+    client_url: str
+    http_url: str
+    peer_url: str
+    others: list[Peer]
+    tls: dict[str, str]
+    owner: str
+    install: Installation
+    state_dir: str
+    gate: str
+    finished: str
+    console: str
+    service: str
+
+
+class SnapshotSource(TypedDict):
+    """The snapshot that a member of a new cluster starts from."""
+
+    file: str
+    disk: str | None
+    sha256: str
+    bump_revision: int
+    initial_cluster: str
+    token: str
+
+
+class RestoredMember(Storage):
+    """What first boot and a restore need to unpack a snapshot."""
+
+    member: str
+    peer_url: str
+    snapshot: SnapshotSource | Unused
+
+
+class KeySource(TypedDict):
+    """How a member receives its private keys."""
+
+    secrets: str
+    disk: str | None
+    unit: str
+
+
+class EarlierIds(TypedDict, total=False):
+    """The IDs that a member had before it was replaced, to recognise its old data."""
+
+    earlier_ids: list[str]
+
+
+class FirstBootConfig(EtcdConfig, EarlierIds):
+    """member.json."""
+
+    addresses: list[str]
+    peer_listen: tuple[str, int]
+    initial_cluster_state: str
+    keys: KeySource
+    #: The path and the mode of each file that belongs to etcd's user.
+    owned: list[dict[str, str]]
+    not_before: str
+    bootstrap_until: str
+    snapshot: SnapshotSource | Unused
+    data_disk: dict[str, str] | Unused
+    after_boot: str
+    #: The beginning of the digest of each file in the seed.
+    files: dict[str, str]
+
+
+class BackupConfig(TypedDict):
+    """The configuration of the timer `backup`."""
+
+    cluster: str
+    cluster_id: str
+    member: str
+    every: int
+    keep: list[str]
+    is_local: bool
+    creates_repository: bool
+    ca_file: str
+    sftp_command: str
+    metrics: str
+
+
+class RenewalConfig(TypedDict):
+    """The configuration of the timer `renewal`. The inner mappings have the paths of files."""
+
+    cluster: str
+    member: str
+    url: str | None
+    certificates: dict[str, dict[str, str]]
+    crls: dict[str, dict[str, str]]
+    own_urls: dict[str, dict[str, str]]
+    other_urls: list[dict[str, dict[str, str]]]
+    http_url: str
+    metrics: str
+
+
+class ScriptConfig(TypedDict):
+    """What every script needs to recognise its machine. `rescue` needs nothing else."""
+
+    member: str
+    #: The path of etcd's settings.
+    settings: str
+    #: In an adopted cluster, the token that the machines of old members do not have.
+    token: NotRequired[str]
+
+
+class SettingsConfig(ScriptConfig):
+    """What a script needs to change etcd's settings."""
+
+    #: The new line of each variable. An empty line removes it.
+    lines: dict[str, str]
+    saved_settings: str
+
+
+class FileEntry(TypedDict):
+    """A file that `apply` installs. A secret is ``beside`` the script, others have ``content``."""
+
+    path: str
+    kind: str
+    owner: str
+    mode: str
+    requires: str
+    #: For a certificate: its key, its CA, and the URLs at which etcd presents it.
+    key: str
+    ca: str
+    urls: dict[str, str]
+    only_replace: bool
+    beside: NotRequired[str]
+    encoding: NotRequired[str]
+    content: NotRequired[str]
+
+
+class ApplyConfig(SettingsConfig):
+    """The configuration of `apply`."""
+
+    files: list[FileEntry]
+    obsolete: list[str]
+    timers: Sequence[str]
+    needs_restic: bool
+    programs: str
+    known_settings: Sequence[str]
+    named_files: dict[str, str]
+    restarts: bool
+    pending: str
+    tls: dict[str, str]
+    http_url: str
+    #: The name, peer_url and http_url of each other member.
+    others: list[dict[str, str]]
+
+
+class UpgradeConfig(ScriptConfig, EtcdConfig):
+    """The configuration of `upgrade`."""
+
+    unit: str
+    units: dict[str, str]
+    #: The variables that the new release does not know.
+    unknown: list[str]
+    releases: str
+    until_restart: list[str]
+
+
+class RestoreConfig(SettingsConfig, RestoredMember):
+    """The configuration of `restore`."""
+
+    cluster_id: str
+    #: The fields to replace in the configurations of other programs, by their paths.
+    fields: dict[str, dict[str, object]]
+
+
+class ScriptResult(TypedDict):
+    """The last line of a script that imagegen runs over SSH."""
+
+    #: "waiting" means that the script has to run again after those of the other members.
+    state: Literal["done", "waiting", "failed"]
+    error: NotRequired[str]
+    hint: NotRequired[str]
+    #: What the member has after `apply`: lines of settings, digests of files, and programs.
+    lines: NotRequired[dict[str, str]]
+    digests: NotRequired[dict[str, str]]
+    programs: NotRequired[str]
+    #: The file that `rescue` has written.
+    snapshot: NotRequired[str]

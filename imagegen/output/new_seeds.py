@@ -1,0 +1,123 @@
+"""Decide what the seeds of a build mean for the record of what members have received."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from imagegen.base.problems import Problem
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Member
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import render_member_files
+from imagegen.documents.template_faults import get_program_version
+from imagegen.output.packaging import PackagedMembers
+from imagegen.output.prepare import PreparedCluster
+from imagegen.output.seed_summary import list_file_digests, read_settings
+from imagegen.output.session import Session
+from imagegen.store.last_build import SeedSummary
+from imagegen.store.received import Certainty, Delivery, Received, compute_digest
+from imagegen.store.record import ClusterRecord
+
+if TYPE_CHECKING:
+    from imagegen.output.changes import Change
+
+
+@frozen
+class NewSeed:
+    """A member's seed in a build."""
+
+    member_id: int
+    #: The member's record with this seed.
+    received: Received
+    #: Whether the member is running, and does not boot from this seed.
+    is_unused: bool = False
+    #: The settings of such a seed that the member lacks.
+    unapplied: Sequence[Change] = ()
+    #: Whether such a seed has these settings, or other changes since the last build.
+    may_differ: bool = False
+
+
+def list_seeds(
+    session: Session,
+    prepared: PreparedCluster,
+    packaged: PackagedMembers,
+    record: ClusterRecord,
+    *,
+    keeps_machines: bool,
+) -> list[NewSeed]:
+    """Return the seeds of the members that were packaged."""
+    seeds = []
+    for member in prepared.cluster.members:
+        if not (built := packaged.built.get(member.name)) or not built.seed:
+            continue
+        earlier, last = (
+            session.received.find(member.member_id),
+            session.last_build.get_seed(member.name),
+        )
+        if keeps_machines and not earlier:
+            earlier = session.received.find(
+                session.stored.record.built_members[member.name].member_id
+            )
+        delivery = _describe_delivery(session, prepared, member, built.seed)
+        boots_again = last is not None and last.meta_data.get("instance-id") != member.instance_id
+        if earlier is None:
+            received = Received.from_seed(member.name, delivery)
+            seeds.append(NewSeed(member_id=member.member_id, received=received))
+        elif keeps_machines or (record.has_run and not boots_again):
+            seeds.append(_describe_unused(member, earlier, delivery, last, built.seed))
+        else:
+            received = earlier.add(_as_change(earlier, delivery), Certainty.WRITTEN)
+            seeds.append(NewSeed(member_id=member.member_id, received=received))
+    return seeds
+
+
+def _describe_delivery(
+    session: Session, prepared: PreparedCluster, member: Member, seed: SeedSummary
+) -> Delivery:
+    """Return what a seed brings to a new machine, with the secrets that may travel beside it."""
+    cluster, templates = prepared.cluster, session.templates
+    sources = Sources(cluster=cluster, member=member, pki=prepared.pki, templates=templates)
+    secrets = render_member_files(sources, lambda file: file.is_secret)
+    return Delivery(
+        settings=read_settings(seed),
+        files=list_file_digests(cluster, seed) | {f.path: compute_digest(f.data) for f in secrets},
+        programs=get_program_version(templates),
+    )
+
+
+def _as_change(earlier: Received, seed: Delivery) -> Delivery:
+    """Return a seed as a change of an earlier one. Only `imagegen apply` updates the programs."""
+    removed = dict.fromkeys(earlier.settings, "")
+    return Delivery(settings=removed | {**seed.settings}, files=seed.files)
+
+
+def _describe_unused(
+    member: Member,
+    earlier: Received,
+    delivery: Delivery,
+    last: SeedSummary | None,
+    new: SeedSummary,
+) -> NewSeed:
+    from imagegen.output.changes import FIRST_START  # not for a first build
+    from imagegen.output.unapplied import list_unapplied
+
+    unapplied = list_unapplied(earlier, delivery.settings, last)
+    return NewSeed(
+        member_id=member.member_id,
+        received=earlier.add(_as_change(earlier, delivery), Certainty.POSSIBLE),
+        is_unused=True,
+        unapplied=unapplied,
+        may_differ=last != new or any(c.what not in FIRST_START for c in unapplied),
+    )
+
+
+def note_running_members(seeds: Sequence[NewSeed]) -> Iterator[Problem]:
+    """Yield notes on the settings of new seeds that reach only new machines."""
+    if unused := [seed for seed in seeds if seed.is_unused]:
+        from imagegen.output import unapplied
+
+        changes = [change for seed in unused for change in seed.unapplied]
+        yield from unapplied.note_unapplied(changes)
+        yield from unapplied.note_unchangeable(changes)
+        yield from unapplied.note_unknown_settings(seed.received for seed in unused)

@@ -1,0 +1,109 @@
+"""Reduce documents and client files to what the store keeps of them for later comparisons.
+
+A text that may be secret is replaced by its digest and a label.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from imagegen.cluster.cluster import Cluster
+from imagegen.documents import guest
+from imagegen.documents.env_file import parse_env
+from imagegen.documents.member_files import Requires, list_member_files
+from imagegen.documents.output_names import CLIENT
+from imagegen.media.encodings import WRITE_FILES, decode_file_content
+from imagegen.pki.model import Pki
+from imagegen.store.last_build import SeedSummary
+from imagegen.store.received import compute_digest
+
+NOT_SHOWN, PRIVATE_KEY = "(not shown)", "a private key"
+#: Keys of user-data whose values are shown. All others may contain passwords.
+PUBLIC_USER_DATA = (
+    *("hostname", "locale", "manage_etc_hosts", "ntp", "packages", "ssh_authorized_keys"),
+    "timezone",
+)
+_HIDDEN = re.compile(r"sha256:(?P<digest>[0-9a-f]{64}) (?P<label>.+)")
+
+
+def summarize_seed(
+    meta_data: Mapping[str, Any], network_config: str, user_data: Mapping[str, Any]
+) -> SeedSummary:
+    """Return the summary of a member's documents."""
+    entries = user_data.get("write_files")
+    files = {
+        str(entry.get("path")): entry
+        for entry in (entries if isinstance(entries, list) else ())
+        if isinstance(entry, dict)
+    }
+    return SeedSummary(
+        meta_data={str(key): _summarize_value(value) for key, value in meta_data.items()},
+        network_config=network_config,
+        user_data={
+            str(key): _summarize_value(value, is_public=key in PUBLIC_USER_DATA)
+            for key, value in user_data.items()
+            if key != "write_files"
+        },
+        files={path: _summarize_file(entry) for path, entry in files.items()},
+        attributes={
+            path: _summarize_value({k: v for k, v in entry.items() if k not in ("content", "path")})
+            for path, entry in files.items()
+        },
+    )
+
+
+def summarize_client_files(files: Mapping[str, bytes], pki: Pki) -> dict[str, str]:
+    """Return the texts of those files of a build that are for clients."""
+    passwords = [password.encode() for password in pki.passwords.values()]
+    return {
+        name: _summarize(data, is_public=not any(password in data for password in passwords))
+        for name, data in sorted(files.items())
+        if name.startswith(f"{CLIENT}/")
+    }
+
+
+def _summarize_value(value: object, *, is_public: bool = True) -> str:
+    text = value if isinstance(value, str) else json.dumps(value, default=str, skipkeys=True)
+    return _summarize(text.encode(errors="replace"), is_public=is_public)
+
+
+def _summarize_file(entry: Mapping[str, Any]) -> str:
+    """Return the text of a file that every user of the member can read; otherwise hide it."""
+    content, encoding = str(entry.get("content", "")), str(entry.get("encoding") or "")
+    data = content.encode(errors="replace")
+    with suppress(KeyError, ValueError):
+        data = decode_file_content(content, encoding)
+    is_readable = str(entry.get("permissions") or "0644")[-1:] in "4567"
+    return _summarize(data, is_public=is_readable and not WRITE_FILES.get(encoding))
+
+
+def _summarize(data: bytes, *, is_public: bool) -> str:
+    label = PRIVATE_KEY if b"PRIVATE KEY-----" in data else "" if is_public else NOT_SHOWN
+    return f"sha256:{compute_digest(data)} {label}" if label else data.decode(errors="replace")
+
+
+def get_label(text: str) -> str:
+    """Return the label of a hidden text, or an empty one for a text that is not hidden."""
+    return match["label"] if (match := _HIDDEN.fullmatch(text)) else ""
+
+
+def read_settings(seed: SeedSummary | None) -> dict[str, str]:
+    """Return the variables in a seed's /etc/default/etcd, or none if the seed is not known."""
+    return parse_env(seed.files.get(guest.ETCD_DEFAULTS, "")) if seed else {}
+
+
+def list_file_digests(cluster: Cluster, seed: SeedSummary) -> dict[str, str]:
+    """Return the digests of those files in a seed that can change while its member runs."""
+    paths = (f.path for f in list_member_files(cluster) if f.requires is not Requires.NEW_MACHINE)
+    texts = {path: seed.files[path] for path in paths if path in seed.files}
+    texts.pop(guest.ETCD_DEFAULTS, None)  # it is recorded as settings
+    return {
+        path: match["digest"]
+        if (match := _HIDDEN.fullmatch(text))
+        else compute_digest(text.encode())
+        for path, text in texts.items()
+    }

@@ -1,0 +1,233 @@
+"""Open a cluster for one operation, and commit what the operation has planned.
+
+    with open_session(loaded, options) as session:
+        plan = make_plan(session)
+        session.commit(pki=plan.pki, files=plan.files)
+
+Only :meth:`Session.commit` writes to the store and to the output, and it does not in a dry run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+
+from imagegen.base.problems import Problem
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Cluster, Member
+from imagegen.documents.contents import Sources
+from imagegen.documents.templates import Templates
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.output.artifacts import (
+    Artifact,
+    FileChanges,
+    check_changes,
+    check_output_space,
+    write_artifacts,
+)
+from imagegen.output.choices import ChosenTemplates, apply_choices, choose_served, choose_templates
+from imagegen.output.store_guard import check_store_may_be_created
+from imagegen.pki.model import Pki
+from imagegen.specification.software import Software
+from imagegen.store.identity import determine_identity
+from imagegen.store.last_build import Choices, LastBuild
+from imagegen.store.migration import add_older_members, describe_unknown
+from imagegen.store.received import Received, ReceivedByMembers
+from imagegen.store.record import ClusterRecord, Event
+from imagegen.store.renamed import check_not_renamed
+from imagegen.store.runs import UnfinishedRuns, read_runs
+from imagegen.store.state_files import BUILD, RECEIVED, RUNS, read_state
+from imagegen.store.store import Store, StoreContents
+
+
+@frozen
+class OutputFiles:
+    """The files to write into a directory, all or none."""
+
+    directory: Path
+    artifacts: Sequence[Artifact]
+    #: The files of an earlier command to remove.
+    obsolete: Collection[str] = ()
+    #: Whether existing files may be replaced or removed.
+    force: bool = True
+
+
+class Session:
+    """A spec, the options of a command, and everything that the store knows about the cluster.
+
+    A session that :func:`open_session` has not locked can only be read.
+    """
+
+    def __init__(self, loaded: LoadedSpec, options: Options) -> None:
+        self.loaded, self.spec, self.options = loaded, loaded.spec, options
+        self.store = Store(options.pki, self.spec.cluster)
+        #: The cluster's directory in the output.
+        self.directory = options.output / self.spec.cluster
+
+    @cached_property
+    def existing(self) -> StoreContents | None:
+        """Return the record and the keys, or None before the first build."""
+        return self.store.load()
+
+    @property
+    def stored(self) -> StoreContents:
+        """Return the record and the keys, which must exist."""
+        return self.existing or self.store.load_existing()
+
+    @cached_property
+    def cluster(self) -> Cluster:
+        """Return the spec's cluster with the identity that the store has recorded."""
+        identity = determine_identity(self.spec, self.stored.record, now=self.options.now)
+        return Cluster(spec=self.spec, identity=identity, backup_secrets=self.loaded.backup_secrets)
+
+    @property
+    def problems(self) -> tuple[Problem, ...]:
+        """Return the warnings and notes about the spec, the store and the templates."""
+        warnings = self.existing.warnings if self.existing else ()
+        return (*self.loaded.problems, *warnings, *self._chosen_templates.problems)
+
+    @cached_property
+    def _saved_build(self) -> LastBuild:
+        return read_state(self.store.path, BUILD, LastBuild) or LastBuild()
+
+    @cached_property
+    def last_build(self) -> LastBuild:
+        """Return what the store remembers of the last build, or else what its output shows."""
+        if self._saved_build.members or self._saved_build.client_files or not self.existing:
+            return self._saved_build
+        from imagegen.output.older_output import read_older_build
+
+        older = read_older_build(self.loaded, self.options, self.store, self.existing.pki)
+        return replace(older, templates=self._saved_build.templates)
+
+    def get_choices(self, name: str) -> Choices:
+        """Return the choices of a member's last build. A new member gets those of another one."""
+        members = self.last_build.members
+        built = members.get(name) or next(iter(members.values()), None)
+        return built.choices if built else Choices()
+
+    def choose_options(self, name: str) -> Options:
+        """Return the options with which to build a member."""
+        return apply_choices(self.spec, self.options, self.get_choices(name))
+
+    @property
+    def served(self) -> tuple[Software, ...]:
+        """Return the programs that get files for their clients."""
+        return choose_served(self.options, self.last_build)
+
+    @cached_property
+    def _chosen_templates(self) -> ChosenTemplates:
+        return choose_templates(self.loaded, self.options, self._saved_build)
+
+    @property
+    def templates(self) -> Templates:
+        """Return the templates of the options, the spec or the last build."""
+        return self._chosen_templates.templates
+
+    def get_sources(self, member: Member, pki: Pki) -> Sources:
+        """Return the inputs for the files of a member."""
+        return Sources(cluster=self.cluster, member=member, pki=pki, templates=self.templates)
+
+    @cached_property
+    def received(self) -> ReceivedByMembers:
+        """Return what the members have received."""
+        if not self.existing:
+            return ReceivedByMembers()
+        received = add_older_members(self.store, self.spec, self.existing)
+        if self.last_build is self._saved_build:
+            return received
+        from imagegen.output.older_output import add_older_seeds
+
+        return add_older_seeds(received, self.existing.record, self.last_build, self.directory)
+
+    def get_received(self, member: Member) -> Received:
+        """Return what a member has received. Without a record, it may have any earlier key."""
+        entry = self.received.find(member.member_id)
+        return entry or describe_unknown(self.store, self.spec, self.stored, member.name)
+
+    @cached_property
+    def runs(self) -> UnfinishedRuns:
+        """Return the runs over SSH that have not finished."""
+        return read_runs(self.store.path, self.stored.record)
+
+    def commit(
+        self,
+        *,
+        record: ClusterRecord | None = None,
+        pki: Pki | None = None,
+        events: Iterable[Event] = (),
+        received: Mapping[int, Received] = {},
+        runs: UnfinishedRuns | None = None,
+        files: OutputFiles | None = None,
+        build: LastBuild | None = None,
+    ) -> FileChanges:
+        """Save what is passed, and return the files that change. ``received`` is by member ID.
+
+        Keys and deliveries are recorded before their files exist, because files with keys that the
+        store lacks could not be written again. A build is recorded after its files are in place.
+        """
+        changes = FileChanges()
+        if files:
+            changes = check_changes(
+                files.artifacts, files.directory, files.obsolete, force=files.force
+            )
+        if self.options.dry_run:
+            return changes
+        # Read both before anything changes: they may come from an older output.
+        all_received, build = self.received.update(received), build or self.last_build
+        if files and pki and self.existing:  # new keys or IDs would not match the files that stay
+            self._check_space(files, record, pki)
+        if pki:
+            self.store.save(record or self.stored.record, pki)
+        for event in events:
+            self.store.record_event(event)
+        self._remember(RECEIVED, all_received if all_received.members else None)
+        if runs is not None:
+            self._remember(RUNS, runs if runs.runs else None)
+        if files:
+            changes = _write(files, changes)
+            build = replace(build, templates=self._chosen_templates.copy)
+        self._remember(BUILD, build if build != LastBuild() else None)
+        for name in ("existing", "cluster", "_saved_build", "last_build", "received", "runs"):
+            vars(self).pop(name, None)  # read them again after this change
+        return changes
+
+    def _check_space(self, files: OutputFiles, record: ClusterRecord | None, pki: Pki) -> None:
+        if (record or self.stored.record, pki) != (self.stored.record, self.stored.pki):
+            check_output_space(files.directory, sum(len(item.data) for item in files.artifacts))
+
+    def _remember(self, name: str, content: object) -> None:
+        """Save one of the state files. A read-only store can still be used without this."""
+        if not self.store.is_read_only:
+            self.store.save_state(name, content)
+
+
+def _write(files: OutputFiles, changes: FileChanges) -> FileChanges:
+    """Write the files, and remove what an interrupted run has left."""
+    return write_artifacts(
+        files.artifacts if changes else (),  # without changes, do not compare them again
+        files.directory.parent,
+        files.directory.name,
+        obsolete=files.obsolete,
+        force=files.force,
+    )
+
+
+@contextmanager
+def open_session(
+    loaded: LoadedSpec, options: Options, *, may_create: bool = False
+) -> Iterator[Session]:
+    """Lock the cluster's store, so that a simultaneous command waits for the result."""
+    session = Session(loaded, options)
+    if may_create:
+        check_store_may_be_created(session.store, options, loaded)
+    elif session.store.is_empty:
+        check_not_renamed(loaded.spec, session.store)
+        session.store.load_existing()
+    # The lock would create the directory of a store.
+    with nullcontext() if options.dry_run and may_create else session.store.lock():
+        yield session

@@ -1,0 +1,70 @@
+"""Compare the settings that a spec asks for with those that running members have received."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from imagegen.base.problems import Problem, create_note
+from imagegen.output.changes import IDENTITY, Change, ChangeEffect, compare_settings
+from imagegen.output.seed_summary import read_settings
+from imagegen.store.last_build import SeedSummary
+from imagegen.store.received import Received
+
+
+def list_unapplied(
+    received: Received, wanted: Mapping[str, str], built: SeedSummary | None
+) -> list[Change]:
+    """Return the wanted settings that a member is known to lack, or has not confirmed.
+
+    Without SSH nothing is ever confirmed. So a script that was written counts as run once a build
+    has the same value, which is the last step of every change.
+    """
+    if not received.knows_settings:
+        return []
+    built_settings, present = read_settings(built), {}
+    for name, item in received.settings.items():
+        is_rebuilt = built_settings.get(name, "") == item.value
+        is_unconfirmed = item.others and item.value == wanted.get(name, "") and not is_rebuilt
+        present[name] = item.others[-1] if is_unconfirmed else item.value
+    if not present.get("ETCD_NAME"):  # its seed is not known, and scripts do not set these
+        present |= {name: wanted.get(name, "") for name in IDENTITY}
+    old, new = ({name: v for name, v in values.items() if v} for values in (present, wanted))
+    return list(compare_settings(received.name, old, new))
+
+
+def note_unapplied(changes: Sequence[Change]) -> Iterator[Problem]:
+    """Yield a note on the settings that `imagegen apply` would change."""
+    hint = (
+        "run imagegen apply SPEC to update them, unless you have run their scripts already; it "
+        "also lists files that you have to delete"
+    )
+    return _note(changes, ChangeEffect.RESTART, "may still use", hint)
+
+
+def note_unchangeable(changes: Sequence[Change]) -> Iterator[Problem]:
+    """Yield a note on changed settings that have no effect while the member exists."""
+    hint = "replace the member to change them, or restore the old values in the spec"
+    return _note(changes, ChangeEffect.REPLACE, "still use", hint)
+
+
+def note_unknown_settings(members: Iterable[Received]) -> Iterator[Problem]:
+    """Yield a note on the members whose settings imagegen does not know."""
+    if names := [member.name for member in members if not member.knows_settings]:
+        yield create_note(
+            ", ".join(names),
+            "it is not known which settings these members have: the store does not record their "
+            "seeds",
+            "The scripts of `imagegen apply SPEC` set those of the spec, and list all others",
+        )
+
+
+def _note(
+    changes: Iterable[Change], effect: ChangeEffect, verb: str, hint: str
+) -> Iterator[Problem]:
+    if selected := [change for change in changes if change.effect is effect]:
+        yield create_note(
+            ", ".join(dict.fromkeys(change.member for change in selected)),
+            f"running members {verb} the old values of: "
+            + ", ".join(dict.fromkeys(change.what for change in selected)),
+            hint,
+        )

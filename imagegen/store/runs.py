@@ -1,0 +1,110 @@
+"""Record the runs over SSH that have not finished, in ``runs.json`` of the store.
+
+A run stays there until it has changed all its members, or until a newer one takes over its work.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import field, replace
+from pathlib import Path
+
+from imagegen.base.values import frozen
+from imagegen.store.record import ClusterRecord
+from imagegen.store.state_files import RUNS, read_state
+
+
+@frozen
+class Task:
+    """A change as the operator asks for it. Only the same task continues a run."""
+
+    #: Such as "certs renew".
+    command: str
+    #: The arguments after SPEC that determine the change.
+    arguments: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        return f"imagegen {self.command} SPEC {shlex.join((*self.arguments, '--ssh'))}"
+
+
+def repeat_option(option: str, values: Iterable[object]) -> tuple[str, ...]:
+    """Return the arguments of a repeatable option, in an order that does not depend on typing."""
+    return tuple(word for value in sorted({*map(str, values)}) for word in (option, value))
+
+
+@frozen
+class Run:
+    """A task that has begun, and how far it has come."""
+
+    task: Task
+    #: The cluster, and the generation of its store that the finished members have.
+    store_id: str
+    generation: int
+    started: str
+    members: tuple[str, ...]
+    finished: tuple[str, ...] = ()
+    #: The members whose turn has begun and not ended, each with a mark from before its turn. A
+    #: restart changes the mark, so it shows what has happened after a connection was lost.
+    begun: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def remaining(self) -> tuple[str, ...]:
+        """Return the members that have not finished."""
+        return tuple(name for name in self.members if name not in self.finished)
+
+    def has_changed(self, name: str, mark: str) -> bool:
+        """Tell whether this run has already changed a member, which now has this mark."""
+        return name in self.finished or self.begun.get(name, mark) != mark
+
+    def begin_turn(self, name: str, mark: str) -> Run:
+        """Return the run before it changes a member."""
+        return replace(self, begun={name: mark, **self.begun})
+
+    def end_turn(self, name: str) -> Run:
+        """Return the run after a member has finished."""
+        begun = {other: mark for other, mark in self.begun.items() if other != name}
+        return replace(self, finished=tuple(dict.fromkeys((*self.finished, name))), begun=begun)
+
+    def forget_progress(self) -> Run:
+        """Return the run after another change, which its earlier restarts have not included."""
+        return replace(self, finished=(), begun={})
+
+
+@frozen
+class UnfinishedRuns:
+    """The content of ``runs.json``."""
+
+    runs: tuple[Run, ...] = ()
+
+    def find(self, task: Task) -> Run | None:
+        """Return the run that this task would continue."""
+        return next((run for run in self.runs if run.task == task), None)
+
+    def update(self, run: Run) -> UnfinishedRuns:
+        """Return the runs with this state of one run, and without it once it has finished."""
+        others = tuple(other for other in self.runs if other.task != run.task)
+        return UnfinishedRuns(runs=(*others, run) if run.remaining else others)
+
+    def hand_over(self, task: Task, members: Collection[str]) -> UnfinishedRuns:
+        """Return the runs without those whose remaining work a task for these members does."""
+        runs = [run for run in self.runs if not _is_included(run, task, members)]
+        if task.command == "certs revoke":  # only a later restart closes the revoked connections
+            runs = [run.forget_progress() if run.task.command == "apply" else run for run in runs]
+        return UnfinishedRuns(runs=tuple(runs))
+
+
+def _is_included(run: Run, task: Task, members: Collection[str]) -> bool:
+    lacks_restart = "--restart" in {*run.task.arguments} - {*task.arguments}
+    return run.task.command == task.command and not lacks_restart and {*run.remaining} <= {*members}
+
+
+def read_runs(store: Path, record: ClusterRecord) -> UnfinishedRuns:
+    """Return the runs that still have work to do on the present members of a cluster."""
+    saved = read_state(store, RUNS, UnfinishedRuns) or UnfinishedRuns()
+    runs = (
+        replace(run, members=tuple(n for n in run.members if n in record.current_members))
+        for run in saved.runs
+        if run.store_id == record.store_id
+    )
+    return UnfinishedRuns(runs=tuple(run for run in runs if run.remaining))

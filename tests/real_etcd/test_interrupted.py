@@ -1,0 +1,68 @@
+"""Interrupt each kind of run after its first member, do something else, and continue."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import signal
+from collections.abc import Iterator
+
+import pytest
+
+from tests.harness.namespaces.cluster import booted
+from tests.helpers.releases import real_archive
+from tests.real_etcd.rollouts import Rollouts, allow_reboots
+from tests.real_etcd.specs import spec_with
+
+#: One process runs all these tests, because they share a cluster.
+pytestmark = [pytest.mark.etcd, pytest.mark.xdist_group("interrupted")]
+
+
+@pytest.fixture(scope="module")
+def rollouts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rollouts]:
+    folder = tmp_path_factory.mktemp("site")
+    with booted(spec_with(real_archive(folder, "3.6")[0]), "3.6", folder, folder) as cluster:
+        for member in cluster.booted_members:
+            allow_reboots(member)
+        yield Rollouts(cluster, folder)
+
+
+def read_status(rollouts: Rollouts) -> list[dict[str, str]]:
+    done = rollouts.cluster.try_imagegen("status", "cluster.yaml", "--json", "--wait", "5m")
+    assert done.returncode == 0, done.stdout + done.stderr
+    return json.loads(done.stdout)["problems"]
+
+
+@pytest.mark.parametrize(
+    "command", ["apply --restart", "certs renew --new-keys", "reboot", "upgrade"]
+)
+def test_a_run_continues_after_status_and_another_change(rollouts: Rollouts, command: str) -> None:
+    """Each member restarts exactly once, and no write fails."""
+    if command == "upgrade":
+        rollouts.spec.write_text(spec_with(real_archive(rollouts.folder, "3.7")[0]))
+    known_kinds = {problem["kind"] for problem in read_status(rollouts)}
+    before = len(rollouts.list_restarts())
+    with rollouts.cluster.written_to() as writer:
+        arguments = (*command.split(), "cluster.yaml")
+        with rollouts.ssh.start_imagegen(*arguments, cwd=rollouts.folder) as process:
+            assert process.stdout
+            first = next(line for line in process.stdout if line.endswith(": done\n"))
+            process.send_signal(signal.SIGINT)
+            process.communicate(timeout=600)
+        shutil.rmtree(rollouts.folder / "out")
+
+        unfinished, *others = read_status(rollouts)
+        assert unfinished["kind"] == "unfinished-run"
+        assert f"has finished on {first.partition(':')[0]}, but not" in unfinished["what"]
+        suggested = unfinished["hint"].partition("continue it: ")[2]
+        symptoms = [problem for problem in others if problem["kind"] not in known_kinds]
+        assert all(problem["hint"].endswith(suggested) for problem in symptoms), symptoms
+        assert symptoms or command in ("apply --restart", "reboot")
+
+        rollouts.run("apply", "cluster.yaml")
+        assert read_status(rollouts)[0]["what"] == unfinished["what"]
+        rollouts.run(*suggested.replace("SPEC", "cluster.yaml").split()[1:-1])
+    assert not writer.writes().failed
+    restarted = [name for _, _, name in rollouts.list_restarts()[before:]]
+    assert sorted(restarted) == sorted(rollouts.cluster.names)
+    assert {problem["kind"] for problem in read_status(rollouts)} <= known_kinds
