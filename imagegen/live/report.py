@@ -241,7 +241,7 @@ def accept_loss(known: ExpectedCluster, *, at: datetime) -> ExpectedCluster:
         hint = "run imagegen status without --accept-loss"
         raise ImagegenError("has no data loss on record", where=name, hint=hint)
     store = Store(known.store_path.parent, name)
-    with store.lock():
+    with store.open_locked():
         store.record_event(replace(known.data_loss, at=at, accepted=True))
         return ExpectedCluster.from_stored(known.cluster.spec, store.load_existing(), store.path)
 

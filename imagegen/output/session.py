@@ -4,7 +4,8 @@
         plan = make_plan(session)
         session.commit(pki=plan.pki, files=plan.files)
 
-Only :meth:`Session.commit` writes to the store and to the output, and it does not in a dry run.
+An operation writes to the store and to the output only with :meth:`Session.commit`, which does
+nothing in a dry run.
 """
 
 from __future__ import annotations

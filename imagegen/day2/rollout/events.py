@@ -32,7 +32,7 @@ class MemberEvent:
 
 
 class Observer:
-    """Whoever watches a run. This one shows nothing, and agrees to everything."""
+    """The operator's view of a run. This base class shows nothing, and agrees to everything."""
 
     def tell(self, event: MemberEvent) -> None:
         """Receive a message about a member."""
