@@ -243,14 +243,17 @@ def _announce_requests(urls: Iterable[str]) -> None:
 def _read_start(
     loaded: "list[LoadedSpec]", options: "Options", path: Path | None, bump: int | None
 ) -> "Start":
-    from imagegen.output.start import read_start
+    from imagegen.output.session import Session
+    from imagegen.output.start import choose_start
 
     if path is None:
         raise ImagegenError("--bump-revision requires --from-snapshot")
     if not options.new_cluster or options.members or len(loaded) != 1:
         hint = "pass one spec and --new-cluster, without --member"
         raise ImagegenError("--from-snapshot can only create one complete new cluster", hint=hint)
-    return read_start(loaded[0], options, path, bump)
+    chosen = choose_start(Session(loaded[0], options), path, bump)
+    print_problems(chosen.problems)
+    return chosen.start
 
 
 def _check_seed_url(url: str | None) -> str | None:

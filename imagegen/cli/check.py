@@ -10,6 +10,7 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem, Severity, explain_os_errors
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
+from imagegen.cli.hints import complete_problems
 from imagegen.cli.inputs import parse_now
 from imagegen.cli.output import print_message, print_problems
 
@@ -35,6 +36,8 @@ def check(
         if as_json:
             results.append({"path": str(path), "problems": [item.to_json() for item in problems]})
         else:
+            is_spec = path.suffix in (".yaml", ".yml")
+            problems = complete_problems(problems, path) if is_spec else problems
             _print_result(path, problems, quiet=quiet, verbose=verbose)
     if as_json:
         print(json.dumps(results, indent=2))

@@ -10,6 +10,7 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.build_report import format_changed_files
+from imagegen.cli.hints import select_output
 from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
 from imagegen.documents.output_names import MANIFEST
@@ -46,7 +47,7 @@ def diff(
     )
     options = replace(options, for_running_cluster=True)
     if output.name == loaded.spec.cluster and (output / MANIFEST).exists():
-        output = output.parent
+        select_output(output := output.parent)
         options = replace(options, output=output)
     print_problems(loaded.problems)
     comparison = compare_cluster(loaded, options)

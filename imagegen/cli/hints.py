@@ -33,6 +33,11 @@ def select_spec(spec: Path) -> None:
     running_parameters["spec"] = spec
 
 
+def select_output(output: Path) -> None:
+    """Tell the output directory, if it is not the one that was typed."""
+    running_parameters["output"] = output
+
+
 def complete_commands(text: str, spec: Path | None = None) -> str:
     """Return a text whose commands can be pasted. By default they are for the selected spec."""
     if not isinstance(path := spec or running_parameters.get("spec"), str | Path):

@@ -4,6 +4,7 @@ import os
 import shlex
 import sys
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -12,7 +13,7 @@ import typer
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, read_spec
-from imagegen.cli.output import print_message
+from imagegen.cli.output import print_message, print_table
 
 SnapshotFile = Annotated[Path, typer.Argument(metavar="FILE", help="File to write.")]
 
@@ -45,7 +46,9 @@ def save(
 
     loaded, _ = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)
-    saved = save_snapshot(loaded.spec, pki, file, name=source, who=caller)
+    saved = save_snapshot(
+        loaded.spec, pki, file, name=source, who=caller, say=partial(print_message, file=sys.stderr)
+    )
     status, url = saved.source.status, saved.source.url
     cluster_id = format_id(status.cluster_id)
     names = ", ".join(saved.source.members) + (" (as recorded)" if saved.source.as_recorded else "")
@@ -76,6 +79,12 @@ def rescue(
     ssh: Annotated[
         bool, typer.Option("--ssh", help="Run the script over SSH, and fetch the snapshot.")
     ] = False,
+    before_restore: Annotated[
+        bool,
+        typer.Option(
+            "--before-restore", help="Save the data that the last restore has moved aside."
+        ),
+    ] = False,
     output: parameters.Output = OUT,
     pki: parameters.Pki = PKI,
 ) -> None:
@@ -83,7 +92,9 @@ def rescue(
 
     This writes a script that makes a snapshot from a copy of the member's data directory. The
     snapshot has every write on that disk, including those that are only in the WAL. The script
-    does not change the member's data, and needs neither a quorum nor the store.
+    does not change the member's data, and needs neither a quorum nor the store. It fails if the
+    result is damaged or has no keys. With --ssh, imagegen compares the files that you rescue from
+    several members into one directory, and says which one to use.
     """
     from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
     from imagegen.day2.rollout.ssh import describe_owner
@@ -94,14 +105,30 @@ def rescue(
     if ssh:
         owner = describe_owner(os.environ.get("USER", str(os.getuid())), datetime.now(UTC))
         snapshot = fetch_rescued_snapshot(
-            script, file, owner=owner, interactive=sys.stdin.isatty(), say=print_message
+            script,
+            file,
+            owner=owner,
+            interactive=sys.stdin.isatty(),
+            say=print_message,
+            before_restore=before_restore,
         )
         print_message(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
+        _print_rescues(file)
         return
     print_message(f"""wrote {script.path}; the data is not saved yet
 
 Next, or run this command again with --ssh:
   1. Copy the script to the machine of {source}.
-  2. Run it there: sudo sh {script.path.name}
-     It prints the path and the revision of the snapshot.
+  2. Run it there: sudo sh {script.path.name}{" before-restore" if before_restore else ""}
+     It prints the path of the snapshot, and the term and index of its last entry.
   3. Copy that file to {shlex.quote(str(file))} on this machine, then delete it on the member.""")
+
+
+def _print_rescues(file: Path) -> None:
+    """Print which file to use, if the directory has several rescues of this cluster."""
+    from imagegen.inputs.rescues import list_rescues
+
+    if len(rescues := list_rescues(file)) > 1:
+        rows = ((str(p), r.member, str(r.term), str(r.index)) for p, r in rescues.items())
+        print_table(("FILE", "MEMBER", "TERM", "INDEX"), rows)
+        print_message(f"Of these, use {next(iter(rescues))}: it has the newest log.")

@@ -1,6 +1,7 @@
 """``imagegen snapshot restore``: put a snapshot onto the machines of a running cluster."""
 
 import sys
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -8,15 +9,17 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
-from imagegen.cli.output import DRY_RUN, print_message, print_problems
+from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 from imagegen.documents.output_names import SCRIPT
 
 if TYPE_CHECKING:
     from imagegen.day2.data.restore import RestoreScripts
+    from imagegen.day2.data.restore_review import RestoreReview
     from imagegen.inputs.load import LoadedSpec
-    from imagegen.inputs.options import Options, Start
+    from imagegen.inputs.options import Options
 
 
 def restore(
@@ -34,57 +37,109 @@ def restore(
 
     The machines form a new cluster with new IDs and the same certificates; the old cluster does not
     need a quorum. Writes after the snapshot are lost. Each machine keeps its old data until you
-    delete it. If this command is interrupted, run it again.
+    delete it, and a cluster that still answers is saved beside FILE first. Until every member has
+    the snapshot, the same command continues the restore.
     """
-    from imagegen.day2.data.restore import prepare_restore
-    from imagegen.output.start import read_start
+    from imagegen.day2.data.restore import prepare_restore, save_running_data
+    from imagegen.day2.data.restore_review import review_restore
+    from imagegen.live.client import create_caller
 
     if not (yes or dry_run or sys.stdin.isatty()):
         raise typer.BadParameter("without a terminal, this command requires --yes")
     loaded, options = load_spec_and_options(
         spec, None, pki=pki, output=output, templates=templates, dry_run=dry_run
     )
-    start = read_start(loaded, options, file, bump_revision)
-    names = ", ".join(member.name for member in loaded.spec.members)
-    print_message(f"{file}: {start.snapshot.size} bytes, SHA-256 {start.snapshot.sha256}")
-    print_message(f"This replaces the data on {names}. Clients lose all writes after the snapshot.")
-    if dry_run:
-        print_problems(prepare_restore(loaded, options, start).warnings)
-        print_message(DRY_RUN)
+    if ssh and not dry_run:
+        _restore_over_ssh(loaded, options, file, bump_revision, yes=yes)
         return
-    if not yes:
-        typer.confirm("Continue?", abort=True, err=True)
-    if ssh:
-        _restore_over_ssh(loaded, options, start)
+    review = review_restore(loaded, options, file, bump_revision)
+    _show_and_ask(review, yes=yes or dry_run)
+    if not dry_run:
+        save_running_data(loaded, options, review, create_caller, print_message)
+    scripts = prepare_restore(loaded, options, review)
+    print_problems(scripts.problems)
+    if dry_run:
+        print_message(DRY_RUN)
     else:
-        scripts = prepare_restore(loaded, options, start)
-        print_problems(scripts.problems)
-        _print_next_steps(scripts, file)
+        _print_next_steps(scripts, review)
+        _print_client_steps(loaded)
 
 
-def _restore_over_ssh(loaded: "LoadedSpec", options: "Options", start: "Start") -> None:
+def _restore_over_ssh(
+    loaded: "LoadedSpec", options: "Options", file: Path, bump_revision: int | None, *, yes: bool
+) -> None:
     from imagegen.cli.rollout import open_rollout
     from imagegen.day2.data.restore import restore_over_ssh
+    from imagegen.day2.data.restore_review import review_restore
 
     with open_rollout(loaded, options, yes=True, as_json=False) as rollout:
+        review = review_restore(loaded, options, file, bump_revision, rollout.who)
+        _show_and_ask(review, yes=yes)
         restore_over_ssh(
             rollout,
-            start,
+            review,
+            say=partial(print_message, flush=True),
             announce=lambda scripts: print_problems(scripts.problems),
             clock=partial(datetime.now, UTC),
         )
-    print_message(f"restored {start.snapshot.path}: all members serve its data")
+    print_message(f"restored {file}: all members serve its data")
+    _print_client_steps(loaded)
 
 
-def _print_next_steps(scripts: "RestoreScripts", file: Path) -> None:
-    for member in scripts.cluster.members:
-        print_message(f"wrote {scripts.directory / member.name / SCRIPT}")
+def _show_and_ask(review: "RestoreReview", *, yes: bool) -> None:
+    """Print the snapshot beside the running cluster, and what is lost. Then ask."""
+    snapshot, contents, running = review.start.snapshot, review.contents, review.running
+    print_message(f"{snapshot.path}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
+    rows = [_format_row("snapshot", contents.revision, contents.keys, contents.members)]
+    if running:
+        rows.append(_format_row("running", running.revision, running.keys, running.members))
+    print_table(("DATA", "REVISION", "KEYS", "MEMBERS"), rows)
+    print_problems(review.problems)
+    print_message(_describe_loss(review), flush=True)
+    if not yes:
+        typer.confirm("Continue?", abort=True, err=True)
+
+
+def _format_row(
+    name: str, revision: int, keys: int | None, members: Iterable[str]
+) -> tuple[str, ...]:
+    return name, str(revision), "?" if keys is None else str(keys), ", ".join(members)
+
+
+def _describe_loss(review: "RestoreReview") -> str:
+    names = ", ".join(review.members)
+    if review.continues and not names:
+        return "This continues an unfinished restore. All members have its data, and keep it."
+    if review.continues:
+        return (
+            f"This continues an unfinished restore, and replaces the data only on {names}. Clients "
+            "lose what they have written to the old cluster after the snapshot."
+        )
+    text = f"This replaces the data on {names}. Clients lose all writes after the snapshot."
+    if review.repeats:
+        text = f"This is a new restore of a file that was restored before. {text}"
+    if not review.running:
+        return f"{text} No member answers, so imagegen cannot count them."
+    if (lost := review.running.revision - review.contents.revision) > 0:
+        return f"{text} The running cluster is {format_count(lost, 'revision')} ahead of it."
+    return text
+
+
+def _print_next_steps(scripts: "RestoreScripts", review: "RestoreReview") -> None:
+    for name in review.members:
+        print_message(f"wrote {scripts.directory / name / SCRIPT}")
+    file = review.start.snapshot.path
     print_message(f"""
-The store now describes the new cluster. The members have not changed yet.
-
+The store now describes the new cluster. This command has not changed the members.
 Next:
-  1. Copy each directory in {scripts.directory} to its member, and {file} into it as snapshot.db.
+  1. Copy each of these directories to its member, and {file} into it as snapshot.db.
   2. On one member after another, run there as root:
        sh {SCRIPT}
   3. Wait for the new cluster:
        imagegen status SPEC --wait 10m""")
+
+
+def _print_client_steps(loaded: "LoadedSpec") -> None:
+    if loaded.spec.authentication:
+        print_message("The snapshot has its own users and passwords. Compare them with the spec:")
+        print_message("  imagegen auth plan SPEC")

@@ -219,13 +219,17 @@ def _suggest_saving(name: str, evidence: Collection[Evidence]) -> str:
     return f"save the data of {name} if its disk is readable, {reason}: `{command}`"
 
 
+#: The revision would be the wrong rule: it also counts writes that were never acknowledged.
+CHOOSE_RESCUE = "Use the file whose last entry has the highest term, and then the highest index"
+
+
 def suggest_rescue_of_all(names: Collection[str]) -> str:
     """Return how to find the newest data on the disks of these members."""
     if len(names) == 1:
         return f"save the data of {min(names)} from its disk: `{RESCUE.format(name=min(names))}`"
     return (
         f"save the data of each of {', '.join(sorted(names))} whose disk is readable: "
-        f"`{RESCUE.format(name='NAME')}`. Use the file with the highest revision"
+        f"`{RESCUE.format(name='NAME')}`. {CHOOSE_RESCUE}"
     )
 
 

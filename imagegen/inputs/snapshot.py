@@ -8,7 +8,6 @@ bytes or a multiple.
 from __future__ import annotations
 
 import hashlib
-import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -46,9 +45,11 @@ def _check_pieces(pieces: Iterable[bytes], path: Path, *, source: str) -> Snapsh
     held = b""  # The last 32 bytes so far: either the hash, or still a part of the database.
     for piece in pieces:
         size += len(piece)
-        held += piece
-        digest.update(held[:-TRAILER])
-        held = held[-TRAILER:]
+        if len(piece) < TRAILER:
+            held, piece = b"", held + piece
+        digest.update(held)
+        digest.update(memoryview(piece)[:-TRAILER])
+        held = piece[-TRAILER:]
     if size % PAGE != TRAILER or digest.digest() != held:
         raise ImagegenError(
             f"is damaged or no snapshot: its {size} bytes do not end with the SHA-256 of the rest",
@@ -87,16 +88,6 @@ def write_snapshot(pieces: Iterable[bytes], path: Path, *, source: str) -> Snaps
         raise ImagegenError(f"cannot write: {error.strerror}", where=str(path)) from None
 
 
-# The first page of a bbolt database refers to the root of the tree of buckets (go.etcd.io/bbolt,
-# internal/common). Two lookups in this tree find the version.
-MAGIC = 0xED0CDAED
-HEADER = struct.Struct("<QHHI")  # ID, flags, number of elements, number of overflow pages
-META = struct.Struct("<IIIIQ")  # magic, version, page size, flags, root page of the tree
-BRANCH = struct.Struct("<IIQ")  # offset and length of a key, page that begins with this key
-LEAF = struct.Struct("<IIII")  # flags, offset and length of a key, length of its value
-BUCKET = struct.Struct("<QQ")  # root page, or 0 if the page follows inline; sequence number
-IS_BRANCH = 1
-
 #: The first minor version (3.6) that rejects databases of newer versions.
 FIRST_MINOR_WITH_CHECK = 6
 
@@ -107,17 +98,11 @@ def read_storage_version(path: Path) -> Version | None:
     Raises:
         OSError: the file cannot be read.
     """
-    with path.open("rb") as file, suppress(struct.error, ValueError, IndexError):
-        magic, _, size, _, root = META.unpack_from(file.read(HEADER.size + META.size), HEADER.size)
-        bucket = _find_in_tree(file, size, root, b"meta") if magic == MAGIC else None
-        if bucket is not None:
-            first, _ = BUCKET.unpack_from(bucket)
-            value = (
-                _find_in_tree(file, size, first, b"storageVersion")
-                if first
-                else _find_in_page(bucket[BUCKET.size :], b"storageVersion")[0]
-            )
-            return Version.parse(value.decode()) if value else None
+    from imagegen.on_member.common.database import Database  # few builds need it
+
+    with path.open("rb") as file, suppress(ValueError):
+        if value := dict(Database(file).list_items(b"meta")).get(b"storageVersion"):
+            return Version.parse(value.decode())
     return None
 
 
@@ -131,32 +116,3 @@ def check_snapshot_version(path: Path, etcd: Version) -> None:
             hint=f"Set the spec to etcd {version.branch} and restore there, then downgrade with "
             "`etcdctl downgrade`.",
         )
-
-
-def _find_in_tree(file: BinaryIO, size: int, number: int, key: bytes) -> bytes | None:
-    """Return the value of a key in the tree that begins with page ``number``."""
-    while True:
-        file.seek(number * size)
-        page = file.read(size)
-        page += file.read(HEADER.unpack_from(page)[3] * size)
-        value, child = _find_in_page(page, key)
-        if child is None:
-            return value
-        number = child
-
-
-def _find_in_page(page: bytes, key: bytes) -> tuple[bytes | None, int | None]:
-    """Return the value of a key in a page, or else the child page that may contain the key."""
-    _, kind, count, _ = HEADER.unpack_from(page)
-    child = None
-    for position in range(HEADER.size, HEADER.size + 16 * count, 16):
-        if kind & IS_BRANCH:
-            offset, length, page_number = BRANCH.unpack_from(page, position)
-            if child is None or page[position + offset : position + offset + length] <= key:
-                child = page_number
-        else:
-            _, offset, length, size = LEAF.unpack_from(page, position)
-            begin = position + offset + length
-            if page[position + offset : begin] == key:
-                return page[begin : begin + size], None
-    return None, child

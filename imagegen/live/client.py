@@ -252,6 +252,13 @@ class MemberClient(AbstractContextManager["MemberClient"]):
         """
         self.call(messages.RANGE, messages.RangeRequest(key=b"\0", limit=1, keys_only=True))
 
+    def count_keys(self) -> int:
+        """Return the number of keys that this member has, even without a quorum."""
+        everything = messages.CountRequest(
+            key=b"\0", range_end=b"\0", serializable=True, count_only=True
+        )
+        return self.call(messages.COUNT, everything).count
+
     def hash_keys(self, revision: int) -> messages.HashKvResponse:
         """Return the hash of all keys up to a revision; 0 means the current revision.
 

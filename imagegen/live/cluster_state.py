@@ -10,7 +10,13 @@ from functools import cached_property
 
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.values import frozen, renamed
-from imagegen.etcd.destructive_advice import RESCUE, SAVE, Evidence, suggest_rescue_of_all
+from imagegen.etcd.destructive_advice import (
+    CHOOSE_RESCUE,
+    RESCUE,
+    SAVE,
+    Evidence,
+    suggest_rescue_of_all,
+)
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.versions import Version
 from imagegen.live.data_comparison import DataComparison, KeyHash
@@ -492,7 +498,7 @@ def suggest_saving_survivors(view: ClusterState) -> str:
     if silent:
         step += (
             f". The disk of {' or '.join(sorted(silent))} may have newer data. If it is readable, "
-            f"also run `{RESCUE.format(name='NAME')}`, and use the file with the highest revision"
+            f"run `{RESCUE.format(name='NAME')}` for it and for {newest.name}. {CHOOSE_RESCUE}"
         )
     return step
 

@@ -25,6 +25,8 @@ Dialer: TypeAlias = Callable[[tuple[str, int], float], socket.socket]
 MAX_MESSAGE_SIZE = 4 * 1024**2
 #: Flow control window in bytes. With HTTP/2's default of 64 KiB, distant snapshots are slow.
 WINDOW = 4 * 1024**2
+#: Python reads one record at a time, and first allocates all the bytes that it is asked for.
+TLS_RECORD_SIZE = 16 * 1024
 
 
 class GrpcError(Exception):
@@ -148,7 +150,7 @@ class Connection:
         if remaining <= 0:
             raise TimeoutError
         self._socket.settimeout(remaining)
-        if not (received := self._socket.recv(WINDOW)):
+        if not (received := self._socket.recv(TLS_RECORD_SIZE)):
             raise ConnectionResetError("the server closed the connection")
         return self._http.receive_data(received)
 

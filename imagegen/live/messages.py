@@ -104,6 +104,26 @@ RANGE = Call("/etcdserverpb.KV/Range", EmptyMessage, "read permission")
 
 
 @frozen
+class CountRequest:
+    """Count the keys in a range. A serializable read does not need a quorum."""
+
+    key: bytes = declare_field(1, bytes)
+    range_end: bytes = declare_field(2, bytes)
+    serializable: bool = declare_field(7, bool)
+    count_only: bool = declare_field(9, bool)
+
+
+@frozen
+class CountResponse:
+    """The number of keys in a range."""
+
+    count: int = declare_field(4, int)
+
+
+COUNT = Call("/etcdserverpb.KV/Range", CountResponse, "read permission")
+
+
+@frozen
 class HashKvRequest:
     """Hash all keys up to a revision; 0 means the current revision."""
 

@@ -36,6 +36,8 @@ from imagegen.live.handshake import Chain
 from imagegen.live.messages import Status
 from imagegen.live.probe import MemberProbe
 from imagegen.store.record import DataLost, ObservedStatus
+from imagegen.store.runs import read_runs
+from imagegen.store.state_files import RUNS
 from imagegen.store.store import Store
 
 #: The modules with the checks, in the order in which their findings are printed.
@@ -257,3 +259,12 @@ def save_observation(report: StatusReport, root: Path) -> None:
         # If another command has changed the cluster since the check, the report is out of date.
         if stored is not None and stored.record.changes == report.known.record.changes:
             store.record_event(observation)
+            _record_restored_members(store, report)
+
+
+def _record_restored_members(store: Store, report: StatusReport) -> None:
+    """Record who has an unfinished restore. Nothing else shows this for scripts run by hand."""
+    unfinished = read_runs(store.path, report.known.record)
+    if unfinished.restore:
+        unfinished = unfinished.confirm_restore(probe.name for probe in report.view.own_probes)
+        store.save_state(RUNS, unfinished if unfinished.runs else None)

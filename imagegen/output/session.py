@@ -155,6 +155,12 @@ class Session:
         """Return the runs over SSH that have not finished."""
         return read_runs(self.store.path, self.stored.record)
 
+    def check_commit(self) -> None:
+        """Raise the errors of the store now, before a change of the cluster that it must record."""
+        if not self.options.dry_run:
+            self.store.check_writable()
+        _ = self.received
+
     def commit(
         self,
         *,

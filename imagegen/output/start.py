@@ -1,42 +1,96 @@
-"""Read the snapshot that a new cluster starts from, and choose how much to raise its revision."""
+"""Read the snapshot that a new cluster starts from, and decide what its clients need."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from imagegen.base.problems import ImagegenError
-from imagegen.inputs.load import LoadedSpec
-from imagegen.inputs.options import Options, Start
+from imagegen.base.problems import (
+    ImagegenError,
+    Problem,
+    ResultWithProblems,
+    create_warning,
+    explain_os_errors,
+)
+from imagegen.base.values import frozen
+from imagegen.inputs.options import Start
+from imagegen.inputs.rescues import warn_of_newer_rescue
 from imagegen.inputs.snapshot import read_snapshot
+from imagegen.on_member.common.database import Contents
+from imagegen.output.client_files import CLIENT_NAMES
 from imagegen.output.session import Session
 from imagegen.specification.software import Software
+from imagegen.store.former_members import find_highest_revision
 
 #: More revisions than a cluster writes between a snapshot and its restore.
 DEFAULT_BUMP = 1_000_000_000
 
 
-def read_start(
-    loaded: LoadedSpec, options: Options, path: Path, bump_revision: int | None
-) -> Start:
+@frozen
+class ChosenStart(ResultWithProblems):
+    """The start from a snapshot, and what the operator has to know before it."""
+
+    start: Start
+    #: What the snapshot contains; None if it is damaged, which ``problems`` then says.
+    contents: Contents | None
+
+
+def choose_start(
+    session: Session, path: Path, bump_revision: int | None, *, running_revision: int = 0
+) -> ChosenStart:
     """Return the start from a snapshot. For Kubernetes, the revision is raised by default.
 
     Otherwise the API server would omit new objects from lists and watches until etcd reaches the
     revision that the server last saw.
     """
-    can_bump = loaded.spec.etcd_version.minor >= 5
+    can_bump = session.spec.etcd_version.minor >= 5
     if bump_revision and not can_bump:
         raise ImagegenError(
             "--bump-revision: etcd 3.4 cannot raise the revision of a snapshot",
             hint="if members run a newer etcd, set `distribution` or `etcd.version` in the spec",
         )
-    if bump_revision is None:
-        bump_revision = (
-            DEFAULT_BUMP if can_bump and serves_kubernetes(Session(loaded, options)) else 0
+    snapshot, contents, problems = read_snapshot(path), None, [*warn_of_newer_rescue(path)]
+    try:
+        with explain_os_errors(path), path.open("rb") as file:
+            contents = Contents(file)
+    except ValueError as error:
+        hint = (
+            "Use another snapshot or a backup, or run `imagegen snapshot rescue` for another member"
         )
-    return Start(snapshot=read_snapshot(path), bump_revision=bump_revision)
+        problems.append(create_warning(str(path), f"has a damaged database: {error}", hint))
+    highest = max(running_revision, find_highest_revision(session.store))
+    revision = contents.key_revision if contents else 0
+    if _serves(session, contents, Software.KUBEADM):
+        if bump_revision is None:
+            bump_revision = DEFAULT_BUMP + max(highest - revision, 0) if can_bump else 0
+        if revision + bump_revision < highest:
+            problems.append(_warn_of_lower_revision(session, revision + bump_revision, highest))
+    if _serves(session, contents, Software.PATRONI):
+        problems.append(_warn_of_patroni(session))
+    start = Start(snapshot=snapshot, bump_revision=bump_revision or 0)
+    return ChosenStart(start=start, contents=contents, problems=tuple(problems))
 
 
-def serves_kubernetes(session: Session) -> bool:
-    """Tell whether this or an earlier build is for kubeadm, or the spec has an API server."""
-    has_client = any("kube-apiserver" in (c.for_, c.name) for c in session.spec.clients)
-    return has_client or Software.KUBEADM in session.served
+def _serves(session: Session, contents: Contents | None, software: Software) -> bool:
+    """Tell whether a build, the spec or the snapshot show that a program uses the cluster."""
+    has_client = any(CLIENT_NAMES[software] in (c.for_, c.name) for c in session.spec.clients)
+    has_keys = contents is not None and (
+        contents.serves_kubernetes if software is Software.KUBEADM else contents.serves_patroni
+    )
+    return has_client or has_keys or software in session.served
+
+
+def _warn_of_lower_revision(session: Session, revision: int, highest: int) -> Problem:
+    return create_warning(
+        session.spec.cluster,
+        f"the revision goes back from {highest} to {revision}, so Kubernetes misses changes",
+        "Restart all API servers, controllers and kubelets after the restore",
+    )
+
+
+def _warn_of_patroni(session: Session) -> Problem:
+    return create_warning(
+        session.spec.cluster,
+        "serves Patroni. The snapshot brings back an old leader key, with which a replica can "
+        "promote itself, and PostgreSQL can lose committed rows",
+        "Stop Patroni first, and follow `imagegen docs patroni restore-etcd`",
+    )

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from imagegen.base.problems import ImagegenError
-from imagegen.cluster.identity import MemberAdopted, RecordedMember
+from imagegen.cluster.identity import MemberAdopted, RecordedMember, SnapshotRestored
 from imagegen.store.generation import RECORD, read_record
-from imagegen.store.record import ClusterRecord, MemberAdded, ObservedStatus
+from imagegen.store.record import ClusterRecord, DataLost, MemberAdded, ObservedStatus
 from imagegen.store.store import Store
 
 
@@ -50,3 +50,20 @@ def _list_members(record: ClusterRecord) -> Iterator[RecordedMember | MemberAdop
         elif isinstance(event, MemberAdded | ObservedStatus):
             # A status has all peer URLs of a member in one text.
             yield from (m for m in event.members if m.name and "," not in m.peer_url)
+
+
+def find_generation(store: Store, cluster_id: int) -> tuple[int, ClusterRecord] | None:
+    """Return the number and the record of the newest generation of the cluster with this ID."""
+    for number, folder in reversed(store.list_generations().items()):
+        with suppress(ImagegenError, OSError):
+            if (record := read_record(folder / RECORD, store.cluster)).cluster_id == cluster_id:
+                return number, record
+    return None
+
+
+def find_highest_revision(store: Store) -> int:
+    """Return a revision that the clients of a cluster or of its predecessors may have seen."""
+    events = [event for record in _read_records(store) for event in record.events]
+    seen = (e.revision for e in events if isinstance(e, ObservedStatus | DataLost))
+    raised = (e.bump_revision for e in events if isinstance(e, SnapshotRestored))
+    return max((0, *seen, *raised))

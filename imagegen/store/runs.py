@@ -8,11 +8,15 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import field, replace
+from functools import reduce
 from pathlib import Path
 
 from imagegen.base.values import frozen
 from imagegen.store.record import ClusterRecord
 from imagegen.store.state_files import RUNS, read_state
+
+#: The command whose run lasts until every member has its snapshot, also without SSH.
+RESTORE_COMMAND = "snapshot restore"
 
 
 @frozen
@@ -80,6 +84,15 @@ class UnfinishedRuns:
     def find(self, task: Task) -> Run | None:
         """Return the run that this task would continue."""
         return next((run for run in self.runs if run.task == task), None)
+
+    @property
+    def restore(self) -> Run | None:
+        """Return the restore that has not reached all members, if there is one."""
+        return next((run for run in self.runs if run.task.command == RESTORE_COMMAND), None)
+
+    def confirm_restore(self, names: Iterable[str]) -> UnfinishedRuns:
+        """Return the runs after these members have answered as members of the restored cluster."""
+        return self.update(reduce(Run.end_turn, names, self.restore)) if self.restore else self
 
     def update(self, run: Run) -> UnfinishedRuns:
         """Return the runs with this state of one run, and without it once it has finished."""

@@ -54,6 +54,12 @@ def test_no_member_is_removed_if_the_store_cannot_record_it(simulated, monkeypat
     check_refused(simulated, "replace c", "is read-only")
 
 
+@pytest.mark.parametrize("name", ["build.json", "received.json"])
+def test_no_member_is_removed_if_a_record_is_damaged(simulated, name):
+    (simulated.pki / "made" / name).write_text("{")
+    check_refused(simulated, "remove c", "is unreadable")
+
+
 @pytest.fixture
 def learner(simulated: SimulatedCluster) -> SimulatedCluster:
     """Return a cluster whose new member d has started, and has caught up."""

@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
-from hashlib import sha256
+import json
+import random
+import re
+import shutil
 
 import pytest
 
+from imagegen.day2.rollout.ssh import LOST
 from imagegen.output.start import DEFAULT_BUMP
 from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.ssh import SimulatedHost
 from tests.helpers.command import edit, tree
+from tests.helpers.database import add_digest, make_snapshot
+from tests.helpers.releases import install_section
 
 RESTORE = ("snapshot", "restore", "cluster.yaml", "saved.db")
 
@@ -74,7 +81,10 @@ def test_a_machine_that_was_down_is_restored_by_the_same_command(cluster):
     assert list_restored(cluster) == ["a", "b"]
     new_id = cluster.record.cluster_id
     cluster.power_on("c")
+    cluster.imagegen("status", "cluster.yaml", status=1)  # it records that the new cluster has run
     output = cluster.imagegen(*RESTORE, "--ssh", "--yes")
+    assert "replaces the data only on c." in output
+    assert output.count("copying") == 1
     assert output.count("the snapshot is already in place") == 2
     assert list_restored(cluster) == ["a", "b", "c"]
     assert cluster.record.cluster_id == new_id
@@ -95,8 +105,8 @@ def test_only_the_same_restore_continues_an_unfinished_one(cluster):
     assert cluster.record.cluster_id == begun
     cluster.imagegen(*RESTORE, "--yes", "--bump-revision", "5")
     assert cluster.record.cluster_id != begun
-    begun, other = cluster.record.cluster_id, b"\1" * 2048
-    (cluster.folder / "saved.db").write_bytes(other + sha256(other).digest())
+    begun = cluster.record.cluster_id
+    (cluster.folder / "saved.db").write_bytes(make_snapshot("other"))
     cluster.imagegen(*RESTORE, "--yes", "--bump-revision", "5")
     assert cluster.record.cluster_id != begun
     assert list_restored(cluster) == []
@@ -109,16 +119,36 @@ def test_a_damaged_snapshot_changes_nothing(cluster):
     assert tree(cluster.folder) == before
 
 
-@pytest.mark.parametrize("sign", ["none", "client", "build"])
-def test_the_revision_is_raised_for_kubernetes(cluster, sign):
+def get_bump(cluster: SimulatedCluster) -> int:
+    [bump] = {server.restore_flags.get("--bump-revision", 0) for server in cluster.etcd.servers}
+    assert not bump or cluster.etcd.servers[0].restore_flags["--mark-compacted"] == "true"
+    return int(bump)
+
+
+@pytest.mark.parametrize("sign", ["none", "client", "build", "keys"])
+def test_the_revision_is_raised_above_the_present_one_for_kubernetes(cluster, sign):
+    """The keys are the only sign after `imagegen adopt`, or if the store was lost."""
     if sign == "client":
         edit(cluster.path, "{name: app}", "{name: app}, {name: k, for: kube-apiserver}")
     if sign == "build":
         cluster.imagegen("build", "cluster.yaml", "--force", "--for", "kubeadm")
+    if sign == "keys":
+        (cluster.folder / "saved.db").write_bytes(make_snapshot("/registry/pods/a", "two"))
+    revision = cluster.etcd.state.revision
     cluster.imagegen(*RESTORE, "--ssh", "--yes")
-    for server in cluster.etcd.servers:
-        flags = [server.restore_flags.get(name) for name in ("--bump-revision", "--mark-compacted")]
-        assert flags == ([None, None] if sign == "none" else [str(DEFAULT_BUMP), "true"])
+    assert get_bump(cluster) == (0 if sign == "none" else DEFAULT_BUMP + revision - 3)
+
+
+def test_the_revision_rises_with_each_restore_even_if_nobody_answers(cluster):
+    (cluster.folder / "saved.db").write_bytes(make_snapshot("/registry/pods/a"))
+    cluster.imagegen(*RESTORE, "--ssh", "--yes")
+    first = get_bump(cluster)
+    for name in cluster.names:
+        cluster.stop(name)
+    assert "No member answers" in cluster.imagegen(*RESTORE, "--yes")
+    assert cluster.record.restored_snapshot.bump_revision >= first + DEFAULT_BUMP - 2
+    output = cluster.imagegen(*RESTORE, "--dry-run", "--bump-revision", "0")
+    assert "the revision goes back" in output
 
 
 def test_a_revision_is_not_raised_with_etcd_3_4(cluster):
@@ -133,3 +163,148 @@ def test_a_planned_member_has_no_machine_to_restore(cluster):
     before = tree(cluster.folder)
     assert "d: is not in the cluster yet" in cluster.imagegen(*RESTORE, "--yes", status=1)
     assert tree(cluster.folder) == before
+
+
+def refuse(cluster: SimulatedCluster, *options: str) -> str:
+    """Return what the operator sees before the question, and answer no."""
+    before = tree(cluster.folder)
+    done = cluster.try_imagegen(*RESTORE, *options, typed="n\n")
+    assert (done.returncode, tree(cluster.folder)) == (1, before)
+    assert "Continue?" in done.stderr
+    return done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("options", [(), ("--ssh",)])
+def test_the_question_shows_the_file_beside_the_running_cluster(cluster, options):
+    (cluster.folder / "saved.db").write_bytes(make_snapshot("one", members="xyz"))
+    revision, output = cluster.etcd.state.revision, refuse(cluster, *options)
+    assert re.search(r"^snapshot +2 +1 +x, y, z$", output, re.MULTILINE)
+    assert re.search(rf"^running +{revision} +{revision - 1} +a, b, c$", output, re.MULTILINE)
+    assert "has members that made does not have: x, y, z" in output
+    assert f"is {revision - 2} revisions ahead" in output
+
+
+def test_an_empty_snapshot_gets_a_warning(cluster):
+    (cluster.folder / "saved.db").write_bytes(make_snapshot())
+    assert "does not have any keys" in refuse(cluster)
+
+
+@pytest.mark.parametrize("sign", ["client", "keys"])
+def test_a_cluster_for_patroni_gets_a_warning_first(cluster, sign):
+    if sign == "client":
+        edit(cluster.path, "{name: app}", "{name: app}, {name: patroni}")
+    else:
+        (cluster.folder / "saved.db").write_bytes(make_snapshot("/service/db/initialize"))
+    assert "imagegen docs patroni restore-etcd" in refuse(cluster)
+    build = ("build", "cluster.yaml", "--from-snapshot", "saved.db", "--new-cluster", "--offline")
+    assert "Stop Patroni first" in cluster.imagegen(*build, "--force", "--dry-run")
+
+
+def test_a_damaged_database_with_the_right_digest_changes_nothing(cluster):
+    (cluster.folder / "saved.db").write_bytes(add_digest(SNAPSHOT[: -32 - 4096] + bytes(4096)))
+    before = tree(cluster.folder)
+    assert "has a damaged database" in cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
+    assert tree(cluster.folder) == before
+
+
+def test_nothing_changes_if_the_last_member_lacks_space(cluster):
+    cluster["c"].server.free_space = 100 << 20
+    before = tree(cluster.folder)
+    assert "c: /var/lib/etcd" in cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
+    assert tree(cluster.folder) == before
+
+
+def test_the_running_cluster_is_saved_and_one_command_returns_to_it(cluster):
+    (cluster.folder / "saved.db").write_bytes(wrong := make_snapshot("wrong"))
+    output = cluster.imagegen(*RESTORE, "--ssh", "--yes")
+    assert cluster["a"].database == wrong
+    [way_back] = re.findall(r"To return to it: imagegen (.*)", output)
+    cluster.imagegen(*way_back.split(), "--yes")
+    assert list_restored(cluster) == ["a", "b", "c"]
+
+
+def read_problems(cluster: SimulatedCluster) -> list[dict[str, str]]:
+    return json.loads(cluster.try_imagegen("status", "cluster.yaml", "--json").stdout)["problems"]
+
+
+def list_errors(cluster: SimulatedCluster) -> list[dict[str, str]]:
+    return [problem for problem in read_problems(cluster) if problem["severity"] == "error"]
+
+
+def test_a_restore_that_has_changed_no_member_can_be_abandoned(cluster):
+    old_id = cluster.record.cluster_id
+    cluster.imagegen(*RESTORE, "--yes")
+    [error] = list_errors(cluster)
+    assert error["what"].startswith("a restore of saved.db is unfinished: it is missing on a, b, c")
+    assert f"{old_id:x}" in cluster.imagegen("snapshot", "save", "cluster.yaml", "old.db")
+    [abandon] = re.findall(r"`imagegen (store use \d+) SPEC`", error["hint"])
+    cluster.imagegen(*abandon.split(), "cluster.yaml")
+    assert cluster.record.cluster_id == old_id
+    cluster.imagegen("status", "cluster.yaml")
+
+
+def restore_by_hand(cluster: SimulatedCluster, name: str) -> None:
+    cluster.get_script(name, "restore").with_name("snapshot.db").write_bytes(SNAPSHOT)
+    cluster.run_scripts("restore", order=[name])
+
+
+@pytest.mark.parametrize("restored", ["a", "ab"])
+def test_status_names_only_the_restore_while_members_lack_it(cluster, restored):
+    cluster.imagegen(*RESTORE, "--yes")
+    for name in restored:
+        restore_by_hand(cluster, name)
+    [error] = list_errors(cluster)
+    assert error["hint"].endswith("imagegen snapshot restore SPEC saved.db --ssh")
+    assert "store use" not in error["hint"]
+
+
+def test_a_restore_by_hand_ends_once_status_has_seen_all_members(cluster):
+    cluster.imagegen(*RESTORE, "--yes")
+    for name in cluster.names:
+        restore_by_hand(cluster, name)
+    assert list_errors(cluster) == []
+    assert "This is a new restore of a file that was restored before" in refuse(cluster)
+
+
+def test_a_restore_names_the_users_of_the_snapshot(simulated, tmp_path):
+    spec = simulated.path.read_text() + "authentication: true\n" + install_section("3.7.4")
+    cluster = SimulatedCluster(tmp_path / "other", spec, now=simulated.now, version="3.7.4")
+    (cluster.folder / "saved.db").write_bytes(SNAPSHOT)
+    assert "imagegen auth plan cluster.yaml" in cluster.imagegen(*RESTORE, "--yes")
+
+
+READ_ONLY = ("status", "diff", "certs list", "apply --dry-run", "build --force --dry-run")
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("seed", range(12))
+def test_no_interruption_makes_a_restore_discard_new_writes(cluster, seed, monkeypatch):
+    """Lose machines and connections at random, and run other commands between the attempts."""
+    chance, ids, written = random.Random(seed), set(), {}
+    run_script = SimulatedHost.run_script
+
+    def run_or_fail(host: SimulatedHost, *arguments) -> int:
+        fault = chance.choice(("before", "after", ""))
+        status = LOST if fault == "before" else run_script(host, *arguments)
+        return LOST if fault else status
+
+    monkeypatch.setattr(SimulatedHost, "run_script", run_or_fail)
+    while True:
+        off = chance.choice((*cluster.names, *[None] * 4))
+        if off:
+            cluster.power_off(off)
+        done = cluster.try_imagegen(*RESTORE, "--ssh", "--yes")
+        if off:
+            cluster.power_on(off)
+        ids.add(cluster.record.cluster_id)
+        for name in list_restored(cluster):
+            written[name] = f"new writes on {name}".encode()
+            cluster[name].write(cluster[name].data / "member/snap/db", written[name])
+        assert {name: cluster[name].database for name in written} == written
+        assert len(ids) == 1, done.stdout + done.stderr
+        if len(written) == 3:
+            break
+        cluster.try_imagegen(*chance.choice(READ_ONLY).split(), "cluster.yaml")
+        if chance.random() < 0.3:
+            shutil.rmtree(cluster.output, ignore_errors=True)
+    assert list_errors(cluster) == []

@@ -17,6 +17,7 @@ from imagegen.documents import guest
 from tests.conftest import ROOT, require_program
 from tests.harness.namespaces.cluster import NamespaceCluster, formed
 from tests.harness.namespaces.machine import PATH
+from tests.harness.namespaces.systemd import Booted
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
 from tests.harness.writer import PREFIX, Writer
@@ -24,6 +25,9 @@ from tests.harness.writer import PREFIX, Writer
 #: The text of each section of the page, by its title.
 SECTIONS = dict(
     section.split("\n", 1) for section in (ROOT / "docs/recovery.md").read_text().split("\n## ")[1:]
+)
+SECTIONS["Restore a snapshot"] = (
+    (ROOT / "docs/restore.md").read_text().split("\n## New machines")[1].split("\n## ")[0]
 )
 #: Seconds for a step that takes a few on an idle machine.
 PATIENCE = 300
@@ -45,6 +49,12 @@ def read_old_settings(documents: Path) -> str:
     files = yaml.safe_load((documents / "user-data").read_text())["write_files"]
     [settings] = (file["content"] for file in files if file["path"] == guest.ETCD_DEFAULTS)
     return str(settings)
+
+
+def read_position(output: str) -> tuple[int, int]:
+    """Return the term and the index that the script of a rescue has printed."""
+    [(term, index)] = re.findall(r"last entry: term (\d+), index (\d+)", output)
+    return int(term), int(index)
 
 
 class Recovery:
@@ -133,7 +143,7 @@ class Recovery:
         """Boot a new machine from a member's seed."""
         self.cluster.new_machine(name).boot()
 
-    def rescue(self, command: str) -> str:
+    def rescue(self, command: str, *, status: int = 0) -> str:
         """Run `snapshot rescue` and the steps that it prints. Return the output of the script."""
         *_, file, _, name = command.split()
         [script] = re.findall(r"^wrote (\S+);", self.run(command), re.MULTILINE)
@@ -141,18 +151,20 @@ class Recovery:
         shell = f'hostname {name}; PATH={programs}:$PATH TMPDIR=/var/lib sh "$0"'
         arguments = ("unshare", "--uts", "sh", "-c", shell, str(self.folder / script))
         done = self.cluster[name].run(*arguments, timeout=PATIENCE)
-        assert done.returncode == 0, done.stdout + done.stderr
+        assert done.returncode == status, done.stdout + done.stderr
+        if status:
+            return done.stdout + done.stderr
         [path] = re.findall(r"wrote /(\S+) with revision", done.stdout)
         shutil.move(self.cluster[name].folder / path, self.folder / file)
         return done.stdout
 
     def rescue_all(self, command: str) -> str:
-        """Run a command for demo-1 with each member. Return the file with the highest revision."""
-        revisions = {
-            f"{machine.name}.db": self.rescue(command.replace("demo-1", machine.name)).split()[-1]
+        """Run a command for demo-1 with each member. Return the file that the page would choose."""
+        outputs = {
+            f"{machine.name}.db": self.rescue(command.replace("demo-1", machine.name))
             for machine in self.cluster.members
         }
-        return max(revisions, key=lambda file: int(revisions[file]))
+        return max(outputs, key=lambda file: read_position(outputs[file]))
 
     def restore(self, file: str) -> None:
         """Follow "Restore a snapshot" from its second step."""
@@ -192,3 +204,7 @@ def open_recovery(etcd: str, folder: Path, spec: str = format_spec()) -> Iterato
     """Form the cluster of the page's examples."""
     with formed(spec, etcd, folder) as cluster:
         yield Recovery(cluster, folder, etcd)
+
+
+class WithOwnTemporaryFiles(Booted):
+    OWN = (*Booted.OWN, "var/tmp")

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import re
 import shutil
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +13,6 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.conftest import require_program
 from tests.harness.namespaces.cluster import (
     NamespaceCluster,
     build,
@@ -24,8 +21,8 @@ from tests.harness.namespaces.cluster import (
     require_namespaces,
 )
 from tests.harness.versions import RELEASED, VERSIONS, spec_for
-from tests.harness.waiting import eventually
 from tests.real_etcd.clusters import running
+from tests.real_etcd.patroni import PatroniNode
 from tests.real_etcd.specs import spec_of
 
 pytestmark = pytest.mark.etcd
@@ -286,69 +283,20 @@ def test_tokens_last_until_the_members_get_new_keys(tmp_path: Path) -> None:
 
 def test_patroni_keeps_its_leader(tmp_path: Path) -> None:
     """Enable authentication while Patroni runs PostgreSQL, and let several of its tokens expire."""
-    pytest.importorskip("patroni")
-    programs = Path(require_program("postgres")).resolve().parent
     tokens = "jwt,priv-key=/etc/etcd/jwt-key.pem,sign-method=ES256,ttl=6s"
     short = {"etcd": {"settings": {"ETCD_AUTH_TOKEN": tokens}}}
     text = yaml.safe_dump(yaml.safe_load(spec_of("a")) | yaml.safe_load(USERS) | short)
     with formed(text, VERSIONS[-1], tmp_path) as cluster:
         run(cluster, "build", "cluster.yaml", "--for", "patroni")
-        # PostgreSQL refuses to run as root, and the test's own directories belong to root.
-        home = cluster.operator.folder / "var/lib/patroni"
-        shutil.copytree(cluster.client / "patroni", home)
-        (cluster.operator.folder / "etc/passwd").write_text(
-            "postgres:x:999:999::/var/lib/patroni:/bin/sh\n"
-        )
-        (home / "config.yaml").write_text(
-            (home / "patroni.yaml").read_text().replace("/etc/patroni/etcd", "/var/lib/patroni")
-            + PATRONI.format(programs=programs)
-        )
-        for path in (home, *home.iterdir()):
-            os.chown(path, 999, 999)
-        # The user may read the test's Python, wherever it is.
-        user = "--reuid 999 --regid 999 --clear-groups"
-        user += " --inh-caps +dac_read_search --ambient-caps +dac_read_search"
-        # All programs end with the first one in their namespace.
-        command = f"exec env -u PGHOST {sys.executable} -m patroni /var/lib/patroni/config.yaml"
-        with cluster.operator.while_running(
-            *("unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c"),
-            f"setpriv {user} sh -c '{command}'; :",
-        ):
-            eventually(lambda: leads(cluster), "Patroni leads", seconds=120)
-            log = home / "patroni.log"
+        with PatroniNode(cluster, 1) as node:
+            node.start()
+            node.wait_for("primary")
+            log = node.folder / "patroni.log"
             before = len(log.read_text())
             run(cluster, "auth", "apply", "cluster.yaml", "--yes")
             end = time.monotonic() + 25  # longer than the leader key's lifetime
             while time.monotonic() < end:
-                assert leads(cluster), log.read_text()[before:]
+                assert node.ask("primary"), log.read_text()[before:]
                 time.sleep(0.5)
             assert "demot" not in log.read_text()[before:]
             assert "/service/demo/leader" in cluster.etcdctl("get", "--prefix", "/service/")
-
-
-#: The part of Patroni's configuration that has nothing to do with etcd.
-PATRONI = """
-scope: demo
-name: one
-log: {{dir: /var/lib/patroni}}
-restapi: {{listen: "127.0.0.1:8008", connect_address: "127.0.0.1:8008"}}
-bootstrap:
-  dcs: {{ttl: 20, loop_wait: 2, retry_timeout: 5}}
-  initdb: [{{encoding: UTF8}}, {{locale: C}}]
-postgresql:
-  listen: 127.0.0.1:5432
-  connect_address: 127.0.0.1:5432
-  data_dir: /var/lib/patroni/data
-  use_unix_socket: true
-  bin_dir: {programs}
-  parameters: {{unix_socket_directories: /var/lib/patroni}}
-  authentication:
-    superuser: {{username: postgres, password: one}}
-    replication: {{username: replicator, password: two}}
-"""
-
-
-def leads(cluster: NamespaceCluster) -> bool:
-    """Tell whether Patroni holds the leader key, and PostgreSQL accepts writes."""
-    done = cluster.operator.run("curl", "-sf", "-m", "5", "http://127.0.0.1:8008/primary")
-    return done.returncode == 0

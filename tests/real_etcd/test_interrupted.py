@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import shutil
 import signal
 from collections.abc import Iterator
 
 import pytest
 
+from imagegen.store.links import remove_path
 from tests.harness.namespaces.cluster import booted
 from tests.helpers.releases import real_archive
 from tests.real_etcd.rollouts import Rollouts, allow_reboots
@@ -49,7 +49,9 @@ def test_a_run_continues_after_status_and_another_change(rollouts: Rollouts, com
             first = next(line for line in process.stdout if line.endswith(": done\n"))
             process.send_signal(signal.SIGINT)
             process.communicate(timeout=600)
-        shutil.rmtree(rollouts.folder / "out")
+        for path in rollouts.cluster.output.iterdir():
+            if path.name != "client":  # the writer needs it
+                remove_path(path)
 
         unfinished, *others = read_status(rollouts)
         assert unfinished["kind"] == "unfinished-run"

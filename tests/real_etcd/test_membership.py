@@ -192,7 +192,9 @@ def test_a_missing_learner_is_not_promoted(etcd, tmp_path):
         eventually(lambda: "c" in listed(cluster), "c has started")
         new.kill()
         output = command(cluster, *replace, refused=True)
-        assert f"replace it: imagegen member replace SPEC c --id {new.member_id:x} " in output
+        assert (
+            f"replace it: imagegen member replace cluster.yaml c --id {new.member_id:x} " in output
+        )
         command(cluster, *replace, "--id", f"{new.member_id:x}")
         again = cluster.new_machine("c")
         assert again.member_id != new.member_id
@@ -332,7 +334,7 @@ def test_unsafe_changes_are_refused(etcd, tmp_path):
         cluster["b"].kill()
         output = command(cluster, "replace", "cluster.yaml", "c", refused=True)
         assert "quorum" in output
-        assert "imagegen snapshot save SPEC FILE --from a" in output
+        assert "imagegen snapshot save cluster.yaml FILE --from a" in output
         assert record(tmp_path).observed == ()
 
 
@@ -357,7 +359,7 @@ def test_grow_and_shrink(etcd, tmp_path):
         write_spec(tmp_path, "abcde", etcd)  # e stays planned
         built = cluster.try_imagegen("build", "cluster.yaml", "--force")
         assert built.returncode == 0, built.stderr
-        assert "imagegen member add SPEC d" in built.stdout + built.stderr
+        assert "imagegen member add cluster.yaml d" in built.stdout + built.stderr
 
         ahead = (datetime.now(UTC) + timedelta(hours=30)).isoformat()
         refusal = command(cluster, "add", "cluster.yaml", "d", "--now", ahead, refused=True)

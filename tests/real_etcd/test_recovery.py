@@ -17,12 +17,11 @@ from tests.fixtures.older import FIXTURES
 from tests.fixtures.older import VERSIONS as RELEASES
 from tests.harness.namespaces.cluster import NamespaceCluster, booted, build, require_namespaces
 from tests.harness.namespaces.sshd import Ssh
-from tests.harness.namespaces.systemd import Booted
 from tests.harness.versions import MAIN_VERSIONS, spec_for
 from tests.harness.waiting import eventually
 from tests.helpers.releases import real_archive
 from tests.real_etcd.clusters import cluster_of
-from tests.real_etcd.recovery import Recovery, open_recovery
+from tests.real_etcd.recovery import Recovery, WithOwnTemporaryFiles, open_recovery
 from tests.real_etcd.snapshots import back_up
 from tests.real_etcd.specs import spec_with, write_spec
 
@@ -47,7 +46,9 @@ def test_one_machine_is_lost(etcd, tmp_path):
     with open_recovery(etcd, tmp_path) as recovery, recovery.cluster.written_to():
         recovery.cluster["demo-2"].kill()
         output = recovery.replace(replace, "demo-2")
-        assert output.index("snapshot rescue SPEC FILE --from demo-2") < output.index("removed")
+        assert output.index("snapshot rescue cluster.yaml FILE --from demo-2") < output.index(
+            "removed"
+        )
         recovery.wait_until_healthy()
 
 
@@ -98,10 +99,6 @@ def test_a_voter_without_a_machine(etcd, tmp_path):
         assert cluster.etcdctl("get", "key", "--print-value-only") == "value"
         recovery.run("imagegen member add cluster.yaml b")
         recovery.run("imagegen status cluster.yaml")
-
-
-class WithOwnTemporaryFiles(Booted):
-    OWN = (*Booted.OWN, "var/tmp")
 
 
 def test_save_the_data_on_a_disk(tmp_path):
@@ -162,7 +159,9 @@ def test_one_survivor(etcd, tmp_path):
         shutil.copy(next((tmp_path / "earlier").rglob("db")), database)
         survivor.start()
         assert "imagegen snapshot rescue SPEC FILE" in recovery.find_hint("quorum", "One survivor")
-        assert "imagegen snapshot rescue SPEC FILE --from demo-3" in recovery.run(save, status=1)
+        assert "imagegen snapshot rescue cluster.yaml FILE --from demo-3" in recovery.run(
+            save, status=1
+        )
         assert "warning" not in recovery.rescue(rescue)
         assert survivor.running
         survivor.stop()
@@ -182,7 +181,7 @@ def test_restore_a_snapshot(etcd, tmp_path):
         assert "Keep their disks" in recovery.run(build_command, status=1)
         recovery.cluster["demo-1"].stop()
         [rescue] = re.findall(r"`(imagegen snapshot rescue .*)`", recovery.run(build_command))
-        recovery.rescue(rescue.replace("SPEC FILE", "cluster.yaml later.db"))
+        recovery.rescue(rescue.replace("FILE", "later.db"))
         assert b"after the snapshot" in (tmp_path / "later.db").read_bytes()
         recovery.boot_new_machines("demo.db")
         assert recovery.count_lost(writer) == 0

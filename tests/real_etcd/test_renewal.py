@@ -309,7 +309,10 @@ def test_two_copies_of_a_store_can_be_reconciled(etcd, tmp_path):
         for member, store in ((first, ()), (third, copy)):
             output = cluster.try_imagegen("status", "cluster.yaml", *store)
             assert "Keep every copy" in output.stdout + output.stderr
-            assert f"renew SPEC --member {member.name} --new-keys" in output.stdout + output.stderr
+            assert re.search(
+                f"renew cluster.yaml .*--member {member.name} --new-keys",
+                output.stdout + output.stderr,
+            )
 
         key = third.folder / third.peer_credential[1].lstrip("/")
         replaced = (tmp_path / f"copy/small/members/{third.name}/peer-key.pem").read_bytes()

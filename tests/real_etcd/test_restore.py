@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -16,7 +18,9 @@ from tests.harness.namespaces.machine import PATH, Member
 from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Packaged
+from tests.harness.writer import PREFIX
 from tests.helpers.releases import real_archive
+from tests.real_etcd.recovery import WithOwnTemporaryFiles
 from tests.real_etcd.specs import spec_of_debian, spec_with
 
 pytestmark = pytest.mark.etcd
@@ -97,3 +101,75 @@ def test_etcd_3_4_without_a_quorum_over_ssh(tmp_path: Path) -> None:
         output = ssh.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", cwd=tmp_path)
         assert output.count("\nwarning: small-") == 3  # where the old data is
         check_restored(cluster)
+
+
+#: A restore is interrupted once after each of these lines of each member.
+STEPS = re.compile(r"^small-\d: (copying|stopping etcd|moving the old data|done)")
+
+
+def restore_with_interruptions(cluster: NamespaceCluster, ssh: Ssh, folder: Path) -> set[str]:
+    """Press Ctrl-C at each step, and run `status` before the next attempt. Return the IDs."""
+    seen, ids = set(), set()
+    while True:
+        command = ("snapshot", "restore", "cluster.yaml", "saved.db")
+        with ssh.start_imagegen(*command, cwd=folder) as process:
+            assert process.stdout
+            step = next(
+                (line for line in process.stdout if STEPS.match(line) and line not in seen), ""
+            )
+            seen.add(step)
+            process.send_signal(signal.SIGINT)
+            process.communicate(timeout=600)
+        assert step, seen
+        report = json.loads(cluster.try_imagegen("status", "cluster.yaml", "--json").stdout)
+        ids.add(report["cluster_id"])
+        errors = [problem for problem in report["problems"] if problem["severity"] == "error"]
+        if not errors or errors[0]["kind"] != "unfinished-run":
+            return ids
+        assert {problem["kind"] for problem in errors} <= {"unfinished-run", "unreachable"}, errors
+
+
+@pytest.mark.parametrize("etcd", [pytest.param("3.5.36", marks=pytest.mark.full), "3.7"])
+def test_an_interrupted_restore_loses_only_the_writes_of_the_old_cluster(etcd, tmp_path):
+    """Those writes can be rescued afterwards, and one command returns to the earlier data."""
+    archive, _ = real_archive(tmp_path, etcd)
+    with booted(spec_with(archive), etcd, tmp_path, tmp_path, WithOwnTemporaryFiles) as cluster:
+        ssh = Ssh(cluster, tmp_path / "ssh")
+        save_and_continue(cluster)
+        with cluster.writing() as writer:
+            assert len(restore_with_interruptions(cluster, ssh, tmp_path)) == 1
+            assert cluster.try_imagegen("status", "cluster.yaml", "--wait", "5m").returncode == 0
+        keys = set(cluster.etcdctl("get", "", "--prefix", "--keys-only").split())
+        assert ("before" in keys, "after" in keys) == (True, False)
+        acknowledged = sorted(writer.writes().acknowledged)
+        lost = [number for number in acknowledged if f"{PREFIX}{number}" not in keys]
+        assert lost == acknowledged[: len(lost)] != acknowledged
+
+        for member in cluster.members:
+            (member.folder / "var/tmp").chmod(0o1777)
+            rescue = (
+                "cluster.yaml",
+                f"{member.name}.db",
+                "--from",
+                member.name,
+                "--before-restore",
+            )
+            with ssh.start(
+                sys.executable,
+                "-m",
+                "imagegen",
+                "snapshot",
+                "rescue",
+                *rescue,
+                "--ssh",
+                cwd=tmp_path,
+            ) as process:
+                output = process.communicate(timeout=600)[0]
+            assert process.returncode == 0, output
+        [newest] = re.findall(r"Of these, use (\S+):", output)
+        content = (tmp_path / newest).read_bytes()
+        assert all(f"{PREFIX}{number}\x10".encode() in content for number in lost)
+
+        [saved] = tmp_path.glob("before-restore-*.db")
+        ssh.imagegen("snapshot", "restore", "cluster.yaml", saved.name, cwd=tmp_path)
+        assert cluster.etcdctl("get", "after", "--print-value-only") == "only in the old data"

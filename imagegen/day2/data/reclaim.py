@@ -96,9 +96,24 @@ def _defragment(
             previous, before = before, etcd.fetch_status()
             if before.db_size_in_use >= previous.db_size_in_use:
                 break
-        etcd.defragment()
+        try:
+            etcd.defragment()
+        except RefusedError as error:
+            if "no space left" not in error.message:
+                raise
+            raise _explain_full_disk(name, before.db_size_in_use) from None
         after = etcd.fetch_status()
     say(f"{name}: defragmented from {format_size(before.db_size)} to {format_size(after.db_size)}")
+
+
+def _explain_full_disk(name: str, size: int) -> ImagegenError:
+    """Return the error after which some releases of etcd panic (etcd-io/etcd#18810)."""
+    return ImagegenError(
+        f"its disk is full: a defragmentation needs {format_size(size)} for a second copy",
+        where=name,
+        hint="Restart etcd on this member, because it may crash after this error. Free that much "
+        "space on every member before you run this command again",
+    )
 
 
 def _disarm(view: ClusterState, caller: Caller, say: Callable[[str], object]) -> None:

@@ -7,11 +7,13 @@ it also works if the store is lost or already belongs to a new cluster.
 from __future__ import annotations
 
 import shlex
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
 from imagegen.base.problems import ImagegenError
+from imagegen.base.transfer import report_pieces
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.rollout.script_result import run_for_result
@@ -20,6 +22,7 @@ from imagegen.documents.contents import MachineSources
 from imagegen.documents.launcher import compose_script_config, render_launcher
 from imagegen.documents.output_names import RESCUE, SCRIPT
 from imagegen.documents.templates import Templates
+from imagegen.inputs.rescues import Rescue, record_rescue
 from imagegen.inputs.snapshot import Snapshot, write_snapshot
 from imagegen.output.artifacts import Artifact, write_artifacts
 from imagegen.specification.model import Spec
@@ -31,6 +34,7 @@ from imagegen.store.store import Store
 _USAGE = (
     "It makes a snapshot from a copy of etcd's data directory, and does not change the member.",
     "The copy and the snapshot are in /var/tmp. TMPDIR selects another directory.",
+    "`apply.sh before-restore` reads the data that the last restore has moved aside.",
 )
 
 
@@ -76,7 +80,13 @@ def _was_added(name: str, record: ClusterRecord) -> bool:
 
 
 def fetch_rescued_snapshot(
-    script: RescueScript, file: Path, *, owner: str, interactive: bool, say: Callable[[str], object]
+    script: RescueScript,
+    file: Path,
+    *,
+    owner: str,
+    interactive: bool,
+    say: Callable[[str], object],
+    before_restore: bool = False,
 ) -> Snapshot:
     """Run the script over SSH, and move its snapshot to ``file``. ``owner`` locks the member."""
     name = script.name
@@ -86,11 +96,13 @@ def fetch_rescued_snapshot(
             raise ImagegenError("has no address in the spec", where=name, hint=manually)
         host = hosts[name]
         host.connect(say)
-        try:
-            path = run_for_result(host, script.path.parent, say)["snapshot"]
-        except (ImagegenError, KeyError):
-            message = "the script has not made a snapshot"
-            raise ImagegenError(message, where=name, hint=manually) from None
-        snapshot = write_snapshot(host.read_file(path), file, source=f"{name}:{path}")
+        arguments = ("before-restore",) if before_restore else ()
+        result = run_for_result(host, script.path.parent, say, arguments=arguments)
+        if not (path := result.get("snapshot")):
+            raise ImagegenError("the script has not made a snapshot", where=name, hint=manually)
+        pieces = report_pieces(host.read_file(path), say, time.monotonic)
+        snapshot = write_snapshot(pieces, file, source=f"{name}:{path}")
         host.run(f"rm -- {shlex.quote(path)}")
+    position = result.get("position")
+    record_rescue(file, Rescue(member=name, size=snapshot.size, **position) if position else None)
     return snapshot

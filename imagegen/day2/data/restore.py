@@ -1,22 +1,29 @@
 """Put a snapshot onto the machines of a running cluster.
 
 The machines form a new cluster with new IDs, as new machines would after `imagegen build
---from-snapshot`. So the store and the seeds change first. Then
+--from-snapshot`. So the store and the seeds change first, after all checks. Then
 :mod:`imagegen.on_member.scripts.restore` changes one machine after another.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+import shlex
+from collections import Counter
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from pathlib import Path, PurePosixPath
 
-from imagegen.base.problems import ImagegenError, ResultWithProblems
+from imagegen.base.problems import ImagegenError, Problem, ResultWithProblems, raise_errors
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.day2.data.restore_review import RestoreReview
+from imagegen.day2.data.snapshot import save_snapshot
 from imagegen.day2.rollout.health import check_health
+from imagegen.day2.rollout.journal import begin_run
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import guest
 from imagegen.documents.contents import MachineSources
@@ -25,8 +32,10 @@ from imagegen.documents.firstboot_config import compose_firstboot_config
 from imagegen.documents.launcher import compose_script_config, render_launcher
 from imagegen.documents.output_names import RESTORE, SCRIPT
 from imagegen.documents.templates import Templates
+from imagegen.etcd.ids import format_id
 from imagegen.inputs.load import LoadedSpec
-from imagegen.inputs.options import Options, Start
+from imagegen.inputs.options import Options
+from imagegen.live.client import CallerFactory
 from imagegen.live.report import save_observation
 from imagegen.on_member.common.contract import RestoreConfig
 from imagegen.output.artifacts import Artifact
@@ -34,12 +43,12 @@ from imagegen.output.build import commit_build
 from imagegen.output.changes import FIRST_START
 from imagegen.output.session import OutputFiles, open_session
 from imagegen.specification.secrets import Secrets
-from imagegen.store.identity import determine_identity
-from imagegen.store.runs import Task
-from imagegen.store.store import Store
+from imagegen.store.runs import RESTORE_COMMAND, Task
 
 #: Seconds for the new cluster to form. Reading a large database takes etcd minutes.
 FORM_TIMEOUT = 600.0
+#: Bytes that a member needs for the new WAL, besides the database.
+WAL_SPACE = 200 << 20
 #: What a member's first-boot program knows of its cluster.
 _IDENTITY = ("cluster_id", "member_id", "others", "initial_cluster_state")
 _USAGE = (
@@ -54,37 +63,57 @@ class RestoreScripts(ResultWithProblems):
 
     cluster: Cluster
     directory: Path
+    task: Task
 
 
-def prepare_restore(loaded: LoadedSpec, options: Options, start: Start) -> RestoreScripts:
-    """Record the new cluster, and write its seeds and the scripts for the present machines.
+def prepare_restore(loaded: LoadedSpec, options: Options, review: RestoreReview) -> RestoreScripts:
+    """Record the new cluster and its unfinished restore, and write its seeds and the scripts.
 
-    If the store already has a cluster from this snapshot that was never seen running, continue with
-    that cluster. With ``options.dry_run``, nothing is written.
+    A restore that continues keeps its cluster. With ``options.dry_run``, nothing is written.
     """
-    spec = loaded.spec
-    record = Store(options.pki, spec.cluster).load_existing().record
-    # The scripts change only the data, so the spec has to describe the present machines.
-    if record.adopted_members:
-        raise ImagegenError(
-            "imagegen does not change old members, so it cannot put a snapshot onto them",
-            where=", ".join(record.adopted_members),
-            hint='Restore it on new machines: see "Restore a snapshot" in `imagegen docs recovery`',
-        )
-    if planned := sorted(determine_identity(spec, record, now=options.now).planned):
-        hint = "remove it from the spec, and add it after the restore"
-        raise ImagegenError("is not in the cluster yet", where=planned[0], hint=hint)
-    begun = None if record.has_run else record.restored_snapshot
-    wanted = start.snapshot.sha256, start.bump_revision
     options = replace(options, members=(), force=True, for_running_cluster=True)
-    if not begun or (begun.sha256, begun.bump_revision) != wanted:
-        options = replace(options, new_cluster=True, start=start)
+    if not review.continues:
+        options = replace(options, new_cluster=True, start=review.start)
     with open_session(loaded, options) as session:
+        begun = session.runs.restore if review.continues else None
+        task = (
+            begun.task
+            if begun
+            else Task(command=RESTORE_COMMAND, arguments=(str(review.start.snapshot.path),))
+        )
         built = commit_build(session, keeps_machines=True)
         cluster, directory = built.cluster, built.directory / RESTORE
-        scripts = [_render_script(cluster, member, session.templates) for member in cluster.members]
+        # A member that has joined since has its data from the others.
+        members = [member for member in cluster.members if not cluster.joined(member)]
+        scripts = [_render_script(cluster, member, session.templates) for member in members]
+        begin_run(session, task, [member.name for member in members])
         session.commit(files=OutputFiles(directory=directory, artifacts=scripts))
-    return RestoreScripts(cluster=cluster, directory=directory, problems=built.problems)
+    return RestoreScripts(cluster=cluster, directory=directory, task=task, problems=built.problems)
+
+
+def save_running_data(
+    loaded: LoadedSpec,
+    options: Options,
+    review: RestoreReview,
+    who: CallerFactory,
+    say: Callable[[str], object],
+) -> None:
+    """Save a cluster that still answers beside the snapshot, before a new restore replaces it.
+
+    A failure does not stop the restore, because the members also keep their old data.
+    """
+    if review.continues or not (running := review.running):
+        return
+    name = f"before-restore-{format_id(running.cluster_id)}-{running.revision}.db"
+    file = review.start.snapshot.path.with_name(name)
+    try:
+        if not file.exists():
+            save_snapshot(loaded.spec, options.pki, file, name=running.member, who=who, say=say)
+    except ImagegenError as error:
+        say(f"warning: cannot save the present data: {error.problems[0].what}")
+    else:
+        way_back = Task(command=RESTORE_COMMAND, arguments=(str(file),))
+        say(f"saved the present data. To return to it: {way_back}")
 
 
 def _render_script(cluster: Cluster, member: Member, templates: Templates) -> Artifact:
@@ -103,6 +132,7 @@ def _compose_config(cluster: Cluster, member: Member) -> RestoreConfig:
     return {
         **compose_script_config(cluster, member),
         "cluster_id": new["cluster_id"],
+        "owner": new["owner"],
         "data_dir": new["data_dir"],
         "wal_dir": new["wal_dir"],
         "peer_url": new["peer_url"],
@@ -120,30 +150,56 @@ def _compose_config(cluster: Cluster, member: Member) -> RestoreConfig:
 
 def restore_over_ssh(
     rollout: Rollout,
-    start: Start,
+    review: RestoreReview,
     *,
+    say: Callable[[str], object],
     announce: Callable[[RestoreScripts], object],
     clock: Callable[[], datetime],
 ) -> None:
-    """Put a snapshot onto the machines. Nothing changes unless a majority can be reached."""
-    names, file = list(rollout.hosts), start.snapshot.path
+    """Put a snapshot onto the machines that lack it.
+
+    Nothing changes unless a majority can be reached, and each of them has enough space.
+    """
+    names, snapshot = list(rollout.hosts), review.start.snapshot
     reached = rollout.connect(names)
     if len(reached) <= len(names) // 2:
         machines = format_count(len(names), "machine")
         message = f"imagegen reaches only {len(reached)} of {machines}: too few for a quorum"
-        hint = "start the others, or use new machines: see `imagegen docs recovery`"
+        hint = "start the others, or use new machines: see `imagegen docs restore new-machines`"
         raise ImagegenError(message, hint=hint)
-    scripts = prepare_restore(rollout.loaded, rollout.options, start)
+    if not review.continues:  # otherwise the script checks this, and knows its own leftovers
+        raise_errors(p for name in reached for p in _check_space(rollout, name, snapshot.size))
+    save_running_data(rollout.loaded, rollout.options, review, rollout.who, say)
+    scripts = prepare_restore(rollout.loaded, rollout.options, review)
     announce(scripts)
     rollout.reload()
 
     def restore_member(name: str) -> bool:
-        rollout.report(name, f"copying {file}")
-        rollout.hosts[name].upload(file, guest.SNAPSHOT)
+        if name not in review.members:
+            rollout.report(name, "the snapshot is already in place")
+            return True
+        rollout.report(name, f"copying {snapshot.path}")
+        rollout.hosts[name].upload(snapshot.path, guest.SNAPSHOT, partial(rollout.report, name))
         return rollout.run_script(name, scripts.directory)
 
-    bump = ("--bump-revision", str(start.bump_revision)) if start.bump_revision else ()
-    task = Task(command="snapshot restore", arguments=(str(file), *bump))
-    rollout.deliver(task, names, restore_member, healthy_within=FORM_TIMEOUT)
+    rollout.deliver(scripts.task, names, restore_member, healthy_within=FORM_TIMEOUT)
     # With this record, the same command is a new restore, and does not continue this one.
     save_observation(check_health(rollout.expected, clock(), rollout.who), rollout.options.pki)
+
+
+def _check_space(rollout: Rollout, name: str, size: int) -> Iterator[Problem]:
+    """Yield a problem for each file system that lacks space for the snapshot and the new data."""
+    needs = {rollout.expected.cluster.data_directory: size + WAL_SPACE, "/var/lib": size}
+    needed = Counter[str]()
+    for folder, space in needs.items():
+        lines = [""]
+        command = shlex.join(("stat", "--file-system", "--format=%i %a %S", "--", folder))
+        rollout.hosts[name].run(command, say=lines.append)
+        if not (answer := re.fullmatch(r"(\S+) (\d+) (\d+)", lines[-1])):
+            continue  # the folder is missing, which the script reports or corrects
+        needed[answer[1]] += space
+        if (free := int(answer[2]) * int(answer[3])) < needed[answer[1]]:
+            message = f"{folder} has {free >> 20} MiB free, but needs {needed[answer[1]] >> 20} MiB"
+            hint = "Free some space, then run this command again. Nothing has changed"
+            yield Problem(where=name, what=message, hint=hint)
+            return

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import ImagegenError
+from imagegen.base.transfer import report_pieces
 from imagegen.base.values import frozen
 from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.etcd.destructive_advice import RESCUE
@@ -22,6 +27,8 @@ from imagegen.live.hash_check import hash_members
 from imagegen.live.messages import Status
 from imagegen.live.probe import probe_members
 from imagegen.specification.model import Spec
+from imagegen.store.former_members import find_generation
+from imagegen.store.runs import read_runs
 
 
 @frozen
@@ -58,7 +65,7 @@ def choose_source(
     that has a CORRUPT alarm, is used only if it is named. ``name`` can also be the address of a
     former member. ``pki`` is the directory that contains the stores.
     """
-    expected = ExpectedCluster.load(spec, pki)
+    expected = find_serving_cluster(ExpectedCluster.load(spec, pki), who)
     is_current = name in expected.record.current_members
     if name is None:
         caller = who(expected.store_path)
@@ -82,6 +89,18 @@ def choose_source(
         alarms=view.facts.alarms,
         data=describe_data(view),
     )
+
+
+def find_serving_cluster(expected: ExpectedCluster, who: CallerFactory) -> ExpectedCluster:
+    """Return the old cluster while a restore has not reached most members, else ``expected``."""
+    if not read_runs(expected.store_path, expected.record).restore:
+        return expected
+    probes = probe_members(expected, who=who)
+    for cluster_id, count in Counter(probe.cluster_id for probe in probes if probe.status).items():
+        is_old = cluster_id != expected.record.cluster_id and 2 * count > len(probes)
+        if is_old and (found := find_generation(expected.history, cluster_id)):
+            return replace(expected, stored=replace(expected.stored, record=found[1]))
+    return expected
 
 
 def _list_consistent_members(view: ClusterState) -> frozenset[int]:
@@ -145,13 +164,17 @@ def save_snapshot(
     *,
     name: str | None = None,
     who: CallerFactory = create_caller,
+    say: Callable[[str], object] = do_nothing,
 ) -> SavedSnapshot:
     """Save the cluster's data to ``file``, which appears only once the snapshot is complete.
 
     :func:`choose_source` chooses the member. ``who`` creates the connection to it. If etcd's
-    authentication is enabled, this needs a user with the root role.
+    authentication is enabled, this needs a user with the root role. ``say`` receives the progress
+    of a long transfer.
     """
     source = choose_source(spec, pki, name=name, who=who)
-    with who(pki / spec.cluster).connect(source.url) as etcd:
-        snapshot = write_snapshot(etcd.stream_snapshot(), file, source=source.url)
+    caller = who(pki / spec.cluster)
+    with caller.connect(source.url) as etcd:
+        pieces = report_pieces(etcd.stream_snapshot(), say, caller.clock.now, source.status.db_size)
+        snapshot = write_snapshot(pieces, file, source=source.url)
     return SavedSnapshot(snapshot=snapshot, source=source)

@@ -249,8 +249,7 @@ def _check_learner_answers(plan: MembershipPlan) -> None:
 def _change_members(request: MemberRequest, session: Session) -> MembershipPlan:
     """Plan the change, then take the steps that edit the member list and record a new member."""
     plan = _make_plan(request, session)
-    if not request.options.dry_run:
-        session.store.check_writable()
+    session.check_commit()
     request.announce(plan)
     executor, view, stored = request.executor, plan.view, session.stored
     for step in () if request.options.dry_run else plan.steps:

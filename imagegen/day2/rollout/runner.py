@@ -233,7 +233,8 @@ class Rollout:
             if is_denied or (probe.status and probe.status.member_id in view.serving):
                 return
             if self.clock.now() > deadline:
-                message = f"etcd is unhealthy: {probe.error or probe.quorum_read.why}"
+                reason = "it is in another cluster" if view.is_foreign(probe) else probe.error
+                message = f"etcd is unhealthy: {reason or probe.quorum_read.why}"
                 hint = "Run `imagegen status SPEC`, fix the cause, then run this command again"
                 raise ImagegenError(message, where=name, hint=hint)
             self.clock.sleep(1)

@@ -27,6 +27,7 @@ from urllib.parse import urlsplit
 
 from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import ImagegenError, explain_os_errors
+from imagegen.base.transfer import REPORT_EVERY, describe_transfer
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2.rollout.ssh_errors import suggest_remedy
 from imagegen.documents.output_names import SCRIPT
@@ -207,12 +208,16 @@ class SshHost:
         program = _RUN_SCRIPT.replace("COMMAND", shlex.join(command))
         return self.run(program, archive.getvalue(), say)
 
-    def upload(self, file: Path, path: str) -> None:
+    def upload(self, file: Path, path: str, say: Callable[[str], object] = do_nothing) -> None:
         """Copy a file of any size to a path on the member, where only root can read it."""
         target = shlex.quote(path)
         program = f'mkdir -p "$(dirname {target})" && umask 077 && cat >{target}'
         with explain_os_errors(file), file.open("rb") as source:
             process = self._start(_SHARED, program, source)
+            while not _has_ended(process, REPORT_EVERY):
+                # ssh reads from the same open file, so its position shows the progress.
+                done = os.lseek(source.fileno(), 0, os.SEEK_CUR)
+                say(describe_transfer(done, file.stat().st_size))
         with process:
             reason = " ".join(_read_lines(process)) or "the SSH connection was lost"
         if process.returncode:
@@ -342,6 +347,12 @@ def _is_abandoned(holder: str, owner: str) -> bool:
     except (OSError, OverflowError):
         return False
     return theirs[2] == own[2]  # this run has lost its own connection
+
+
+def _has_ended(process: subprocess.Popen[bytes], seconds: float) -> bool:
+    with suppress(subprocess.TimeoutExpired):
+        process.wait(seconds)
+    return process.returncode is not None
 
 
 def _read_lines(process: subprocess.Popen[bytes]) -> Iterator[str]:

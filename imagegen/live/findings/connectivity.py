@@ -8,7 +8,7 @@ from shlex import quote
 from imagegen.cluster.cluster import Member
 from imagegen.cluster.identity import MemberAdopted
 from imagegen.documents import guest
-from imagegen.etcd.destructive_advice import Advice, Evidence
+from imagegen.etcd.destructive_advice import RESCUE, Advice, Evidence
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id, format_id
 from imagegen.live.cluster_state import describe_error
 from imagegen.live.errors import Cause, DeniedError, get_cause
@@ -78,6 +78,8 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
         message = f"is not allowed to start: {probe.peer.refusal_reason}"
         replacement = _suggest_replacement(context, probe)
         hint = f"Replace it: {replacement}" if replacement else RESTORE_QUORUM_FIRST
+        if "without its WAL" in probe.peer.refusal_reason:
+            hint = f"Its database may be the only copy: `{RESCUE.format(name=name)}`. {hint}"
         yield error("refused-start", name, message, hint)
     elif probe.peer.waiting:
         hint = f"The reason is on the console and in {guest.RESULT} on the member."
@@ -120,7 +122,10 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
     else:
         is_plain = context.known.cluster.spec.is_plain
         log = "/var/log/cloud-init-output.log" if is_plain else guest.RESULT
-        hint = f"On the member, run `systemctl status etcd` and read {log}."
+        hint = (
+            "On the member, run `systemctl status etcd` and `journalctl --unit=etcd`. If etcd has "
+            f"never started there, read {log}."
+        )
         if cause is Cause.CLOSED:
             hint += (
                 f" If the machine at this address is not {probe.name}, correct its address: etcd "

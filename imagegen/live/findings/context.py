@@ -27,7 +27,10 @@ RESTORE_QUORUM_FIRST = "Restore quorum first: without it this member cannot be r
 FIX_CERTIFICATE_FIRST = (
     "Fix the error `peer-certificate` first: members reject a peer whose certificate is invalid."
 )
-RECLAIM = "Delete old revisions, and defragment one member after another: `imagegen reclaim SPEC`."
+RECLAIM = (
+    "Delete old revisions, and defragment one member after another: `imagegen reclaim SPEC`. Each "
+    "disk needs space for a second copy of the data."
+)
 
 
 @frozen

@@ -155,8 +155,14 @@ def _suggest_quorum(context: FindingContext) -> str:
     hints = [START_MEMBERS, panic]
     if running or any(get_cause(probe.error) is Cause.SILENT for probe in view.probes):
         hints.append(f"If their disks are lost, {explain_survivors(view)}")
-    elif not view.facts.quorum.is_bad:
-        hints.append("Fix the other errors, then check again: imagegen status SPEC --wait 30s")
+    else:
+        hints.append(
+            "If etcd fails at each start, `journalctl --unit=etcd` has the reason. If its data is "
+            "damaged, run `imagegen snapshot rescue` for each member, and see "
+            "`imagegen docs restore`."
+        )
+        if not view.facts.quorum.is_bad:
+            hints.append("Fix the other errors, then check again: imagegen status SPEC --wait 30s")
     return " ".join(filter(None, hints))
 
 

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from imagegen.base.problems import ImagegenError
-from imagegen.live.findings.context import Finding, FindingContext, warning
-from imagegen.store.runs import Run, read_runs
+from imagegen.live.findings.context import Finding, FindingContext, error, warning
+from imagegen.live.findings.restore import describe_restore, is_caused_by_restore
+from imagegen.store.runs import Run, UnfinishedRuns, read_runs
 
 KIND = "unfinished-run"
 _CERTIFICATES = ("server-certificate", "peer-certificate", "certificate-expiry", "revocation-list")
@@ -19,41 +20,43 @@ _SYMPTOMS = {
     "certs rotate-ca": _CERTIFICATES,
     "certs revoke": ("revocation-list",),
     "upgrade": ("versions",),
-    "snapshot restore": (
-        *("foreign-cluster", "wrong-token", "second-cluster", "member-id", "accidental-cluster"),
-        *("no-quorum", "quorum-unknown", *_DOWN),
-    ),
 }
 
 
 def explain_by_runs(context: FindingContext, findings: Iterable[Finding]) -> Iterator[Finding]:
     """Yield a finding for each unfinished run, then the others, with hints that know the runs."""
-    known = context.known
+    known, unfinished = context.known, UnfinishedRuns()
     try:
-        runs = read_runs(known.store_path, known.record).runs
-    except ImagegenError as error:
-        runs = ()
-        yield from (warning(KIND, item.where, item.what, item.hint) for item in error.problems)
-    for run in runs:
-        finished = (
-            f"has finished on {', '.join(run.finished)}, but not"
-            if run.finished
-            else "has not finished"
-        )
-        message = f"a run that began at {run.started} {finished} on {', '.join(run.remaining)}"
-        hint = f"Unless it is still running, continue it: {run.task}"
-        yield warning(KIND, f"imagegen {run.task.command}", message, hint)
+        unfinished = read_runs(known.store_path, known.record)
+    except ImagegenError as failure:
+        yield from (warning(KIND, item.where, item.what, item.hint) for item in failure.problems)
+    unfinished = unfinished.confirm_restore(probe.name for probe in context.view.own_probes)
+    for run in unfinished.runs:
+        where = f"imagegen {run.task.command}"
+        if run is unfinished.restore:
+            yield error(KIND, where, *describe_restore(context, run))
+        else:
+            hint = f"Unless it is still running, continue it: {run.task}"
+            yield warning(KIND, where, _describe_progress(run), hint)
     for finding in findings:
-        hints = (_explain(finding, run, context) for run in reversed(runs))
-        yield replace(finding, hint=next(filter(None, hints), finding.hint))
+        if not (unfinished.restore and is_caused_by_restore(finding, unfinished.restore)):
+            hints = (_explain(finding, run, context) for run in reversed(unfinished.runs))
+            yield replace(finding, hint=next(filter(None, hints), finding.hint))
+
+
+def _describe_progress(run: Run) -> str:
+    progress = f"has finished on {', '.join(run.finished)}, but not" if run.finished else ""
+    return (
+        f"a run that began at {run.started} {progress or 'has not finished'} on "
+        f"{', '.join(run.remaining)}"
+    )
 
 
 def _explain(finding: Finding, run: Run, context: FindingContext) -> str:
     """Return the hint for a finding that a run has caused, or else an empty text."""
     places = {*re.split(r"[,: ]+", finding.where)}
     authorities = (authority.name for authority in context.known.stored.pki.authorities)
-    is_restore = run.task.command == "snapshot restore"  # it also affects finished members
-    is_affected = is_restore or places & {*run.remaining, context.known.cluster.name, *authorities}
+    is_affected = places & {*run.remaining, context.known.cluster.name, *authorities}
     if finding.kind in _SYMPTOMS.get(run.task.command, ()) and is_affected:
         return f"First continue the unfinished run, which explains this: {run.task}"
     if finding.kind in _DOWN and places & run.begun.keys():

@@ -231,8 +231,18 @@ class RestoreConfig(SettingsConfig, RestoredMember):
     """The configuration of `restore`."""
 
     cluster_id: str
+    #: etcd's user.
+    owner: str
     #: The fields to replace in the configurations of other programs, by their paths.
     fields: dict[str, dict[str, object]]
+
+
+class LogPosition(TypedDict):
+    """The last entry in a member's WAL."""
+
+    cluster_id: str
+    term: int
+    index: int
 
 
 class ScriptResult(TypedDict):
@@ -246,5 +256,6 @@ class ScriptResult(TypedDict):
     lines: NotRequired[dict[str, str]]
     digests: NotRequired[dict[str, str]]
     programs: NotRequired[str]
-    #: The file that `rescue` has written.
+    #: The file that `rescue` has written, and the end of the WAL if the file includes it.
     snapshot: NotRequired[str]
+    position: NotRequired[LogPosition | None]

@@ -11,7 +11,7 @@ from imagegen.on_member.common.contract import FirstBootConfig, RestoredMember
 from imagegen.on_member.common.copies import copy_from_disk, hash_file
 from imagegen.on_member.common.data import give_directory, has_data
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import locate, open_new_file
+from imagegen.on_member.common.files import locate, open_new_file, open_path
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import get_last_line, run_program
 
@@ -74,7 +74,8 @@ def unpack_snapshot(config: RestoredMember, file: Path) -> None:
     options = [f"--{name}={value}" for name, value in flags.items()]
     status, output = run_program(tool, "snapshot", "restore", str(file), *options)
     if status:
-        raise FailedError(f"{Path(tool).name} snapshot restore: {get_last_line(output)}")
+        reason = get_last_line(output.partition("\ngoroutine ")[0])  # a panic precedes its stack
+        raise FailedError(f"{Path(tool).name} snapshot restore: {reason}")
 
 
 def activate_snapshot(config: RestoredMember) -> None:
@@ -92,7 +93,10 @@ def activate_snapshot(config: RestoredMember) -> None:
     give_directory(wal, *owner)
     for part in sorted(log.iterdir()):
         os.sync()  # the database has to be on the disk before the WAL makes it valid
-        with part.open("rb") as source, open_new_file(wal / part.name, 0o600, owner) as copy:
+        with (
+            os.fdopen(open_path(part), "rb") as source,
+            open_new_file(wal / part.name, 0o600, owner) as copy,
+        ):
             shutil.copyfileobj(source, copy)
     shutil.rmtree(restored)
 

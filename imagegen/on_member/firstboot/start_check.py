@@ -34,13 +34,13 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
         result = progress.read()
         raise RefusedError(result["reason"], result["hint"])
     replace = f"run: imagegen member replace SPEC {config['member']}"
-    if progress.finished.exists():
-        raise RefusedError(f"{config['data_dir']} is empty, but this member had data", replace)
     if has_lost_wal(config):
         raise RefusedError(
             f"{config['data_dir']} contains a database without its WAL",
-            f"restore the WAL, or {replace}",
+            f"save it with imagegen snapshot rescue. Restore the WAL, or {replace}",
         )
+    if progress.finished.exists():
+        raise RefusedError(f"{config['data_dir']} is empty, but this member had data", replace)
     consent = (ask_others if config["others"] else bootstrap_alone)(config, progress)
     if twin := find_twin(config):
         hint = "two machines have the same seed: stop one of them"

@@ -4,66 +4,136 @@ After a start without a quorum, etcd does not serve clients. Its database alone 
 writes, which are only in the WAL. So this program lets etcd apply the WAL in a copy of the data
 directory, as a cluster of one member (--force-new-cluster). The member's own files do not change.
 
-That etcd listens on Unix sockets in a private directory, and has no certificates. So neither
-clients nor other members can connect to it, and it cannot connect to them.
+The result is read before it is offered: etcd starts even with a database that has lost its keys.
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
-import re
 import shutil
-import socket
-import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
-from imagegen.on_member.common.contract import ScriptConfig, ScriptResult
+from imagegen.on_member.common.contract import LogPosition, ScriptConfig, ScriptResult
+from imagegen.on_member.common.data import read_wal_owner
+from imagegen.on_member.common.database import Contents
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.system import get_last_line
-from imagegen.on_member.scripts.rescue_wal import commit_all_entries
+from imagegen.on_member.scripts.rescue_etcd import apply_wal
+from imagegen.on_member.scripts.rescue_wal import (
+    find_last_entry,
+    has_unread_data,
+    join_without_snapshots,
+)
 from imagegen.on_member.scripts.script import announce, run_script
 from imagegen.on_member.scripts.settings import read_variables
 
 DATABASE = "member/snap/db"
-#: etcd takes the name of a Unix socket from a URL's host and port.
-CLIENT_SOCKET, PEER_SOCKET = "localhost:2379", "localhost:2380"
-#: Seconds for etcd to read its WAL and a large database from a slow disk.
-START_TIMEOUT = 600
 COPY_ATTEMPTS = 3
-REVISION = re.compile(rb"^etcd_debugging_mvcc_current_revision (\S+)", re.MULTILINE)
 
 
-def rescue(config: ScriptConfig, _folder: Path, _option: bool) -> ScriptResult:
-    """Write a snapshot to TMPDIR or /var/tmp, and print its path and revision."""
+def rescue(config: ScriptConfig, _folder: Path, before_restore: bool) -> ScriptResult:
+    """Write a snapshot to TMPDIR or /var/tmp, and print its path and what it contains."""
     settings = dict(line.split("=", 1) for line in read_variables(Path(config["settings"])))
-    data_dir = Path(settings["ETCD_DATA_DIR"])
-    if not (data_dir / DATABASE).exists():
-        hint = "if the member has a separate disk for its data, mount it first"
-        raise FailedError(f"{data_dir} does not contain a database", hint)
-    files = list_data_files(data_dir, Path(settings.get("ETCD_WAL_DIR") or data_dir / "member/wal"))
+    data_dir, wal_dir = find_folders(settings, before_restore=before_restore)
+    files, owner = list_data_files(data_dir, wal_dir), Path(settings["ETCD_DATA_DIR"]).stat()
     parent = Path(os.environ.get("TMPDIR") or "/var/tmp")  # noqa: S108 - /tmp may be in memory
     check_free_space(parent, files)
     with tempfile.TemporaryDirectory(prefix="imagegen-rescue-", dir=parent) as folder:
         copy = Path(folder)
         copy_data_files(files, copy)
-        try:
-            revision = apply_wal(copy, settings, data_dir.stat())
-        except (FailedError, OSError) as failure:
-            announce(config, f"warning: {failure}")
+        wal_files = sorted(copy.glob("member/wal/*.wal"))
+        position = describe_wal(config, wal_files)
+        database = copy / DATABASE
+        if not recover(config, copy, files, partial(apply_wal, copy, settings, owner)):
             announce(config, "warning: the snapshot may lack the last writes. Keep this disk")
-            revision, database = "unknown", data_dir / DATABASE
-        else:
-            database = copy / DATABASE
+            position, database = None, data_dir / DATABASE
+        contents = read_contents(database)
         snapshot = write_snapshot_file(database, parent, config["member"])
-    announce(config, f"wrote {snapshot} with revision {revision}")
-    return {"state": "done", "snapshot": str(snapshot)}
+    announce(config, f"keys: {'not known' if contents.keys is None else contents.keys}")
+    if position:
+        announce(config, f"last entry: term {position['term']}, index {position['index']}")
+        announce(config, "among several members, the highest term counts first, then the index")
+    announce(config, f"wrote {snapshot} with revision {contents.revision}")
+    return {"state": "done", "snapshot": snapshot, "position": position}
+
+
+def find_folders(settings: dict[str, str], *, before_restore: bool) -> tuple[Path, Path]:
+    """Return the data and WAL directories, or the folders that the last restore has kept."""
+    data_dir, kept = Path(settings["ETCD_DATA_DIR"]), ""
+    if before_restore:
+        folders = sorted(data_dir.glob("before-*"), key=lambda path: path.lstat().st_mtime)
+        if not folders:
+            raise FailedError(f"{data_dir} does not contain data from before a restore")
+        kept = folders[-1].name
+    if not (data_dir / kept / DATABASE).exists():
+        hint = "if the member has a separate disk for its data, mount it first"
+        raise FailedError(f"{data_dir / kept} does not contain a database", hint)
+    own_wal = settings.get("ETCD_WAL_DIR")
+    return data_dir / kept, Path(own_wal, kept) if own_wal else data_dir / kept / "member/wal"
+
+
+def describe_wal(config: ScriptConfig, wal_files: Sequence[Path]) -> LogPosition | None:
+    """Return where a WAL ends, if it is readable. Warn if a part of it is not."""
+    if wal_files and has_unread_data(wal_files[-1]):
+        message = f"{wal_files[-1].name} has data after its last intact record"
+        announce(config, f"warning: {message}, so the snapshot may lack writes. Keep this disk")
+    with suppress(LookupError, ValueError, TypeError):
+        term, index = find_last_entry(wal_files)
+        return {"cluster_id": f"{read_wal_owner(wal_files[0])[1]:x}", "term": term, "index": index}
+    return None
+
+
+def recover(
+    config: ScriptConfig, copy: Path, files: dict[str, Path], apply: Callable[[], None]
+) -> bool:
+    """Bring the database in the copy up to date, or build it again. Return whether that worked."""
+    try:
+        apply()
+        read_contents(copy / DATABASE)
+    except (FailedError, OSError) as failure:
+        announce(config, f"warning: {failure}")
+    else:
+        return True
+    with suppress(FailedError, OSError, LookupError, TypeError):
+        if restart_from_wal(copy, files):
+            announce(config, "the WAL has the whole history, so etcd builds a new database from it")
+            apply()
+            read_contents(copy / DATABASE)
+            return True
+    return False
+
+
+def restart_from_wal(copy: Path, files: dict[str, Path]) -> bool:
+    """Replace the copy with only the member's WAL. Return False if that is not complete."""
+    os.chown(copy, os.geteuid(), os.getegid())  # etcd's user has had it, and may have left links
+    shutil.rmtree(copy / "member")
+    copy_data_files(files, copy)
+    wal_files, joined = sorted(copy.glob("member/wal/*.wal")), copy / "member/joined"
+    is_complete = join_without_snapshots(wal_files, joined)
+    for path in (*wal_files, *copy.glob("member/snap/*")):
+        path.unlink()
+    if is_complete:
+        joined.rename(copy / f"member/wal/{0:016x}-{0:016x}.wal")
+    return is_complete
+
+
+def read_contents(database: Path) -> Contents:
+    """Read a database, which must be intact and have keys."""
+    hint = "keep this disk, and rescue another member or use a backup"
+    try:
+        with open_without_links(database) as file:
+            contents = Contents(file)
+    except ValueError as problem:
+        raise FailedError(f"the database is damaged: {problem}", hint) from None
+    if contents.keys == 0:
+        raise FailedError("the database does not have any keys", hint)
+    return contents
 
 
 def list_data_files(data_dir: Path, wal_dir: Path) -> dict[str, Path]:
@@ -79,7 +149,10 @@ def list_data_files(data_dir: Path, wal_dir: Path) -> dict[str, Path]:
 def check_free_space(parent: Path, files: dict[str, Path]) -> None:
     """Check that the copy, etcd's next WAL file and the snapshot fit into a directory."""
     sizes = [path.stat().st_size for path in files.values()]
-    needed, free = sum(sizes) + sizes[0] + 2**27, shutil.disk_usage(parent).free
+    needed, free = (
+        sum(sizes) + max(sizes[0], sum(sizes[1:])) + 2**27,
+        shutil.disk_usage(parent).free,
+    )
     if free < needed:
         raise FailedError(
             f"{parent} has {free >> 20} MiB free, but the snapshot needs {needed >> 20} MiB",
@@ -106,74 +179,6 @@ def open_without_links(path: Path) -> BinaryIO:
     return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb")
 
 
-def apply_wal(copy: Path, settings: dict[str, str], owner: os.stat_result) -> str:
-    """Let etcd apply the WAL to the database in the copy, and return the resulting revision."""
-    wal_files = sorted(copy.glob("member/wal/*.wal"))
-    if not wal_files:
-        raise FailedError("this member has a database, but no WAL")
-    commit_all_entries(wal_files[-1])
-    for path in (*copy.rglob("*"), copy):
-        os.chown(path, owner.st_uid, owner.st_gid)
-    deadline = time.monotonic() + START_TIMEOUT
-    with tempfile.TemporaryFile() as log, run_etcd_alone(copy, settings, owner, log) as etcd:
-        while etcd.poll() is None and time.monotonic() < deadline:
-            # etcd answers only after it has applied all entries.
-            with suppress(OSError):
-                revision = REVISION.search(fetch_metrics(copy / CLIENT_SOCKET))
-                time.sleep(0.5)  # etcd writes its database every 100 ms, even if it is killed next
-                return str(int(float(revision[1]))) if revision else "unknown"
-            time.sleep(0.2)
-        log.seek(0)
-        output = log.read().decode(errors="replace")
-    reason = next((line for line in output.splitlines() if "panic" in line), get_last_line(output))
-    raise FailedError(f"etcd does not start with a copy of the data: {reason[:300]}")
-
-
-@contextmanager
-def run_etcd_alone(
-    copy: Path, settings: dict[str, str], owner: os.stat_result, log: Any
-) -> Iterator[subprocess.Popen[bytes]]:
-    """Run etcd with the copy as a cluster of its own. It saves its database when it stops."""
-    kept = ("ETCD_NAME", "ETCD_QUOTA_BACKEND_BYTES", "ETCD_UNSUPPORTED_ARCH")
-    environment = {name: settings[name] for name in kept if name in settings}
-    command = (
-        *("etcd", "--force-new-cluster", f"--data-dir={copy}"),
-        f"--listen-peer-urls=unix://{PEER_SOCKET}",
-        f"--listen-client-urls=unix://{CLIENT_SOCKET}",
-        f"--advertise-client-urls=unix://{CLIENT_SOCKET}",
-    )
-    with subprocess.Popen(
-        command,
-        cwd=copy,
-        env={"PATH": os.environ["PATH"], **environment},
-        user=owner.st_uid,
-        group=owner.st_gid,
-        extra_groups=(),
-        stdin=subprocess.DEVNULL,
-        stdout=log,
-        stderr=log,
-    ) as etcd:
-        try:
-            yield etcd
-        except BaseException:
-            etcd.kill()
-            raise
-        etcd.terminate()
-
-
-def fetch_metrics(path: Path) -> bytes:
-    """Return the metrics of the etcd at a Unix socket."""
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(5)
-        connection.connect(str(path))
-        connection.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
-        with connection.makefile("rb") as response:
-            answer = response.read()
-    if not answer:
-        raise ConnectionResetError
-    return answer
-
-
 def write_snapshot_file(database: Path, parent: Path, member: str) -> str:
     """Write a database and its SHA-256, as etcd sends a snapshot. Return the file's path."""
     descriptor, path = tempfile.mkstemp(prefix=f"imagegen-{member}-", suffix=".db", dir=parent)
@@ -195,4 +200,4 @@ def write_snapshot_file(database: Path, parent: Path, member: str) -> str:
 
 
 if __name__ == "__main__":
-    sys.exit(run_script(rescue))
+    sys.exit(run_script(rescue, "before-restore"))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import pwd
 import shutil
 import sys
 from contextlib import suppress
@@ -17,7 +18,7 @@ from pathlib import Path
 from imagegen.on_member.common.certificates import read_file
 from imagegen.on_member.common.contract import RestoreConfig, ScriptResult
 from imagegen.on_member.common.copies import hash_file
-from imagegen.on_member.common.data import has_data, list_wal_files, read_wal_owner
+from imagegen.on_member.common.data import give_directory, has_data, list_wal_files, read_wal_owner
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import open_path, write_file
 from imagegen.on_member.common.snapshot import activate_snapshot, unpack_snapshot
@@ -41,9 +42,11 @@ def restore_in_place(config: RestoreConfig, folder: Path, _: bool) -> ScriptResu
         stop_etcd(config)
         try:
             unpack_snapshot(config, file)
-        except FailedError:
+        except FailedError as failure:
             if has_data(config):  # the old data is still in place
                 start_etcd(config)
+            if "panic:" in str(failure):
+                raise FailedError(str(failure), "the file is damaged: use another one") from None
             raise
         change_identity(config)
         keep_old_data(config)
@@ -83,16 +86,32 @@ def check_free_space(data: Path, file: Path) -> None:
 
 
 def stop_etcd(config: RestoreConfig) -> None:
-    """Stop etcd. With incomplete data, it could otherwise start as an empty member."""
+    """Stop etcd, which could start as an empty member with incomplete data, and lock its user out.
+
+    Otherwise another process of that user could replace root's new files with links.
+    """
     announce(config, "stopping etcd")
     write_file(BARRIER, "[Unit]\n# imagegen is restoring a snapshot.\nConditionPathExists=!/\n")
     run_systemctl("daemon-reload")
     run_systemctl("stop", "etcd")
+    for folder in list_folders(config):
+        descriptor = open_path(folder, create=True)
+        os.fchown(descriptor, 0, 0)
+        os.fchmod(descriptor, 0o700)
+        os.close(descriptor)
+
+
+def list_folders(config: RestoreConfig) -> list[str]:
+    """Return the data directory, and a separate WAL directory."""
+    return [folder for folder in (config["data_dir"], config["wal_dir"]) if folder]
 
 
 def start_etcd(config: RestoreConfig) -> None:
-    """Let etcd start again."""
+    """Give etcd's user its directories, and let etcd start again."""
     announce(config, "starting etcd")
+    user = pwd.getpwnam(config["owner"])
+    for folder in reversed(list_folders(config)):
+        give_directory(folder, user.pw_uid, user.pw_gid)
     BARRIER.unlink(missing_ok=True)
     run_systemctl("daemon-reload")
     # First boot may still be waiting, with the old configuration. Plain members do not have it.
@@ -115,8 +134,7 @@ def change_identity(config: RestoreConfig) -> None:
 
 def list_kept_folders(config: RestoreConfig) -> list[Path]:
     """Return where the old data stays: in the data directory, and in a separate WAL directory."""
-    folders = filter(None, (config["data_dir"], config["wal_dir"]))
-    return [Path(folder, f"before-{config['cluster_id']}") for folder in folders]
+    return [Path(folder, f"before-{config['cluster_id']}") for folder in list_folders(config)]
 
 
 def keep_old_data(config: RestoreConfig) -> None:

@@ -23,6 +23,7 @@ from typing import Any
 
 from imagegen.on_member.common.contract import UpgradeConfig
 from imagegen.on_member.common.data import list_wal_files
+from imagegen.on_member.common.protobuf import read_fields
 from imagegen.on_member.common.system import parse_version
 
 #: v2 requests that 3.6 and 3.7.4 still accept: a member's attributes, and the cluster's version.
@@ -123,33 +124,3 @@ def split_records(log: bytes) -> Iterator[tuple[dict[int, Any], int]]:
             return  # etcd is still writing this record
         yield read_fields(log[position + 8 : end]), end + padding
         position = end + padding
-
-
-def read_fields(message: bytes) -> dict[int, Any]:
-    """Return the integers and bytes of a protobuf message by their field numbers."""
-    fields: dict[int, Any] = {}
-    position = 0
-
-    def read_number() -> int:
-        nonlocal position
-        value = shift = 0
-        while True:
-            byte = message[position]
-            position += 1
-            value |= (byte & 127) << shift
-            shift += 7
-            if byte < 128:
-                return value
-
-    while position < len(message):
-        key = read_number()
-        if key & 7 == 0:
-            fields[key >> 3] = read_number()
-        elif key & 7 == 2:
-            size = read_number()
-            fields[key >> 3] = message[position : position + size]
-            position += size
-        else:
-            size = {1: 8, 5: 4}[key & 7]
-            position += size
-    return fields

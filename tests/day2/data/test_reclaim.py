@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 
 from imagegen.base.problems import ImagegenError
 from imagegen.day2.data.reclaim import reclaim_space
+from tests.harness.simulation.client import SimulatedEtcd
 from tests.harness.simulation.cluster import SimulatedCluster
 
 
@@ -76,3 +78,12 @@ def test_no_member_pauses_after_another_has_failed(built: SimulatedCluster) -> N
     with pytest.raises(ImagegenError, match="is down"):
         reclaim_space(built.spec, built.pki, who=built.who, say=fail_after_defragmenting)
     assert built.etcd.defragmented == [("b", False)]
+
+
+def test_a_full_disk_is_named_with_its_member_and_what_to_do(simulated, monkeypatch):
+    def refuse(client: SimulatedEtcd) -> None:
+        client._refuse(2, "write /var/lib/etcd/member/snap/db.tmp.1: no space left on device")
+
+    monkeypatch.setattr(SimulatedEtcd, "defragment", refuse)
+    output = simulated.imagegen("reclaim", "cluster.yaml", status=1)
+    assert re.search(r"error: [abc]: its disk is full: .* needs .*\nhint: Restart etcd", output)

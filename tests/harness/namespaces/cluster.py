@@ -207,8 +207,8 @@ class NamespaceCluster(BaseCluster):
         )  # fmt: skip
 
     @contextmanager
-    def written_to(self, client: Path | None = None) -> Iterator[Writer]:
-        """Run a writer while the context is open, and check that no acknowledged write is lost.
+    def writing(self, client: Path | None = None) -> Iterator[Writer]:
+        """Run a writer while the context is open.
 
         Each write has its own connection, with the files in ``client``.
         """
@@ -221,7 +221,14 @@ class NamespaceCluster(BaseCluster):
             yield Writer(log)
             # A request to a leader that was killed can take ten seconds to fail.
             eventually(lambda: len(Writer(log).writes().acknowledged) > 2, "writes acknowledged")
-        acknowledged = {f"{PREFIX}{number}" for number in Writer(log).writes().acknowledged}
+
+    @contextmanager
+    def written_to(self, client: Path | None = None) -> Iterator[Writer]:
+        """Run a writer while the context is open, and check that no acknowledged write is lost."""
+        folder = client or self.client
+        with self.writing(client) as writer:
+            yield writer
+        acknowledged = {f"{PREFIX}{number}" for number in writer.writes().acknowledged}
         for member in self.members:
             if member.running:
                 keys = self.etcdctl(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from hashlib import sha256
 from pathlib import Path
 from random import Random
 from typing import Any, NoReturn, Self
@@ -37,9 +36,10 @@ from tests.harness.simulation.etcd import (
     is_trusted,
     parse_leaf,
 )
+from tests.helpers.database import make_snapshot
 
 #: What members send as their snapshot: a database, and its digest.
-SNAPSHOT = bytes(2048) + sha256(bytes(2048)).digest()
+SNAPSHOT = make_snapshot("one", "two")
 
 
 class SimulatedClock(SystemClock):
@@ -258,6 +258,12 @@ class SimulatedEtcd:
     def read_with_quorum(self) -> None:
         self._get_quorum_state("read")
         self._require_role("read permission")
+
+    def count_keys(self) -> int:
+        """Return the number of writes, as if each had a key of its own."""
+        state = self._get_state("count")
+        self._require_role("read permission")
+        return self._header(state).revision - 1
 
     def hash_keys(self, revision: int) -> HashKvResponse:
         state = self._get_state("hash")

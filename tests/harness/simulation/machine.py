@@ -127,6 +127,8 @@ class SimulatedMachine:
                 return 0, f"etcd Version: {self.server.locate(program).read_text()}"
             case "etcdutl", "snapshot", "restore", file, *flags:
                 return self._restore(Path(file), dict(flag.split("=", 1) for flag in flags))
+            case "stat", "--file-system", *_:
+                return 0, f"1 {self.server.free_space} 1"
             case "dpkg-query", "--search", path:
                 return 0, f"etcd-server: {path}"
             case "apt-get", *_:

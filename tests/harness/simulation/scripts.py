@@ -157,6 +157,9 @@ class _Process:
                 rename=partial(self._take_step, os.rename),
                 **dict.fromkeys(("chown", "fchown", "fsync", "sync", "umask"), _ignore),
             ),
+            "pwd": SimpleNamespace(
+                getpwnam=lambda _: SimpleNamespace(pw_uid=os.getuid(), pw_gid=0)
+            ),
             "shutil": _Replacement(
                 shutil,
                 copy=lambda source, target: shutil.copy(server.locate(source), target),

@@ -41,7 +41,7 @@ class SimulatedHost:
             say(line)
         return done.returncode
 
-    def upload(self, file: Path, path: str) -> None:
+    def upload(self, file: Path, path: str, say: Say) -> None:
         self._cluster[self._name].write(path, file.read_bytes())
 
 

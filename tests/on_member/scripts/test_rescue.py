@@ -13,28 +13,34 @@ from types import SimpleNamespace
 import pytest
 
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.scripts import rescue
+from imagegen.on_member.common.protobuf import read_fields
+from imagegen.on_member.scripts import rescue, rescue_etcd
 from imagegen.on_member.scripts.rescue import DATABASE
 from imagegen.on_member.scripts.rescue_wal import HARD_STATE
-from imagegen.on_member.scripts.wal import read_fields, read_records
+from imagegen.on_member.scripts.wal import SNAPSHOT, read_records
 from tests.helpers.command import tree
+from tests.helpers.database import format_version, make_database
 from tests.on_member.scripts.wal_records import entry, format_wal, state
 
 
+def with_keys(count: int) -> bytes:
+    return make_database([format_version(2 + number, f"key {number}") for number in range(count)])
+
+
 class Etcd(AbstractContextManager):
-    """Replaces the process of etcd. It adds the last committed index to its database."""
+    """Replaces the process of etcd. It writes a key for each committed entry."""
 
     has_ended = False
 
     def __init__(self, command: tuple[str, ...], *, cwd: Path, env: dict, **_: object) -> None:
         assert {"--force-new-cluster", f"--data-dir={cwd}"} <= set(command)
         assert all("=unix://" in flag for flag in command if "-urls" in flag)
-        assert {path.name for path in cwd.glob("member/*/*")} == {"db", "1.snap", "0.wal", "1.wal"}
         assert env.keys() == {"PATH", "ETCD_NAME"}
         records = read_records(max(cwd.glob("member/wal/*.wal")))
         *_, last = (data for kind, data in records if kind == HARD_STATE)
-        with (cwd / DATABASE).open("ab") as database:
-            database.write(b" up to entry %d" % read_fields(last)[3])
+        database = cwd / DATABASE
+        if not database.exists() or database.read_bytes() == with_keys(1):
+            database.write_bytes(with_keys(read_fields(last)[3]))
 
     def poll(self) -> int | None:
         return 1 if self.has_ended else None
@@ -55,16 +61,16 @@ class Member:
         self.data, self.settings, self._capsys = folder / "data", folder / "etcd.env", capsys
         for name in ("member/snap", "member/wal"):
             (self.data / name).mkdir(parents=True)
-        (self.data / DATABASE).write_bytes(b"a database")
+        (self.data / DATABASE).write_bytes(with_keys(1))
         (self.data / "member/snap/1.snap").touch()
         (self.data / "member/wal/0.wal").write_bytes(format_wal(entry(1), state(1)))
         (self.data / "member/wal/1.wal").write_bytes(format_wal(state(1), entry(2), entry(3)))
         self.settings.write_text(f"ETCD_NAME=b\nETCD_DATA_DIR={self.data}\nETCD_CERT_FILE=/x\n")
 
-    def rescue(self) -> tuple[bytes, str]:
+    def rescue(self, *, before_restore: bool = False) -> tuple[bytes, str]:
         """Return the database in the snapshot, and the output. The disk must not change."""
         before = tree(self.data)
-        rescue.rescue({"member": "b", "settings": self.settings}, Path(), False)
+        rescue.rescue({"member": "b", "settings": self.settings}, Path(), before_restore)
         assert tree(self.data) == before
         output = self._capsys.readouterr().out
         [file] = map(Path, re.findall(r"wrote (\S+) with revision", output))
@@ -81,22 +87,21 @@ def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> Member:
     monkeypatch.setenv("SUDO_UID", str(os.getuid()))
     monkeypatch.setattr("subprocess.Popen", Etcd)
     monkeypatch.setattr("time.sleep", lambda _: None)
-    metrics = b"etcd_debugging_mvcc_current_revision 1.2e+06\n"
-    monkeypatch.setattr(rescue, "fetch_metrics", lambda _: metrics)
+    monkeypatch.setattr(rescue_etcd, "fetch_metrics", lambda _: b"metrics")
     return Member(tmp_path, capsys)
 
 
 def test_the_snapshot_has_the_last_writes_of_the_wal(member):
     database, output = member.rescue()
-    assert database == b"a database up to entry 3"
-    assert output.endswith("with revision 1200000\n")
+    assert database == with_keys(3)
+    assert output.endswith("with revision 4\n")
     assert "warning" not in output
 
 
 def test_a_separate_wal_directory_is_used(member, tmp_path):
     shutil.move(member.data / "member/wal", tmp_path / "wal")
     member.settings.write_text(f"{member.settings.read_text()}ETCD_WAL_DIR={tmp_path}/wal\n")
-    assert member.rescue()[0] == b"a database up to entry 3"
+    assert member.rescue()[0] == with_keys(3)
 
 
 @pytest.mark.parametrize("fault", ["no WAL", "etcd does not start"])
@@ -105,10 +110,10 @@ def test_the_database_alone_comes_with_a_warning(member, fault, monkeypatch):
         shutil.rmtree(member.data / "member/wal")
     monkeypatch.setattr(Etcd, "has_ended", True)
     database, output = member.rescue()
-    assert database == b"a database"
+    assert database == with_keys(1)
     assert fault in output
     assert "may lack the last writes. Keep this disk" in output
-    assert output.endswith("with revision unknown\n")
+    assert output.endswith("with revision 2\n")
 
 
 def test_a_missing_database_is_an_error(member):
@@ -139,3 +144,44 @@ def test_a_link_does_not_lead_root_to_another_file(member):
     (member.data / DATABASE).symlink_to(member.settings)
     with pytest.raises(OSError, match="symbolic links"):
         member.rescue()
+
+
+@pytest.mark.parametrize("database", [b"", bytes(40960), with_keys(0)], ids=len)
+def test_a_damaged_database_is_built_again_from_a_complete_wal(member, database):
+    (member.data / DATABASE).write_bytes(database)
+    rescued, output = member.rescue()
+    assert rescued == with_keys(3)
+    assert "may lack" not in output
+
+
+@pytest.mark.parametrize("database", [b"", bytes(40960), with_keys(0)], ids=len)
+@pytest.mark.parametrize("start", ["deleted", "restored"])
+def test_a_damaged_or_empty_database_is_not_offered(member, database, start, tmp_path):
+    """The WAL of a restored member begins with entry 1, but lacks the snapshot's keys."""
+    (member.data / DATABASE).write_bytes(database)
+    first = member.data / "member/wal/0.wal"
+    first.write_bytes(format_wal(entry(1), (SNAPSHOT, {1: 1, 2: 1}), state(1)))
+    if start == "deleted":
+        first.unlink()
+    with pytest.raises(FailedError, match=r"is damaged|does not have any keys"):
+        member.rescue()
+    assert not any((tmp_path / "tmp").iterdir())
+
+
+def test_records_after_a_hole_in_the_wal_get_a_warning(member):
+    log = format_wal(state(1), entry(2)) + bytes(4096) + format_wal(entry(9), state(9))
+    (member.data / "member/wal/1.wal").write_bytes(log)
+    assert "has data after its last intact record" in member.rescue()[1]
+
+
+def test_the_data_from_before_a_restore(member):
+    with pytest.raises(FailedError, match="from before a restore"):
+        member.rescue(before_restore=True)
+    shutil.copytree(member.data / "member", member.data / "before-1f/member")
+    (member.data / "member/wal/1.wal").unlink()
+    assert member.rescue(before_restore=True)[0] == with_keys(3)
+
+
+def test_the_reason_of_a_panic_is_shown():
+    output = "Opening db with panic-on-error\npanic: page 7 is damaged\n\ngoroutine 1:\nmain.go:23"
+    assert rescue_etcd.find_reason(output) == "panic: page 7 is damaged"

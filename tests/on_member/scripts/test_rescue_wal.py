@@ -6,11 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from imagegen.on_member.common.protobuf import read_fields
 from imagegen.on_member.scripts.rescue_wal import (
     commit_all_entries,
     update_checksum,
 )
-from imagegen.on_member.scripts.wal import ENTRY, read_fields, read_records
+from imagegen.on_member.scripts.wal import ENTRY, read_records
 from tests.on_member.scripts.wal_records import TERM, VOTE, entry, format_wal, state
 
 

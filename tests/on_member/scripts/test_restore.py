@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 from itertools import count
+from pathlib import Path
 
 import pytest
 
@@ -12,6 +13,7 @@ from imagegen.documents import guest
 from imagegen.on_member.scripts.restore import BARRIER
 from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.scripts import run_script
 from tests.helpers.command import tree
 
@@ -109,3 +111,27 @@ def test_the_right_snapshot_is_found_among_others(cluster):
     cluster.get_script("b", "restore").with_name("older.db").write_bytes(b"another snapshot")
     cluster.run_scripts("restore", order="b")
     assert cluster["b"].database == SNAPSHOT
+
+
+def test_a_panic_of_etcdutl_is_shown_without_its_stack(cluster, monkeypatch):
+    output = "opening\npanic: page 7 is damaged\n\ngoroutine 1 [running]:\nmain.go:23 +0x52\n"
+    monkeypatch.setattr(SimulatedMachine, "_restore", lambda *_: (2, output))
+    errors = cluster.run_script("b", "restore").stderr
+    assert "panic: page 7 is damaged\nhint: the file is damaged" in errors
+    assert cluster["b"].server.running
+
+
+def test_root_does_not_copy_a_file_through_a_link_in_the_new_wal(cluster, monkeypatch):
+    machine, restore = cluster["b"], SimulatedMachine._restore
+    machine.write("/etc/secret", b"for root only")
+
+    def restore_and_plant(self, file, flags):
+        result = restore(self, file, flags)
+        wal = Path(flags["--data-dir"], "member/wal")
+        (wal / "1.wal").symlink_to(machine.server.locate("/etc/secret"))
+        wal.chmod(0o777)  # as if it belonged to etcd's user
+        return result
+
+    monkeypatch.setattr(SimulatedMachine, "_restore", restore_and_plant)
+    assert cluster.run_script("b", "restore").returncode == 1
+    assert not (machine.data / "member/wal/1.wal").exists()

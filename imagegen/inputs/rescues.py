@@ -1,0 +1,68 @@
+"""Compare the files that were rescued from several members, as raft compares their logs.
+
+The revision does not show which one is newer. A leader that was cut off has entries that were never
+acknowledged, and lacks those that the others acknowledged in a later term.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from imagegen.base.files import replace_file
+from imagegen.base.json_values import format_json, parse_json
+from imagegen.base.problems import Problem, create_warning, explain_os_errors
+from imagegen.base.values import frozen
+
+#: The ending of the file beside a snapshot that describes its rescue.
+ENDING = ".rescue.json"
+
+
+@frozen
+class Rescue:
+    """Where the WAL of a rescued member ended."""
+
+    member: str
+    cluster_id: str
+    term: int
+    index: int
+    #: The size of the snapshot, to notice if another file has taken its name.
+    size: int
+
+
+def record_rescue(file: Path, rescue: Rescue | None) -> None:
+    """Describe a rescued snapshot in a file beside it. None means that its WAL is not known."""
+    path = file.with_name(file.name + ENDING)
+    with explain_os_errors(path, "cannot write"):
+        if rescue:
+            replace_file(path, format_json(rescue).encode())
+        else:
+            path.unlink(missing_ok=True)
+
+
+def list_rescues(file: Path) -> dict[Path, Rescue]:
+    """Return a rescued file and those of its cluster in the same directory, the newest first."""
+    rescues = {}
+    for path in sorted(file.parent.glob(f"*{ENDING}")):
+        snapshot = path.with_name(path.name.removesuffix(ENDING) or ENDING)
+        with suppress(OSError, ValueError, RecursionError):
+            rescue = parse_json(Rescue, path.read_text(encoding="utf-8"))
+            if snapshot.stat().st_size == rescue.size:
+                rescues[snapshot] = rescue
+    if file not in rescues:
+        return {}
+    same = [item for item in rescues.items() if item[1].cluster_id == rescues[file].cluster_id]
+    # Among equal ones, the file itself comes first.
+    return dict(sorted(same, key=lambda item: (-item[1].term, -item[1].index, item[0] != file)))
+
+
+def warn_of_newer_rescue(file: Path) -> Iterator[Problem]:
+    """Yield a warning if another rescue of the same cluster has a newer log."""
+    rescues = list_rescues(file)
+    if (newest := next(iter(rescues), file)) != file:
+        own, other = (f"term {rescues[p].term}, index {rescues[p].index}" for p in (file, newest))
+        message = (
+            f"may lack acknowledged writes: its log ends at {own}, that of {newest} at {other}"
+        )
+        yield create_warning(str(file), message, f"Restore {newest} instead")

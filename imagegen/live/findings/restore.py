@@ -1,0 +1,45 @@
+"""The finding about a restore that has not reached all members."""
+
+from __future__ import annotations
+
+from imagegen.live.findings.context import Finding, FindingContext
+from imagegen.store.former_members import find_generation
+from imagegen.store.runs import Run
+
+#: Findings that only say, with a wrong cause, that some members are still in the old cluster.
+_OTHER_CLUSTER = (
+    *("foreign-cluster", "wrong-token", "second-cluster", "member-id", "accidental-cluster"),
+    *("not-started", "link"),
+)
+_NO_QUORUM = ("no-quorum", "quorum-unknown")
+
+
+def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
+    """Return the message and the hint for an unfinished restore."""
+    restored = f"{', '.join(run.finished)} {'has' if len(run.finished) == 1 else 'have'} it, but "
+    message = (
+        f"a restore of {run.task.arguments[0]} is unfinished: {restored if run.finished else ''}"
+        f"it is missing on {', '.join(run.remaining)}"
+    )
+    hint = f"Unless it is still running, continue it: {run.task}"
+    if number := _find_unchanged_generation(context, run):
+        return f"{message}. All members are still in the old cluster", (
+            f"To abandon it and keep the present data, run `imagegen store use {number} SPEC`. "
+            f"Otherwise continue it: {run.task}"
+        )
+    return message, f"To return to the earlier data, see `imagegen docs restore go-back`. {hint}"
+
+
+def _find_unchanged_generation(context: FindingContext, run: Run) -> int | None:
+    """Return the store's generation of the old cluster, if every member answers with its ID."""
+    ids = {probe.cluster_id for probe in context.view.probes if probe.name in run.members}
+    if run.finished or len(ids) != 1 or context.view.cluster_id in ids:
+        return None
+    found = find_generation(context.known.history, ids.pop())
+    return found[0] if found else None
+
+
+def is_caused_by_restore(finding: Finding, run: Run) -> bool:
+    """Tell whether an unfinished restore explains a finding completely."""
+    lacks_quorum = len(run.finished) <= len(run.members) // 2
+    return finding.kind in _OTHER_CLUSTER or (finding.kind in _NO_QUORUM and lacks_quorum)

@@ -1,0 +1,106 @@
+"""Time the commands that move a whole database, beside etcd's own tools. Needs root and .ci/tools.
+
+unshare -n python -m tests.bench.large 200 2000
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from statistics import median_low
+from tempfile import TemporaryDirectory
+
+import yaml
+
+from tests.conftest import require_program
+from tests.harness.namespaces.cluster import NamespaceCluster, booted
+from tests.harness.namespaces.sshd import Ssh
+from tests.helpers.releases import real_archive
+from tests.real_etcd.recovery import WithOwnTemporaryFiles, format_spec
+from tests.real_etcd.specs import spec_with
+
+ETCD = "3.6"
+#: Each key has this many bytes. etcd accepts 1.5 MiB in a request.
+VALUE_SIZE = 1_000_000
+#: Prints the peak memory in KiB of a command and its children.
+MEASURE = (
+    "import resource, subprocess, sys; subprocess.run(sys.argv[1:], check=True); "
+    "print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)"
+)
+
+
+class Bench:
+    """A cluster of one member, with SSH."""
+
+    def __init__(self, cluster: NamespaceCluster, folder: Path) -> None:
+        self.cluster, self.folder, self.ssh = cluster, folder, Ssh(cluster, folder / "ssh")
+        (cluster.members[0].folder / "var/tmp").chmod(0o1777)
+
+    def fill(self, megabytes: int) -> None:
+        (self.folder / "value").write_bytes(os.urandom(VALUE_SIZE))
+        put = f"etcdctl put key-$n <{self.folder}/value"
+        script = f"set -a; . ./etcdctl.env; for n in $(seq {megabytes}); do {put}; done"
+        assert self.cluster.shell(script).returncode == 0
+
+    def time_imagegen(self, *arguments: str) -> tuple[float, int]:
+        """Return the seconds and the peak memory in MiB."""
+        command = (sys.executable, "-c", MEASURE, sys.executable, "-m", "imagegen", *arguments)
+        started = time.monotonic()
+        with self.ssh.start(*command, cwd=self.folder) as process:
+            output = process.communicate()[0]
+        assert process.returncode == 0, output
+        return time.monotonic() - started, int(output.split()[-1]) >> 10
+
+    def time_etcdctl(self, *arguments: str) -> float:
+        started = time.monotonic()
+        self.cluster.etcdctl("--command-timeout=15m", *arguments)
+        return time.monotonic() - started
+
+    def time_etcdutl(self, file: Path) -> float:
+        target, started = self.folder / "restored", time.monotonic()
+        command = (require_program(f"etcdutl-{ETCD}"), "snapshot", "restore", str(file))
+        subprocess.run((*command, "--data-dir", str(target)), check=True, capture_output=True)
+        seconds = time.monotonic() - started
+        shutil.rmtree(target)
+        return seconds
+
+    def measure(self, turns: int) -> Iterator[tuple[str, tuple[float, int], float]]:
+        """Yield each command with its figures, and the seconds of etcd's own tool."""
+        file, own, theirs = self.folder / "saved.db", [], []
+        for _ in range(turns):
+            theirs.append(self.time_etcdctl("snapshot", "save", str(file)))
+            file.unlink()
+            own.append(self.time_imagegen("snapshot", "save", "cluster.yaml", file.name))
+            file.rename(self.folder / "kept.db")
+        yield "snapshot save", median_low(own), median_low(theirs)
+        yield "reclaim", self.time_imagegen("reclaim", "cluster.yaml"), self.time_etcdctl("defrag")
+        unpacking, name = self.time_etcdutl(self.folder / "kept.db"), self.cluster.names[0]
+        rescue = ("snapshot", "rescue", "cluster.yaml", file.name, "--from", name, "--ssh")
+        yield "snapshot rescue --ssh", self.time_imagegen(*rescue), unpacking
+        file.unlink()
+        restore = ("snapshot", "restore", "cluster.yaml", "kept.db", "--ssh", "--yes")
+        yield "snapshot restore --ssh", self.time_imagegen(*restore), unpacking
+
+
+def main() -> None:
+    for megabytes in map(int, sys.argv[1:]):
+        with TemporaryDirectory() as name:
+            folder = Path(name)
+            install = yaml.safe_load(spec_with(real_archive(folder, ETCD)[0]))["install"]
+            more = yaml.safe_dump({"install": install, "etcd": {"quota": "8GiB"}})
+            spec = format_spec(1, prefix="192.0.2.1") + more
+            with booted(spec, ETCD, folder, folder, WithOwnTemporaryFiles) as cluster:
+                bench = Bench(cluster, folder)
+                bench.fill(megabytes)
+                for command, (seconds, memory), tool in bench.measure(turns=3):
+                    figures = f"{seconds:.1f} s, {memory} MiB; etcd's tool: {tool:.1f} s"
+                    print(f"{megabytes} MB, {command}: {figures}", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,100 @@
+"""Run Patroni and PostgreSQL on the operator's machine of a test cluster."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import require_program
+from tests.harness.namespaces.cluster import NamespaceCluster
+from tests.harness.waiting import eventually
+
+#: The part of Patroni's configuration that has nothing to do with etcd.
+CONFIGURATION = """
+scope: demo
+name: node{number}
+log: {{dir: {home}}}
+restapi: {{listen: "127.0.0.1:800{number}", connect_address: "127.0.0.1:800{number}"}}
+bootstrap:
+  dcs: {{ttl: 20, loop_wait: 2, retry_timeout: 5}}
+  initdb: [{{encoding: UTF8}}, {{locale: C}}]
+postgresql:
+  listen: 127.0.0.1:543{number}
+  connect_address: 127.0.0.1:543{number}
+  data_dir: {home}/data
+  pgpass: {home}/pgpass
+  use_unix_socket: true
+  bin_dir: {programs}
+  parameters: {{unix_socket_directories: {home}}}
+  pg_hba:
+    - local all all trust
+    - host all all 127.0.0.1/32 trust
+    - host replication all 127.0.0.1/32 trust
+  authentication:
+    superuser: {{username: postgres, password: one}}
+    replication: {{username: replicator, password: two}}
+"""
+#: PostgreSQL refuses to run as root. This user may read the test's Python, wherever it is.
+USER = (
+    "--reuid 999 --regid 999 --clear-groups "
+    "--inh-caps +dac_read_search --ambient-caps +dac_read_search"
+)
+
+
+class PatroniNode(ExitStack):
+    """One node, with the files of `imagegen build --for patroni`. It ends with its context."""
+
+    def __init__(self, cluster: NamespaceCluster, number: int) -> None:
+        super().__init__()
+        pytest.importorskip("patroni")
+        self.name, self._number, self._machine = f"node{number}", number, cluster.operator
+        self._programs = Path(require_program("postgres")).resolve().parent
+        self._home = f"/var/lib/patroni{number}"
+        self.folder = cluster.operator.folder / self._home.lstrip("/")
+        shutil.copytree(cluster.client / "patroni", self.folder)
+        users = cluster.operator.folder / "etc/passwd"
+        others = users.read_text() if users.exists() else ""
+        users.write_text(f"postgres:x:999:999::/var/lib:/bin/sh\n{others}")
+        (self.folder / "config.yaml").write_text(
+            (self.folder / "patroni.yaml").read_text().replace("/etc/patroni/etcd", self._home)
+            + CONFIGURATION.format(number=number, home=self._home, programs=self._programs)
+        )
+        for path in (self.folder, *self.folder.iterdir()):
+            os.chown(path, 999, 999)
+
+    def start(self) -> None:
+        command = f"exec env -u PGHOST {sys.executable} -m patroni {self._home}/config.yaml"
+        # All programs end with the first one in their namespace.
+        self.enter_context(
+            self._machine.while_running(
+                *("unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c"),
+                f"setpriv {USER} sh -c '{command}' >>{self._home}/output.log 2>&1; :",
+            )
+        )
+
+    def stop(self) -> None:
+        """Stop Patroni as systemd does, and wait until it has stopped PostgreSQL."""
+        pattern = f"^{sys.executable} -m patroni {self._home}/"
+        subprocess.run(("pkill", "-f", pattern), check=False)
+        find = partial(subprocess.run, ("pgrep", "-f", pattern), capture_output=True, check=False)
+        eventually(lambda: find().returncode == 1, f"{self.name} has stopped", seconds=120)
+        self.close()
+
+    def ask(self, path: str, *options: str) -> bool:
+        """Tell whether Patroni's API answers with success, such as at /primary."""
+        url = f"http://127.0.0.1:800{self._number}/{path}"
+        return self._machine.run("curl", "-sf", "-m", "25", *options, url).returncode == 0
+
+    def wait_for(self, role: str) -> None:
+        eventually(lambda: self.ask(role), f"{self.name} is {role}", seconds=180)
+
+    def query(self, sql: str) -> str:
+        address = ("-h", "127.0.0.1", "-p", f"543{self._number}", "-U", "postgres")
+        return self._machine.run(str(self._programs / "psql"), *address, "-Atc", sql).stdout.strip()

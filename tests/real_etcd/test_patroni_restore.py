@@ -1,0 +1,77 @@
+"""Follow "Restore etcd" in docs/patroni.md with real Patroni and PostgreSQL."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.harness.namespaces.cluster import booted
+from tests.harness.namespaces.sshd import Ssh
+from tests.harness.waiting import eventually
+from tests.helpers.releases import real_archive
+from tests.real_etcd.patroni import PatroniNode
+from tests.real_etcd.specs import spec_with
+
+pytestmark = [pytest.mark.etcd, pytest.mark.full]
+
+SECTION = (ROOT / "docs/patroni.md").read_text().split("\n## Restore etcd")[1].split("\n## ")[0]
+COMMANDS = re.findall(r"^ *(\$|primary#|replica#) (.*)", SECTION, re.MULTILINE)
+
+
+def run_on_node(node: PatroniNode, command: str) -> None:
+    """Run a command of the page. The nodes have neither systemd nor Patroni's usual port."""
+    match command.split():
+        case "systemctl", "start" | "stop" as verb, "patroni":
+            getattr(node, verb)()
+        case "until", "curl", "-sf", url, *_:
+            node.wait_for(url.rstrip(";").rpartition("/")[2])
+        case _:
+            raise AssertionError(command)
+
+
+def test_every_row_survives_a_snapshot_from_before_a_switchover(tmp_path):
+    archive, _ = real_archive(tmp_path, "3.7")
+    spec = (
+        spec_with(archive).replace("cluster: small", "cluster: demo")
+        + "clients: [{name: patroni}]\n"
+    )
+    with booted(spec, "3.7", tmp_path, tmp_path) as cluster:
+        ssh = Ssh(cluster, tmp_path / "ssh")
+        cluster.imagegen("build", "cluster.yaml", "--for", "patroni")
+        with PatroniNode(cluster, 1) as former, PatroniNode(cluster, 2) as primary:
+            for node, role in ((former, "primary"), (primary, "replica")):
+                node.start()
+                node.wait_for(role)
+            cluster.imagegen("snapshot", "save", "cluster.yaml", "demo.db")
+            change = json.dumps({"leader": former.name, "candidate": primary.name})
+            eventually(
+                lambda: former.ask("switchover", "-d", change) or primary.ask("primary"),
+                "a switchover",
+                seconds=180,
+            )
+            primary.wait_for("primary")
+            former.wait_for("replica")
+            former.stop()  # so that it lacks the rows
+            assert primary.query("create table t as select generate_series(1, 100)") == "SELECT 100"
+
+            for prompt, command in COMMANDS:
+                if prompt != "$":
+                    run_on_node(primary if prompt == "primary#" else former, command)
+                elif command.startswith("imagegen "):
+                    words = command.removesuffix(" --ssh").split()[1:]
+                    assert "Stop Patroni first" in ssh.imagegen(*words, cwd=tmp_path)
+                else:
+                    done = cluster.shell(f"cd {tmp_path} && {command}")
+                    assert done.returncode == 0, done.stderr
+
+            assert primary.ask("primary")
+            former.wait_for("replica")
+            for node in (primary, former):
+                eventually(
+                    lambda n=node: n.query("select count(*) from t") == "100",
+                    "all rows",
+                    seconds=120,
+                )
