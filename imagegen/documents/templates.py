@@ -162,6 +162,7 @@ def _create_environment(replacements: tuple[tuple[str, str], ...]) -> Environmen
         lstrip_blocks=True,
         keep_trailing_newline=True,
         auto_reload=False,
+        optimized=False,  # the optimizer takes longer than it saves in a cluster of usual size
     )
     environment.filters.update(
         yaml=format_yaml_scalar,

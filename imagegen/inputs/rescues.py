@@ -32,7 +32,7 @@ class Rescue:
 
 
 def record_rescue(file: Path, rescue: Rescue | None) -> None:
-    """Describe a rescued snapshot in a file beside it. None means that its WAL is not known."""
+    """Describe a rescued snapshot in a file beside it. None stands for an unknown WAL."""
     path = file.with_name(file.name + ENDING)
     with explain_os_errors(path, "cannot write"):
         if rescue:

@@ -27,6 +27,12 @@ MAX_MESSAGE_SIZE = 4 * 1024**2
 WINDOW = 4 * 1024**2
 #: Python reads one record at a time, and first allocates all the bytes that it is asked for.
 TLS_RECORD_SIZE = 16 * 1024
+#: The header of an HTTP/2 frame has its length in 3 bytes, then its type, flags and stream.
+FRAME_HEADER_SIZE = 9
+#: The header of a frame that acknowledges data, without its stream. Stream 0 is the connection.
+WINDOW_UPDATE = b"\0\0\4\x08\0"
+#: After this many bytes of one answer, its data no longer goes through h2.
+BULK_SIZE = 1024**2
 
 
 class GrpcError(Exception):
@@ -68,6 +74,9 @@ class Connection:
             self._socket.close()
             raise ValueError("it does not support HTTP/2")
         self.certificate = self._socket.getpeercert(binary_form=True) or b""
+        self._unparsed = bytearray()
+        #: Bytes that have not gone through h2, and that the server may not send again yet.
+        self._unacknowledged = 0
         self._http = H2Connection(H2Configuration())
         settings = {SettingCodes.ENABLE_PUSH: 0, SettingCodes.INITIAL_WINDOW_SIZE: WINDOW}
         self._http.local_settings = Settings(initial_values=settings)
@@ -118,13 +127,16 @@ class Connection:
         self._http.send_headers(stream, headers)
         self._http.send_data(stream, b"\0" + len(message).to_bytes(4) + message, end_stream=True)
         response_headers: dict[bytes, bytes] = {}
-        received = bytearray()
+        received, size = bytearray(), 0
         deadline, has_ended = time.monotonic() + self._timeout, False
         while not has_ended:
-            for event in self._receive_events(deadline):
-                if getattr(event, "stream_id", stream) != stream:
+            self._receive(deadline)
+            for event in self._parse_frames(stream, is_bulk=size > BULK_SIZE):
+                if isinstance(event, bytearray):
+                    received += event
+                elif getattr(event, "stream_id", stream) != stream:
                     continue  # belongs to an earlier call that was cancelled
-                if isinstance(event, events.ResponseReceived | events.TrailersReceived):
+                elif isinstance(event, events.ResponseReceived | events.TrailersReceived):
                     response_headers |= dict(event.headers)
                 elif isinstance(event, events.DataReceived):
                     self._http.acknowledge_received_data(event.flow_controlled_length, stream)
@@ -134,14 +146,38 @@ class Connection:
                 elif isinstance(event, events.StreamReset | events.ConnectionTerminated):
                     raise ConnectionResetError("the server closed the connection")
             for complete in _take_messages(received):
+                size += len(complete)
                 yield complete
                 deadline = time.monotonic() + self._timeout
         return response_headers
 
-    def _receive_events(self, deadline: float) -> list[events.Event]:
-        """Send pending data, and return the next events before the deadline."""
+    def _parse_frames(self, stream: int, *, is_bulk: bool) -> Iterator[events.Event | bytearray]:
+        """Yield the events of all complete frames, and the bulk data of a stream as it is.
+
+        h2 needs more time for each frame than etcd needs to send it, which doubles the time of a
+        snapshot. Its windows stay right: it sees neither this data nor its acknowledgement.
+        """
+        unparsed, plain_data = self._unparsed, bytes(2) + stream.to_bytes(4)
+        while (end := FRAME_HEADER_SIZE + int.from_bytes(unparsed[:3])) <= len(unparsed):
+            if is_bulk and unparsed[3:FRAME_HEADER_SIZE] == plain_data:
+                self._unacknowledged += end - FRAME_HEADER_SIZE
+                yield unparsed[FRAME_HEADER_SIZE:end]
+                del unparsed[:end]
+            else:
+                frame, unparsed[:end] = bytes(unparsed[:end]), b""
+                yield from self._http.receive_data(frame)
+        if self._unacknowledged >= WINDOW // 4:
+            size = self._unacknowledged.to_bytes(4)
+            self._socket.sendall(
+                b"".join(WINDOW_UPDATE + n.to_bytes(4) + size for n in (0, stream))
+            )
+            self._unacknowledged = 0
+
+    def _receive(self, deadline: float) -> None:
+        """Send pending data, and receive the next bytes before the deadline."""
         try:
-            self._socket.sendall(self._http.data_to_send())
+            if pending := self._http.data_to_send():
+                self._socket.sendall(pending)
         except OSError:
             # The server closed the connection. Reading raises its TLS alert, if there is one.
             self._socket.recv(1)
@@ -152,7 +188,7 @@ class Connection:
         self._socket.settimeout(remaining)
         if not (received := self._socket.recv(TLS_RECORD_SIZE)):
             raise ConnectionResetError("the server closed the connection")
-        return self._http.receive_data(received)
+        self._unparsed += received
 
 
 def _take_messages(received: bytearray) -> Iterator[bytes]:

@@ -7,13 +7,18 @@ from typing import TYPE_CHECKING
 
 from imagegen.base.problems import Problem
 from imagegen.base.values import frozen
-from imagegen.cluster.cluster import Member
+from imagegen.cluster.cluster import Cluster, Member
+from imagegen.documents import guest
 from imagegen.documents.contents import Sources
-from imagegen.documents.member_files import render_member_files
+from imagegen.documents.member_files import (
+    MemberFile,
+    Requires,
+    list_member_files,
+)
 from imagegen.documents.template_faults import get_program_version
 from imagegen.output.packaging import PackagedMembers
 from imagegen.output.prepare import PreparedCluster
-from imagegen.output.seed_summary import list_file_digests, read_settings
+from imagegen.output.seed_summary import get_digest, read_settings
 from imagegen.output.session import Session
 from imagegen.store.last_build import SeedSummary
 from imagegen.store.received import Certainty, Delivery, Received, compute_digest
@@ -47,7 +52,7 @@ def list_seeds(
     keeps_machines: bool,
 ) -> list[NewSeed]:
     """Return the seeds of the members that were packaged."""
-    seeds = []
+    seeds, changeable = [], _list_changeable_files(prepared.cluster)
     for member in prepared.cluster.members:
         if not (built := packaged.built.get(member.name)) or not built.seed:
             continue
@@ -59,7 +64,7 @@ def list_seeds(
             earlier = session.received.find(
                 session.stored.record.built_members[member.name].member_id
             )
-        delivery = _describe_delivery(session, prepared, member, built.seed)
+        delivery = _describe_delivery(session, prepared, member, built.seed, changeable)
         boots_again = last is not None and last.meta_data.get("instance-id") != member.instance_id
         if earlier is None:
             received = Received.from_seed(member.name, delivery)
@@ -72,16 +77,37 @@ def list_seeds(
     return seeds
 
 
+def _list_changeable_files(cluster: Cluster) -> list[MemberFile]:
+    """Return the files that can change while a member runs. Its settings are recorded apart."""
+    return [
+        file
+        for file in list_member_files(cluster)
+        if file.is_used(cluster) and file.requires is not Requires.NEW_MACHINE
+        if file.path != guest.ETCD_DEFAULTS
+    ]
+
+
 def _describe_delivery(
-    session: Session, prepared: PreparedCluster, member: Member, seed: SeedSummary
+    session: Session,
+    prepared: PreparedCluster,
+    member: Member,
+    seed: SeedSummary,
+    changeable: Sequence[MemberFile],
 ) -> Delivery:
     """Return what a seed brings to a new machine, with the secrets that may travel beside it."""
     cluster, templates = prepared.cluster, session.templates
     sources = Sources(cluster=cluster, member=member, pki=prepared.pki, templates=templates)
-    secrets = render_member_files(sources, lambda file: file.is_secret)
+    digests = {}
+    for file in changeable:
+        if file.path in seed.files:
+            digests[file.path] = get_digest(seed.files[file.path])
+        elif file.is_secret and (secret := file.render(sources)):
+            digests[file.path] = compute_digest(
+                secret.encode() if isinstance(secret, str) else secret
+            )
     return Delivery(
         settings=read_settings(seed),
-        files=list_file_digests(cluster, seed) | {f.path: compute_digest(f.data) for f in secrets},
+        files=digests,
         programs=get_program_version(templates),
     )
 

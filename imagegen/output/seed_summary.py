@@ -11,10 +11,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
-from imagegen.documents.member_files import Requires, list_member_files
 from imagegen.documents.output_names import CLIENT
 from imagegen.media.encodings import WRITE_FILES, decode_file_content
 from imagegen.pki.model import Pki
@@ -96,14 +94,6 @@ def read_settings(seed: SeedSummary | None) -> dict[str, str]:
     return parse_env(seed.files.get(guest.ETCD_DEFAULTS, "")) if seed else {}
 
 
-def list_file_digests(cluster: Cluster, seed: SeedSummary) -> dict[str, str]:
-    """Return the digests of those files in a seed that can change while its member runs."""
-    paths = (f.path for f in list_member_files(cluster) if f.requires is not Requires.NEW_MACHINE)
-    texts = {path: seed.files[path] for path in paths if path in seed.files}
-    texts.pop(guest.ETCD_DEFAULTS, None)  # it is recorded as settings
-    return {
-        path: match["digest"]
-        if (match := _HIDDEN.fullmatch(text))
-        else compute_digest(text.encode())
-        for path, text in texts.items()
-    }
+def get_digest(text: str) -> str:
+    """Return the digest of the content that a text of a summary stands for."""
+    return match["digest"] if (match := _HIDDEN.fullmatch(text)) else compute_digest(text.encode())

@@ -6,6 +6,7 @@ unshare -n python -m tests.bench.large 200 2000
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -44,8 +45,9 @@ class Bench:
     def fill(self, megabytes: int) -> None:
         (self.folder / "value").write_bytes(os.urandom(VALUE_SIZE))
         put = f"etcdctl put key-$n <{self.folder}/value"
-        script = f"set -a; . ./etcdctl.env; for n in $(seq {megabytes}); do {put}; done"
-        assert self.cluster.shell(script).returncode == 0
+        for first in range(0, megabytes, 100):  # the harness gives each script only 30 seconds
+            loop = f"for n in $(seq {first + 1} {min(first + 100, megabytes)}); do {put}; done"
+            assert self.cluster.shell(f"set -a; . ./etcdctl.env; {loop}").returncode == 0
 
     def time_imagegen(self, *arguments: str) -> tuple[float, int]:
         """Return the seconds and the peak memory in MiB."""
@@ -57,8 +59,13 @@ class Bench:
         return time.monotonic() - started, int(output.split()[-1]) >> 10
 
     def time_etcdctl(self, *arguments: str) -> float:
-        started = time.monotonic()
-        self.cluster.etcdctl("--command-timeout=15m", *arguments)
+        etcdctl = shlex.join(
+            (require_program(f"etcdctl-{ETCD}"), "--command-timeout=15m", *arguments)
+        )
+        script, started = f"set -a; . ./etcdctl.env; {etcdctl}", time.monotonic()
+        with self.ssh.start("sh", "-c", script, cwd=self.cluster.client) as process:
+            output = process.communicate()[0]
+        assert process.returncode == 0, output
         return time.monotonic() - started
 
     def time_etcdutl(self, file: Path) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import ssl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -168,3 +169,31 @@ def test_random_data_causes_an_unreachable_error(caller: Caller, sent: bytes) ->
     for data in (sent, greeting + sent):
         with pytest.raises(UnreachableError):
             fetch_status(caller, lambda connection, data=data: connection.sendall(data))
+
+
+def test_a_long_answer_arrives_whole_and_in_order(caller: Caller) -> None:
+    """It exceeds the windows several times. Padded frames go through h2, and the others do not."""
+    pieces = [random.Random(number).randbytes(10_000) for number in range(1500)]
+
+    def serve(connection: ssl.SSLSocket) -> None:
+        http = H2Connection(H2Configuration(client_side=False))
+        http.initiate_connection()
+        while not any(
+            isinstance(e, StreamEnded) for e in http.receive_data(connection.recv(65536))
+        ):
+            pass
+        http.send_headers(1, OK)
+        for number, piece in enumerate(pieces):
+            while http.local_flow_control_window(1) < 11_000:
+                http.receive_data(connection.recv(65536))
+            message = b"\x1a\x90\x4e" + piece
+            data = b"\0" + len(message).to_bytes(4) + message
+            http.send_data(1, data, pad_length=None if number % 7 else 3)
+            connection.sendall(http.data_to_send())
+        http.send_headers(1, list(SUCCESS.items()), end_stream=True)
+        connection.sendall(http.data_to_send())
+        while connection.recv(65536):
+            pass
+
+    with run_server(caller, serve) as url, caller.connect(url) as etcd:
+        assert list(etcd.stream_snapshot()) == pieces

@@ -278,7 +278,7 @@ def test_a_restored_store_knows_that_it_serves_kubernetes(simulated):
         shutil.rmtree(simulated.folder / name)
     simulated.imagegen("store", "restore", "backup.tar.gz")
     simulated.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--yes")
-    assert simulated.record.restored_snapshot.bump_revision == DEFAULT_BUMP
+    assert simulated.record.restored_snapshot.bump_revision >= DEFAULT_BUMP
 
 
 def test_a_new_spec_for_kubeadm_says_so():

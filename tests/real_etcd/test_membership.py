@@ -124,12 +124,12 @@ def test_a_machine_without_power_counts_as_lost(etcd, tmp_path):
 #: Ends the command like SIGKILL, before or after the Nth call of one of these functions.
 KILLED = """
 import os, signal, sys
-from imagegen.output import build
+from imagegen.output import session
 from imagegen.live import client
 from imagegen.store import store
 from imagegen.cli.entry import main
 moment, name, *arguments = sys.argv[1:]
-owners = {"write_artifacts": build, "record_event": store.Store}
+owners = {"write_artifacts": session, "record_event": store.Store}
 owner = owners.get(name, client.MemberClient)
 whole = getattr(owner, name)
 def cut(*args, **kwargs):

@@ -242,7 +242,7 @@ def test_warnings_list_the_lost_network_settings(tmp_path):
     flags = [word for name in names for word in ("--target", name)]
     stderr = Run("build", "hardened.yaml", *flags, cwd=tmp_path).err
     warnings = [line for line in stderr.splitlines() if line.startswith("warning: target")]
-    assert [line.split()[2] for line in warnings] == ["hetzner:", "ec2:"]
+    assert [line.split()[2] for line in warnings] == ["ec2:", "hetzner:"]
     assert "network.prefix" in warnings[0]
     assert "nics.addresses" in warnings[0]
     assert "network.prefix" not in warnings[1]

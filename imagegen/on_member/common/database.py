@@ -21,7 +21,7 @@ BRANCH = struct.Struct("<8xQ")  # the page that begins with a key
 LEAF = struct.Struct("<4xIII")  # offset and length of a key, length of its value
 BUCKET = struct.Struct("<Q8x")  # root page, or 0 if the page follows inline
 IS_BRANCH, IS_LEAF = 1, 2
-#: The fields of a stored key that are needed, and the length of a revision that is no deletion.
+#: The fields of a stored key that are needed, and the length of a revision, except for deletions.
 KEY_NAME, KEY_VERSION, REVISION_SIZE = 1, 4, 17
 
 

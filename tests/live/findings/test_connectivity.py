@@ -185,3 +185,15 @@ def test_a_member_that_was_added_again_has_a_new_id() -> None:
     finding = get_finding(build_report(*probes, readded), "member-id")
     assert "new ID 7" in finding.what
     assert finding.severity == "warning"
+
+
+def test_a_database_without_its_wal_is_rescued_before_it_is_replaced() -> None:
+    reason = "/var/lib/etcd contains a database without its WAL"
+    refused = replace(silent("c"), peer=PeerProbe(waiting=True, refusal_reason=reason))
+    hint = get_finding(build_report(answering("a"), answering("b"), refused), "refused-start").hint
+    assert hint.startswith("Its database may be the only copy: `imagegen snapshot rescue ")
+
+
+def test_the_log_of_etcd_is_named_for_a_member_that_is_down() -> None:
+    report = build_report(answering("a"), answering("b"), silent("c"))
+    assert "journalctl --unit=etcd" in get_finding(report, "unreachable").hint

@@ -60,8 +60,9 @@ def test_without_quorum_start_the_machines_instead_of_restoring_a_snapshot() -> 
     assert "a, b, c: Connection refused; 2 of 3 " in finding.what
     assert "Start the members" in finding.hint
     assert not report.healthy
+    assert "If its data is damaged, run `imagegen snapshot rescue`" in finding.hint
     for finding in report.findings:
-        assert "snapshot" not in finding.hint
+        assert "snapshot restore" not in finding.hint
         assert "--new-cluster" not in finding.hint
 
 

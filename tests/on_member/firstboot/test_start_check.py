@@ -77,6 +77,15 @@ def test_a_database_does_not_get_a_new_wal(config):
         check(config)
 
 
+def test_a_database_without_its_wal_is_not_called_empty(config):
+    check(config)
+    Path(config["finished"]).touch()
+    write_data(config, "snap/db", b"peerURLs")
+    with pytest.raises(RefusedError, match="without its WAL") as refusal:
+        check(config)
+    assert "snapshot rescue" in refusal.value.hint
+
+
 def test_a_refusal_lasts(config):
     Progress(config, "start-check").report("refused", "b has seen it start", "replace it")
     with pytest.raises(RefusedError, match="b has seen it start"):
