@@ -56,14 +56,8 @@ def list_seeds(
     for member in prepared.cluster.members:
         if not (built := packaged.built.get(member.name)) or not built.seed:
             continue
-        earlier, last = (
-            session.received.find(member.member_id),
-            session.last_build.get_seed(member.name),
-        )
-        if keeps_machines and not earlier:
-            earlier = session.received.find(
-                session.stored.record.built_members[member.name].member_id
-            )
+        earlier = _find_record(session, member, keeps_machines=keeps_machines)
+        last = session.last_build.get_seed(member.name)
         delivery = _describe_delivery(session, prepared, member, built.seed, changeable)
         boots_again = last is not None and last.meta_data.get("instance-id") != member.instance_id
         if earlier is None:
@@ -75,6 +69,13 @@ def list_seeds(
             received = earlier.add(_as_change(earlier, delivery), Certainty.WRITTEN)
             seeds.append(NewSeed(member_id=member.member_id, received=received))
     return seeds
+
+
+def _find_record(session: Session, member: Member, *, keeps_machines: bool) -> Received | None:
+    """Return what a member's machine has received, if necessary under its ID before a restore."""
+    if (own := session.received.find(member.member_id)) or not keeps_machines:
+        return own
+    return session.received.find(session.stored.record.built_members[member.name].member_id)
 
 
 def _list_changeable_files(cluster: Cluster) -> list[MemberFile]:

@@ -74,18 +74,15 @@ def review_restore(
             replace(p, severity=Severity.ERROR) for p in chosen.problems if p.where == str(file)
         )
     assert chosen.contents  # tells mypy that a damaged file has raised an error
-    record, start = session.stored.record, chosen.start
     check_snapshot_version(file, loaded.spec.etcd_version)
-    begun, run = record.restored_snapshot, session.runs.restore
-    is_same = begun is not None and begun.sha256 == start.snapshot.sha256
+    record, start, run = session.stored.record, chosen.start, session.runs.restore
+    earlier = record.restored_snapshot
+    is_same = earlier is not None and earlier.sha256 == start.snapshot.sha256
+    # Until the cluster is seen running, the run may have ended without its last check.
+    is_unfinished = run is not None or not record.has_run
     continues, restored = False, set[str]()
-    if (
-        begun
-        and is_same
-        and (run or not record.has_run)
-        and bump_revision in (None, begun.bump_revision)
-    ):
-        continues, start = True, replace(start, bump_revision=begun.bump_revision)
+    if earlier and is_same and is_unfinished and bump_revision in (None, earlier.bump_revision):
+        continues, start = True, replace(start, bump_revision=earlier.bump_revision)
         restored = {*(run.finished if run else ()), *answering, *record.joined_members}
     return RestoreReview(
         start=start,

@@ -135,3 +135,20 @@ def test_root_does_not_copy_a_file_through_a_link_in_the_new_wal(cluster, monkey
     monkeypatch.setattr(SimulatedMachine, "_restore", restore_and_plant)
     assert cluster.run_script("b", "restore").returncode == 1
     assert not (machine.data / "member/wal/1.wal").exists()
+
+
+def test_the_data_directory_belongs_to_root_while_root_writes_there(cluster, monkeypatch):
+    machine, restore, owners = cluster["b"], SimulatedMachine._restore, []
+
+    def record_owner(*arguments: object, **_: object) -> None:
+        """Replace all calls that the simulation ignores. Only fchown has three numbers."""
+        if [type(item) for item in arguments] == [int] * 3:
+            owners.append((Path(f"/proc/self/fd/{arguments[0]}").resolve(), arguments[1]))
+
+    def check_and_restore(*arguments: object) -> tuple[int, str]:
+        assert owners[-1] == (machine.data, 0)
+        return restore(*arguments)
+
+    monkeypatch.setattr("tests.harness.simulation.scripts._ignore", record_owner)
+    monkeypatch.setattr(SimulatedMachine, "_restore", check_and_restore)
+    cluster.run_scripts("restore", order="b")
