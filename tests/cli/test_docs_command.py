@@ -68,7 +68,7 @@ def test_links_become_commands() -> None:
 
 
 def test_links_within_a_page_are_commands_only_if_their_section_is_not_printed() -> None:
-    command = "`imagegen docs recovery restore-a-snapshot`"
+    command = "`imagegen docs recovery former-members-return`"
     assert command not in print_docs("recovery")
     assert command in print_docs("recovery", "one-survivor")
 

@@ -32,8 +32,9 @@ def statements(source: str) -> str:
 class Untyped(ast.NodeTransformer):
     """A transformer that removes annotations of variables."""
 
-    def visit_AnnAssign(self, node: ast.AnnAssign) -> ast.Assign:
-        assert node.value
+    def visit_AnnAssign(self, node: ast.AnnAssign) -> ast.AST:
+        if node.value is None:  # a field of a class
+            return node
         return ast.Assign(targets=[node.target], value=node.value)
 
 
