@@ -243,10 +243,10 @@ def test_warnings_list_the_lost_network_settings(tmp_path):
     stderr = Run("build", "hardened.yaml", *flags, cwd=tmp_path).err
     warnings = [line for line in stderr.splitlines() if line.startswith("warning: target")]
     assert [line.split()[2] for line in warnings] == ["ec2:", "hetzner:"]
-    assert "network.prefix" in warnings[0]
-    assert "nics.addresses" in warnings[0]
-    assert "network.prefix" not in warnings[1]
-    assert "network.vlan, nics.mtu" in warnings[1]
+    assert "network.prefix" in warnings[1]
+    assert "nics.addresses" in warnings[1]
+    assert "network.prefix" not in warnings[0]
+    assert "network.vlan, nics.mtu" in warnings[0]
     # With DHCP, only additional settings are lost.
     spec = (EXAMPLES / "smallest.yaml").read_text()
     fetched = ("--target", "nocloud-dir", "--seed-url", URL, "--output")
