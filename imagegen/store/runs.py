@@ -100,7 +100,7 @@ class UnfinishedRuns:
         return UnfinishedRuns(runs=(*others, run) if run.remaining else others)
 
     def hand_over(self, task: Task, members: Collection[str]) -> UnfinishedRuns:
-        """Return the runs that remain once a task for these members has taken over their work."""
+        """Return the runs that remain after this task takes over the work on these members."""
         runs = [run for run in self.runs if not _is_included(run, task, members)]
         if task.command == "certs revoke":  # only a later restart closes the revoked connections
             runs = [run.forget_progress() if run.task.command == "apply" else run for run in runs]
