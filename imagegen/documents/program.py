@@ -22,6 +22,8 @@ SHORTENED = SOURCES / "shortened.json"
 OPTIONAL = frozenset(
     {"alone", "data_disk", "disk_order", "keys", "packages", "release", "scrub", "snapshot"}
 )
+#: The entry point of the program in every seed. Only its modules get short names.
+FIRST_BOOT = "firstboot"
 #: The module with the types of configurations and results, which no program needs.
 CONTRACT = "contract"
 #: Imports that only annotations need.
@@ -33,7 +35,8 @@ _HEAD = f"#!/usr/bin/python3 -I\n# imagegen {__version__}; with comments: imageg
 @cache
 def join_program(entry: str, optional: frozenset[str] = OPTIONAL) -> str:
     """Return the program of an entry point, with these optional modules."""
-    modules = [read_module(name) for name in list_modules(entry, optional)]
+    read = read_module_for_seed if entry == FIRST_BOOT else read_module
+    modules = [read(name) for name in list_modules(entry, optional)]
     lines = [line for module in modules for line in module.splitlines(keepends=True)]
     imports = {line for line in lines if _is_import(line)}
     needed = [
@@ -80,12 +83,26 @@ def read_module(name: str) -> str:
     return shorten(source)
 
 
+@cache
+def read_module_for_seed(name: str) -> str:
+    """Return a module as `read_module` does, but with short names for local variables."""
+    source = read_module(name)
+    if short := _load_shortened().get(_compute_checksum(source)):
+        return short
+    from imagegen.documents.short_names import shorten_local_names
+
+    return shorten_local_names(source)
+
+
 def shorten_all_modules() -> str:
     """Return the content of SHORTENED."""
-    sources = {name: path.read_text(encoding="utf-8") for name, path in list_sources().items()}
-    return json.dumps(
-        {_compute_checksum(text): read_module(name) for name, text in sources.items()}
-    )
+    shortened = {
+        path.read_text(encoding="utf-8"): read_module(name) for name, path in list_sources().items()
+    }
+    shortened |= {
+        read_module(name): read_module_for_seed(name) for name in list_modules(FIRST_BOOT)
+    }
+    return json.dumps({_compute_checksum(source): short for source, short in shortened.items()})
 
 
 @cache
