@@ -6,6 +6,8 @@
 # APT_SECURITY_MIRROR   mirror of its security updates
 # APT_TIMEOUT           seconds to wait for an update that is already running; default 1800
 set -eu
+# A hardened image may have a umask that hides new files from other users.
+umask 022
 : "${APT_PROXY:=}" "${APT_MIRROR:=}" "${APT_SECURITY_MIRROR:=}"
 
 fail() {

@@ -8,6 +8,8 @@
 # EXTRA_PACKAGES  additional packages for apt-get
 # APT_TIMEOUT     seconds to wait for a lock of APT or dpkg; default 1800
 set -eu
+# A hardened image may have a umask that hides new files from other users.
+umask 022
 # LC_ALL, because run_apt reads error messages.
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 
@@ -55,7 +57,9 @@ install_release() {
     tarball=/mnt/$ETCD_TARBALL
     echo "$ETCD_SHA256  $tarball" | sha256sum --check --quiet ||
         fail "$ETCD_TARBALL does not have the digest in etcd_sha256"
-    folder=$(mktemp --directory)
+    # Not in /tmp, which may be mounted with noexec.
+    install --directory /opt/etcd
+    folder=$(mktemp --directory /opt/etcd/.new.XXXXXX)
     tar --extract --gzip --file "$tarball" --directory "$folder" --strip-components 1
     # The same directories as in first boot, so that upgrades work in the same way.
     version=$("$folder/etcd" --version | sed -n 's/^etcd Version: //p')

@@ -4,6 +4,8 @@
 #
 # SEED_LABEL      if set, the image accepts only seeds with this disk label
 set -eu
+# A hardened image may have a umask that hides new files from other users.
+umask 022
 
 # Leave the logs on the disk empty, whatever programs write until the machine is off.
 empty_logs() {

@@ -117,6 +117,19 @@ check_logs() {
     [ -z "$log" ] || problem "log: /var/log${log#"$root$logs"}"
 }
 
+check_etcd() {
+    program=/usr/local/bin/etcd
+    [ -x "$root$program" ] || program=/usr/bin/etcd
+    if [ ! -x "$root$program" ]; then
+        problem "etcd is missing"
+    # Only a running system can run its programs.
+    elif [ -z "$root" ] &&
+        ! output=$(setpriv --reuid=etcd --regid=etcd --clear-groups env "$program" --version 2>&1); then
+        problem "user etcd cannot run $program: $output" \
+            "check the modes that \`namei --long $program\` lists, and correct them in $scripts"
+    fi
+}
+
 check_sealed() {
     [ ! -s "$root/etc/machine-id" ] || problem "machine-id is not empty"
     check_absent "machine identity" "$root"/var/lib/dbus/machine-id "$root"/etc/hostname \
@@ -138,7 +151,7 @@ check_sealed() {
     fi
     check_absent "SSH login" "$root"/root/.ssh/authorized_keys
     [ -s "$root/etc/imagegen-image.json" ] || problem "/etc/imagegen-image.json is missing"
-    [ -x "$root/usr/bin/etcd" ] || [ -x "$root/usr/local/bin/etcd" ] || problem "etcd is missing"
+    check_etcd
 }
 
 check_users

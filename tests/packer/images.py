@@ -31,8 +31,8 @@ _ENTER = """
     exec chroot . env --ignore-environment PATH=/usr/local/bin:/usr/sbin:/usr/bin \
         PYTHONPATH=/python sh -euc "$2"
 """
-#: These programs need a booted system. Their substitutes record the calls in /calls.
-_SUBSTITUTED = ("cloud-init", "journalctl", "ldconfig", "start-stop-daemon", "systemctl")
+#: These programs need a booted system or more users. Their substitutes record the calls in /calls.
+_SUBSTITUTED = ("cloud-init", "journalctl", "ldconfig", "setpriv", "start-stop-daemon", "systemctl")
 
 
 def write_files(root: Path, files: Mapping[str, str]) -> None:

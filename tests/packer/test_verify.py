@@ -107,3 +107,12 @@ def test_a_base_image_may_have_what_seal_removes(tmp_path: Path) -> None:
     write_files(system, {"etc/cloud/ds-identify.cfg": "datasource: OVF\n"})
     done = run_in_system(system, "cd /scripts; ./check-base-image.sh; ./seal.sh; ./verify.sh")
     assert done.returncode == 0, done.stderr
+
+
+def test_verify_runs_etcd_as_user_etcd(tmp_path: Path) -> None:
+    system = create_system(tmp_path / "root")
+    assert run_in_system(system, "/scripts/verify.sh").returncode == 0
+    assert "setpriv --reuid=etcd" in (system / "calls").read_text()
+    write_files(system, {".sbin/setpriv": "#!/bin/sh\necho Permission denied; exit 126\n"})
+    done = run_in_system(system, "/scripts/verify.sh")
+    assert "user etcd cannot run /usr/local/bin/etcd: Permission denied" in done.stderr
