@@ -40,9 +40,12 @@ print("{_REBOOTING}", flush=True)
 raise SystemExit(subprocess.run(["systemctl", "reboot"]).returncode)
 """
 #: Debian creates /run/reboot-required only with unattended-upgrades. So also look for a newer
-#: kernel of the same flavour, such as cloud-amd64.
+#: kernel of the same flavour, such as cloud-amd64, and for code that an update has replaced on the
+#: disk but that etcd still runs.
 NEEDS_REBOOT = """\
 [ ! -e /run/reboot-required ] || exit 0
+etcd=$(systemctl show --value --property=MainPID etcd)
+! grep -qsE '^[^ ]+ ..x. .* [(]deleted[)]$' "/proc/$etcd/maps" || exit 0
 running=$(uname -r)
 flavour=$(echo "$running" | sed 's/.*[0-9]-\\([a-z]\\)/\\1/')
 installed=$(ls /boot | sed -n "s/^vmlinuz-\\(.*[0-9]-$flavour\\)\\$/\\1/p")

@@ -149,6 +149,19 @@ def render_hosts(sources: Sources) -> str:
     )
 
 
+def render_hostname(sources: Sources) -> str:
+    """Return /etc/hostname. Some images lack it, and then take their host name from DHCP."""
+    return f"{sources.member.name}\n"
+
+
+def render_needrestart(_: Sources) -> str:
+    """Return the setting that exempts etcd from restarts after an update of a library.
+
+    On Ubuntu, needrestart would otherwise restart all members within the same hour.
+    """
+    return "$nrconf{override_rc}{qr(^etcd\\.service$)} = 0;\n"
+
+
 def render_apt_source(source: AptSource, _: Sources) -> str:
     """Return a package source's deb822 entry. cloud-init's `apt.sources` would need gnupg."""
     fields = {

@@ -15,6 +15,8 @@ GATE = f"{STATE_DIRECTORY}/etcd-may-start"
 #: Exists while etcd needs a restart to read the files that a script has installed.
 PENDING = f"{STATE_DIRECTORY}/etcd-must-restart"
 HOSTS = "/etc/hosts"
+HOSTNAME = "/etc/hostname"
+NEEDRESTART = "/etc/needrestart/conf.d/imagegen.conf"
 ETCD_DEFAULTS = "/etc/default/etcd"
 #: A copy of the last settings with which etcd was healthy. It is deleted once etcd is healthy with
 #: the new settings.

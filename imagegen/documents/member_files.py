@@ -142,6 +142,7 @@ def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
     yield from _list_keys(cluster)
     yield from _list_crls(cluster)
     yield from _list_system_files(cluster)
+    yield from _list_image_overrides(cluster)
     yield from _list_units(cluster)
     yield from _list_backup_files()
     yield from _list_renewal_files()
@@ -247,6 +248,26 @@ def _list_system_files(cluster: Cluster) -> Iterator[MemberFile]:
         render=contents.render_hosts,
         requires=Requires.NEW_MACHINE,
     )
+
+
+def _list_image_overrides(cluster: Cluster) -> Iterator[MemberFile]:
+    """Yield the files that change a default of some images, unless the operator writes them."""
+    files = (
+        MemberFile(
+            path=guest.HOSTNAME,
+            description="the host name",
+            render=contents.render_hostname,
+            requires=Requires.NEW_MACHINE,
+        ),
+        MemberFile(
+            path=guest.NEEDRESTART,
+            description="the setting for needrestart",
+            render=contents.render_needrestart,
+            requires=Requires.NOTHING,
+        ),
+    )
+    own_paths = {file["path"] for file in cluster.spec.extra_user_data.get("write_files") or ()}
+    return (file for file in files if file.path not in own_paths)
 
 
 def _list_units(cluster: Cluster) -> Iterator[MemberFile]:

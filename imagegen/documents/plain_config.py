@@ -48,6 +48,9 @@ def compose_plain_config(
         # create this user themselves.
         account = {
             "name": guest.ETCD_USER,
+            # cloud-init creates listed groups. useradd may be configured not to create any.
+            "primary_group": guest.ETCD_USER,
+            "groups": [guest.ETCD_USER],
             "system": True,
             "homedir": _HOME,
             "shell": "/usr/sbin/nologin",

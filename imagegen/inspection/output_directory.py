@@ -169,7 +169,8 @@ def _check_member(
 ) -> Iterator[Problem]:
     """Check a member's files, and compare them with each other and with its manifest entry."""
     base, documents, member = built.base, built.documents, built.member
-    document_problems = inspect_documents(documents, source=str(base))
+    distribution = str(manifest.get("distribution"))
+    document_problems = inspect_documents(documents, source=str(base), distribution=distribution)
     yield from document_problems
     has_errors = any(problem.severity is Severity.ERROR for problem in document_problems)
     if not member.config and not member.read_problems and not has_errors:

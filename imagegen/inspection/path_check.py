@@ -68,7 +68,7 @@ def _check_extra_user_data(spec: Spec, text: str, source: str) -> Iterator[Probl
         node = YamlDocument({}, compose_yaml(text, source)).find_node(name)
         assert node  # tells mypy that the spec has this setting
         document = YamlDocument(normalize_extra_user_data(spec), node)
-        findings = Findings(source, document=name).at(name)
+        findings = Findings(source, document=name, distribution=spec.distribution).at(name)
         UserDataReader(findings).read_config(findings, document, {})
         for problem in findings.problems:
             yield replace(problem, what=f"{name}: {problem.what}")

@@ -97,6 +97,7 @@ def build_manifest(
         "token": cluster.token,
         "store_id": cluster.identity.store_id,
         "imagegen_version": __version__,
+        "distribution": cluster.spec.distribution,
         "layout": cluster.spec.pki.layout,
         "shared_key": cluster.spec.pki.layout == "shared",
         "files": dict(files),

@@ -77,6 +77,7 @@ CHECKS: tuple[Callable[[Draft], Iterator[SettingProblem]], ...] = (
     user_data.check_extra_keys,
     user_data.check_module_lists,
     user_data.check_extra_commands,
+    user_data.check_planned_reboot,
     user_data.check_shell_syntax,
     user_data.check_formatted_disks,
     user_data.check_extra_files,

@@ -139,9 +139,9 @@ network:
 # `imagegen docs kubernetes`.
 distribution: {distribution}
 {sections}"""
-_MAC_COMMENT = """ If a VM has several network interfaces, add
-# the MAC address of the one to use: `mac: "52:54:00:12:34:56"`. On the VM,
-# `ip -brief link` lists them."""
+_MAC_COMMENT = """ If a VM has several network interfaces or
+# does not use netplan, add the MAC address to use: `mac: "52:54:00:12:34:56"`.
+# On the VM, `ip -brief link` lists them."""
 _NO_KEY = """
 # SSH keys of the image's default user, who can become root. Later maintenance
 # needs one.

@@ -10,7 +10,7 @@ import yaml
 from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.documents import guest, member_files
 from imagegen.documents.contents import Sources
-from imagegen.documents.member_files import MemberFile, Requires
+from imagegen.documents.member_files import MemberFile, Requires, list_member_files
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.path_conflicts import find_path_conflicts, list_guest_paths
 from imagegen.documents.render import render_node
@@ -70,7 +70,11 @@ def test_running_members_lose_timers_that_the_spec_no_longer_has(section):
     update = MemberUpdate(purpose="test", sources=collect(SPEC + section), has_timers=True)
     files = update.render_files()
     obsolete = set(update.list_obsolete_paths(files))
-    assert [file.path for file in files] == [*([TIMER] if section else []), guest.PROGRAM]
+    assert [file.path for file in files] == [
+        guest.NEEDRESTART,
+        *([TIMER] if section else []),
+        guest.PROGRAM,
+    ]
     assert obsolete & {TIMER, METRICS} == (set() if section else {TIMER, METRICS})
 
 
@@ -104,3 +108,10 @@ def test_a_seed_has_only_the_commands_of_its_spec():
     files = files_in(render(SPEC + RENEWAL).user_data)
     assert files.keys() & programs == {guest.PROGRAM, guest.RENEWAL_PROGRAM}
     assert not any("def run_script(" in file["content"] for file in files.values())
+
+
+@pytest.mark.parametrize("path", [guest.HOSTNAME, guest.NEEDRESTART])
+def test_the_operator_may_write_a_file_that_overrides_the_image(path):
+    own = f"extra_user_data: {{write_files: [{{path: {path}, content: own}}]}}\n"
+    for text, is_listed in ((SPEC, True), (SPEC + own, False)):
+        assert (path in {file.path for file in list_member_files(make_cluster(text))}) is is_listed

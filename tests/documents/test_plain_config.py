@@ -56,7 +56,7 @@ def render(text: str, secrets: str = "embed") -> str:
 
 def test_user_data_is_short():
     """Use few lines for the example, and few bytes for three members."""
-    assert len(show_user_data().splitlines()) <= 85
+    assert len(show_user_data().splitlines()) <= 95
     user_data = render(THREE).encode()
     assert len(user_data) <= 8_000
     assert len(gzip.compress(user_data)) <= 4_000
@@ -89,9 +89,9 @@ def test_etcd_starts_only_with_its_private_key():
 
 
 def test_members_do_not_get_anything_of_the_program():
-    """Mention imagegen only in the names of two configuration files, and in a comment."""
+    """Mention imagegen only in the names of three configuration files, and in a comment."""
     for text in (THREE, THREE + RELEASE):
-        assert str(yaml.safe_load(render(text))).count("imagegen") == 2
+        assert str(yaml.safe_load(render(text))).count("imagegen") == 3
 
 
 def test_own_cloud_config_is_merged():

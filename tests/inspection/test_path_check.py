@@ -13,6 +13,8 @@ from tests.conftest import EXAMPLES, NOW
 from tests.helpers.releases import install_section
 from tests.inspection.tree import SPEC, Tree
 
+ONE = "cluster: c\nmembers: [{name: a, address: 10.0.0.1}]\n"
+
 KEY = "ssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAAA== me]\n"
 CLEAN = {
     **{path.stem: path.read_text() for path in EXAMPLES.glob("*.yaml") if "own" not in path.stem},
@@ -181,3 +183,19 @@ def test_a_file_that_the_operator_writes_twice_is_a_warning(tmp_path: Path) -> N
     [problem] = check_path(tmp_path / "c.yaml", now=NOW)
     assert (problem.severity, "/etc/a" in problem.what) == ("warning", True)
     assert check_path(tmp_path / "out", now=NOW) == []
+
+
+@pytest.mark.parametrize(("distribution", "warnings"), [("debian-12", 1), ("ubuntu-26.04", 0)])
+def test_a_new_key_is_accepted_if_the_distribution_supports_it(distribution, warnings, tmp_path):
+    text = f"{ONE}distribution: {distribution}\nextra_user_data: {{create_hostname_file: true}}\n"
+    (tmp_path / "spec.yaml").write_text(text)
+    problems = check_path(tmp_path / "spec.yaml", now=NOW)
+    assert sum("create_hostname_file" in problem.what for problem in problems) == warnings
+
+
+@pytest.mark.parametrize(("first_boot", "warnings"), [("guarded", 1), ("plain", 0)])
+def test_a_reboot_during_first_boot_is_a_warning(first_boot, warnings, tmp_path):
+    extra = "extra_user_data: {package_reboot_if_required: true}"
+    (tmp_path / "spec.yaml").write_text(f"{ONE}first_boot: {first_boot}\n{extra}\n")
+    problems = check_path(tmp_path / "spec.yaml", now=NOW)
+    assert sum("power cut" in problem.what for problem in problems) == warnings

@@ -1,4 +1,4 @@
-"""configure-apt.sh and install-etcd.sh in packer/scripts, with real APT and dpkg."""
+"""configure-apt.sh and install-etcd.sh in packer/scripts, and upgrades, with real APT and dpkg."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from imagegen.documents.program import join_program
 from tests.packer.images import create_system, run_in_system, write_files
 
 pytestmark = pytest.mark.programs
@@ -194,3 +195,34 @@ def test_a_setting_that_cannot_apply_is_an_error(system: Path, setup: str, messa
     assert done.returncode == 1
     assert message in done.stderr
     assert "secret" not in done.stderr
+
+
+#: What the upgrade script does first on a member with packages.
+FIND_PACKAGES = """python3 -uc '
+__name__ = "test"
+exec(open("/upgrade").read())
+print(find_packages(["etcd-server"]))'"""
+
+
+def test_an_upgrade_waits_until_it_can_update_the_lists(system: Path) -> None:
+    write_files(system, {"upgrade": join_program("upgrade")})
+    commands = f"""
+        holder=$(/hold-lock /var/lib/apt/lists/lock)
+        {FIND_PACKAGES} | while read -r line; do
+            echo "$line"
+            case $line in *waiting*) kill $holder ;; esac
+        done
+    """
+    done = run_in_system(system, commands)
+    assert "waiting" in done.stdout, done.stderr
+    assert "etcd-server=3.5.16" in done.stdout
+
+
+def test_an_upgrade_fails_if_a_source_does_not_answer(system: Path) -> None:
+    """Its outdated list could hide a newer etcd."""
+    down = "deb [trusted=yes] http://127.0.0.1:9/ ./\n"
+    quick = 'Acquire::Retries::Delay "false";\n'
+    files = {"etc/apt/sources.list.d/down.list": down, "etc/apt/apt.conf.d/quick": quick}
+    write_files(system, {"upgrade": join_program("upgrade"), **files})
+    done = run_in_system(system, FIND_PACKAGES)
+    assert "FailedError: E: Failed to fetch http://127.0.0.1:9/" in done.stderr

@@ -76,7 +76,10 @@ def test_renewal_needs_no_restart_and_loses_no_request(etcd, layout, tmp_path):
         with cluster.written_to() as writer:
             cluster.imagegen("certs", "renew", "cluster.yaml")
             first, second, *_ = cluster.members
-            for host, reason in (("", "host name is small-1"), (second.name, "ETCD_NAME")):
+            for host, reason in (
+                ("", "host name is small-1\nhint: run it on"),
+                (second.name, "ETCD_NAME"),
+            ):
                 wrong = first.run_script(cluster.get_script(second.name, "renew"), host=host)
                 assert wrong.returncode == 1
                 assert reason in wrong.stderr

@@ -58,6 +58,12 @@ CHANGED = {
         "/usr/local/lib/imagegen/firstboot": "it names its version",
     },
 }
+#: The same for all versions.
+CHANGED_SINCE_ALL = {
+    "/etc/hostname": "DHCP must not change the host name",
+    "/etc/needrestart/conf.d/imagegen.conf": "only imagegen restarts etcd",
+    "/etc/systemd/system/etcd.service.d/10-imagegen.conf": "etcd ignores the image's proxy",
+}
 #: Files that have other comments, which `imagegen diff` ignores.
 REWORDED = dict.fromkeys(
     ("0.1.0", "0.2.0"), frozenset({"etcdctl.env", "meta-data", "network-config"})
@@ -154,6 +160,7 @@ def test_build_reproduces_the_old_output(older):
     for entry in (*new_manifest["members"], *manifest["members"]):
         entry.pop("options", None)  # new since 0.2.0
         entry["files"] = entry["files"].keys()
+    del new_manifest["distribution"]  # new since 0.3.0
     if "store_id" not in manifest:
         del new_manifest["store_id"]  # new since 0.1.0
     assert new_manifest | {"imagegen_version": older.version.partition("+")[0]} == manifest
@@ -177,7 +184,7 @@ def test_check_and_compare_the_original_output(tmp_path):
         assert diff.status == 0, diff.err
         changes = json.loads(diff.out)["changes"]
         changed = {change["what"].removeprefix("client/") for change in changes}
-        assert changed == CHANGED[version].keys()
+        assert changed == {*CHANGED[version], *CHANGED_SINCE_ALL}
 
 
 @pytest.mark.sampled(3)

@@ -59,6 +59,8 @@ class MemberUpdate:
         ]
 
     def _includes(self, file: MemberFile) -> bool:
+        if file.path == guest.NEEDRESTART:  # the scripts of imagegen 0.2.0 cannot install it
+            return self.has_timers and not self.sources.templates.has_old_programs
         is_timer = self.has_timers and file.section in TIMER_SECTIONS
         return file.kind in self.kinds or is_timer or file.path == guest.PROGRAM
 

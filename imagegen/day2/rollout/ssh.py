@@ -74,6 +74,7 @@ env COMMAND >>log 2>&1 &
 tail --lines=+1 --follow --pid=$! log || :
 wait $!
 """
+_CONNECT = "import socket, sys; socket.create_connection(sys.argv[1:], 5)"
 
 #: Use only the shared connection. If it is lost, ssh would open one that does not lock the member.
 _SHARED = ("-oControlMaster=no", "-oProxyCommand=false")
@@ -236,11 +237,40 @@ class SshHost:
         """Use this connection for requests to a port of the member."""
         path = self.forwarded[host, port] = Path(f"{self._control}-{port}")
         path.unlink(missing_ok=True)
-        if self.member.listens_everywhere:  # the URL may have the address of a NAT gateway
-            host = self._address
-        forwarding = f"-L{path}:{f'[{host}]' if ':' in host else host}:{port}"
+        forwarding = f"-L{path}:{_join_host_port(self._get_own_host(host), port)}"
         command = ("ssh", f"-S{self._control}", "-Oforward", forwarding, "--", self._address)
         subprocess.run(command, capture_output=True, check=False)
+
+    def check_forwarding(self, host: str, port: int) -> None:
+        """Raise an error if the member itself reaches one of its ports, but sshd does not forward.
+
+        ssh reports a prohibited forwarding in the same way as a closed port.
+        """
+        host = self._get_own_host(host)
+        destination = f"-W{_join_host_port(host, port)}"
+        command = ("ssh", f"-S{self._control}", *_SHARED, destination, "--", self._address)
+
+        def is_forwarded() -> bool:
+            with suppress(subprocess.TimeoutExpired):  # the connection is still open
+                return not subprocess.run(
+                    command, input=b"", capture_output=True, timeout=5, check=False
+                ).returncode
+            return True
+
+        connect = shlex.join(("python3", "-I", "-c", _CONNECT, host, str(port)))
+        # etcd may have started between the first two attempts.
+        if not is_forwarded() and self.run(connect) == 0 and not is_forwarded():
+            raise SshError(
+                f"port {port} is unreachable from this machine, and sshd does not allow port "
+                "forwarding",
+                where=self.member.name,
+                hint=f"Open port {port} for this machine, or set `DisableForwarding no` and "
+                "`AllowTcpForwarding local` for this user in sshd_config on the members",
+            )
+
+    def _get_own_host(self, host: str) -> str:
+        """Return the address at which etcd listens. Its URL may have that of a NAT gateway."""
+        return self._address if self.member.listens_everywhere else host
 
     def _start(
         self,
@@ -308,12 +338,15 @@ class SshHosts(dict[str, SshHost]):
             with suppress(OSError):
                 socket.create_connection((str(address.hostname), address.port or 0), 2).close()
                 continue
-            with suppress(SshError):  # the machine may be down
-                say(f"{member.name}: connecting over SSH, because its client port is unreachable")
+            say(f"{member.name}: connecting over SSH, because its client port is unreachable")
+            try:
                 host.connect()
-                http_url = self._cluster.http_url(member) or member.client_url
-                for url in map(urlsplit, {member.client_url, member.peer_url, http_url}):
-                    host.forward(url.hostname or "", url.port or 0)
+            except SshError:
+                continue  # the machine may be down
+            host.check_forwarding(str(address.hostname), address.port or 0)
+            http_url = self._cluster.http_url(member) or member.client_url
+            for url in map(urlsplit, {member.client_url, member.peer_url, http_url}):
+                host.forward(url.hostname or "", url.port or 0)
 
     def route(self, who: CallerFactory) -> CallerFactory:
         """Return a factory for the same clients, which use the forwarded ports."""
@@ -347,6 +380,10 @@ def _is_abandoned(holder: str, owner: str) -> bool:
     except (OSError, OverflowError):
         return False
     return theirs[2] == own[2]  # this run has lost its own connection
+
+
+def _join_host_port(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def _has_ended(process: subprocess.Popen[bytes], seconds: float) -> bool:

@@ -6,12 +6,15 @@ import shlex
 import subprocess
 from collections.abc import Sequence
 
-#: Messages of ssh and sudo, and what to do about them.
+_ALLOW_SUDO = "Allow this user to run sudo without a password, or set another ssh.user in the spec"
+#: Messages of ssh and sudo, and what to do about them. The first one that matches counts.
 _HINTS = {
     "HOST IDENTIFICATION HAS CHANGED": "If this machine was replaced, remove its old key with "
     "`ssh-keygen -R {known_host}`, then log in with `{login}` and compare the new one",
     "Host key verification failed": "Log in once with `{login}`, and compare the host key",
-    "sudo:": "Allow this user to run sudo without a password, or set another ssh.user in the spec",
+    "must have a tty": "Add `Defaults:{user} !requiretty` to sudoers on the members, or set "
+    "ssh.user to root",
+    **dict.fromkeys(("sudo:", "sudo-rs:", "sudoers"), _ALLOW_SUDO),
 }
 _JUMP_HINT = (
     ". The connection goes through the jump host {jump}, to which imagegen's options do not apply: "
@@ -25,10 +28,10 @@ def suggest_remedy(output: str, options: Sequence[str], address: str) -> str:
     login = shlex.join(("ssh", *(word for word in options if not word.startswith("-o")), address))
     host, port = settings.get("hostname", address), settings.get("port", "22")
     known_host = settings.get("hostkeyalias") or (host if port == "22" else f"[{host}]:{port}")
-    jump = settings.get("proxyjump")
+    jump, user = settings.get("proxyjump"), settings.get("user", "USER")
     default = "Check that `{login}` works" + (_JUMP_HINT if jump else "")
     hint = next((_HINTS[part] for part in _HINTS if part in output), default)
-    return hint.format(known_host=shlex.quote(known_host), login=login, jump=jump)
+    return hint.format(known_host=shlex.quote(known_host), login=login, jump=jump, user=user)
 
 
 def read_settings(options: Sequence[str], address: str) -> dict[str, str]:

@@ -93,12 +93,14 @@ _Warning = tuple[str, str, tuple[str | int, ...]]
 def check_keys(document: YamlDocument, findings: Findings) -> None:
     """Report keys without effect, values of the wrong type, and placeholders."""
     # A malicious document may have thousands of unknown keys, each slow to compare with all others.
-    for message, hint, mark in islice(_find_problems(document), PROBLEM_LIMIT):
+    for message, hint, mark in islice(_find_problems(document, findings.cloud_init), PROBLEM_LIMIT):
         findings.add_warning(message, hint, mark)
     check_placeholders(document, findings)
 
 
-def _find_problems(document: YamlDocument) -> Iterator[tuple[str, str, Mark]]:
+def _find_problems(
+    document: YamlDocument, cloud_init: tuple[int, int]
+) -> Iterator[tuple[str, str, Mark]]:
     config = document.value
     for key, value in config.items():
         if hint := _MISPLACED_KEYS.get(key):
@@ -110,7 +112,7 @@ def _find_problems(document: YamlDocument) -> Iterator[tuple[str, str, Mark]]:
             continue
         parts = {(key,): value} | {(key, at): item for at, item in enumerate(get_items(value))}
         for path, part in parts.items():
-            for what, hint, place in _check_value(path, part):
+            for what, hint, place in _check_value(path, part, cloud_init):
                 yield what, hint, document.find_mark(*place)
             for nested_key in part if key in NESTED and isinstance(part, dict) else ():
                 # In users, cloud-init accepts hyphens as well as underscores.
@@ -123,15 +125,18 @@ def _find_problems(document: YamlDocument) -> Iterator[tuple[str, str, Mark]]:
         yield what, hint, document.find_mark("ssh_authorized_keys")
 
 
-def _check_value(path: tuple[Any, ...], value: Any) -> Iterator[_Warning]:
+def _check_value(
+    path: tuple[Any, ...], value: Any, cloud_init: tuple[int, int]
+) -> Iterator[_Warning]:
     key, is_entry = path[0], len(path) > 1
+    since = SINCE.get(key, "22.4")
     types = ENTRIES.get(key) if is_entry else KEYS[key]
     if types and _describe_type(value) not in types and (is_entry or value is not None):
         yield _explain_type(value, types, path)
-    elif not is_entry and (since := SINCE.get(key)):
+    elif not is_entry and cloud_init < tuple(map(int, since.split("."))):
         hint = "remove it for images with an older cloud-init, such as Debian 12 (22.4)"
         yield f"cloud-init supports {key} only since {since}", hint, path
-    elif is_entry and key == "packages" and isinstance(value, dict):
+    elif is_entry and key == "packages" and isinstance(value, dict) and cloud_init == (22, 4):
         message = "is a mapping: cloud-init 22.4 then installs no packages at all"
         hint = "list only names if the image has cloud-init 22.4, such as Debian 12"
         yield f"{format_path(path)} {message}", hint, path

@@ -11,6 +11,7 @@ import yaml
 
 from imagegen.base.problems import Problem, Severity
 from imagegen.inspection.seed.limited_yaml import format_scalar
+from imagegen.specification.distributions import get_cloud_init_version
 
 #: Maximum number of problems of one seed.
 PROBLEM_LIMIT = 200
@@ -41,8 +42,10 @@ class Findings:
     Each instance reports on one document or part, or on the seed itself if ``name`` is empty.
     """
 
-    def __init__(self, source: str, *, document: str = "") -> None:
+    def __init__(self, source: str, *, document: str = "", distribution: str | None = None) -> None:
         self._source = source
+        #: The oldest version of cloud-init that may read the seed.
+        self.cloud_init = get_cloud_init_version(distribution)
         #: The name of the document, if ``source`` is a single document.
         self._document = document
         self.name = ""

@@ -112,9 +112,11 @@ def inspect_volume(
     return tuple(findings.problems)
 
 
-def inspect_documents(files: Mapping[str, bytes], *, source: str) -> tuple[Problem, ...]:
+def inspect_documents(
+    files: Mapping[str, bytes], *, source: str, distribution: str | None = None
+) -> tuple[Problem, ...]:
     """Return the problems of a seed's documents, given by their NoCloud names."""
-    findings = Findings(source)
+    findings = Findings(source, distribution=distribution)
     _read_documents(files, findings)
     return tuple(findings.problems)
 

@@ -131,13 +131,21 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
                 f" If the machine at this address is not {probe.name}, correct its address: etcd "
                 "can listen only on its own."
             )
-        if cause is Cause.CLOSED and is_connected is None:
-            hint += " If etcd is running, a firewall rejects this machine."
+        if cause is Cause.UNREACHABLE:
+            hint = f"If the machine is running, {_suggest_firewall(probe)} {hint}"
+        elif cause is Cause.CLOSED and is_connected is None:
+            hint += f" If etcd or first boot is running, {_suggest_firewall(probe)}"
     is_replaceable = probe.member and probe.name in context.known.record.current_members
     replacement = _suggest_replacement(context, probe)
     if replacement and is_replaceable and not is_connected:
         hint += f" If its machine or disk is lost, replace it: {replacement}"
     return hint
+
+
+def _suggest_firewall(probe: MemberProbe) -> str:
+    member = probe.member
+    ports = f"ports {member.client_port} and {member.peer_port}" if member else "etcd's ports"
+    return f"a firewall on it or in front of it may block {ports}: see `imagegen docs network`."
 
 
 def _suggest_giving_up(context: FindingContext, probe: MemberProbe, old: MemberAdopted) -> str:

@@ -47,11 +47,14 @@ def try_install(packages: list[str], held: str = "") -> str:
         status, installed = run_program(*APT_GET, "install", *packages)
     if held and not status:
         status, installed = run_program("apt-mark", "hold", held)
-    if not status:
-        return ""
-    sys.stderr.write(updated + installed)
-    lines = [*updated.splitlines(), *installed.splitlines()]
-    problems = [line for line in dict.fromkeys(lines) if line.startswith(("E: ", "W: "))]
+    return report_apt_error(status, updated + installed) if status else ""
+
+
+def report_apt_error(status: int, output: str) -> str:
+    """Print apt's output, and return its first and last problem."""
+    sys.stderr.write(output)
+    lines = dict.fromkeys(output.splitlines())
+    problems = [line for line in lines if line.startswith(("E: ", "W: "))]
     message = "; ".join([*problems[:1], *problems[1:][-1:]]) or f"apt-get: exit status {status}"
     # The URL of a mirror may contain a password.
     return re.sub(r"//[^/\s]*@", "//", message)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import time
 from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Thread
 from typing import Any
+from urllib.parse import urlsplit
 
 from imagegen.on_member.common.connections import ANSWER_TIMEOUT, find_member
 from imagegen.on_member.common.contract import FirstBootConfig
@@ -24,6 +26,8 @@ from imagegen.on_member.firstboot.rule import (
 from imagegen.on_member.firstboot.witness import Witness
 
 OPERATOR = "run/imagegen-without"  # directory for requests of `without`, which is lost at a reboot
+#: The errors of a connection that a firewall drops or rejects.
+BLOCKED = "no answer|No route|refused|denied"
 
 
 def ask_others(config: FirstBootConfig, progress: Progress) -> str:
@@ -81,14 +85,22 @@ class Answers:
     def describe(self) -> tuple[str, str]:
         """Describe what this member is waiting for, with each member's last answer, and a hint."""
         notes = "; ".join(f"{name}: {note}" for name, note in self.notes.items())
+        hints = []
+        if re.search(BLOCKED, notes):
+            ports = (
+                f"{urlsplit(self.config['client_url']).port} and {self.config['peer_listen'][1]}"
+            )
+            hints.append(f"each member's firewall must allow ports {ports}")
         if may_bootstrap(self.config):
-            hint, missing = "", self.missing
-            if missing:
-                hint = f"if {missing[0]} will never start, run: {sys.argv[0]} without {missing[0]}"
-            return f"waiting for {', '.join(missing)}; {notes}", hint
+            if self.missing:
+                name = self.missing[0]
+                hints.append(f"if {name} will never start, run: {sys.argv[0]} without {name}")
+            return f"waiting for {', '.join(self.missing)}; {notes}", "; ".join(hints)
         late = f" (bootstrap deadline {self.config['bootstrap_until']} has passed)"
         founder = self.config["initial_cluster_state"] == "new"
-        return f"waiting to be added to a running cluster{late * founder}; {notes}", ""
+        return f"waiting to be added to a running cluster{late * founder}; {notes}", "; ".join(
+            hints
+        )
 
     def answer_operator(self) -> None:
         """Handle requests of ``without NAME``, and write the answers into their files."""

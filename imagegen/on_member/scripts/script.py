@@ -56,7 +56,10 @@ def check_machine(config: ScriptConfig) -> None:
     if os.geteuid():
         raise FailedError("this script must run as root")
     if host != member:
-        raise FailedError(f"this script is for {member}, but this machine's host name is {host}")
+        raise FailedError(
+            f"this script is for {member}, but this machine's host name is {host}",
+            f"run it on {member}. If this machine is {member}, run: hostnamectl hostname {member}",
+        )
     settings = Path(config["settings"])
     if not re.search(rf"^ETCD_NAME=[\"']?{member}[\"']?$", settings.read_text(), re.MULTILINE):
         raise FailedError(f"ETCD_NAME in {settings} is not {member}")

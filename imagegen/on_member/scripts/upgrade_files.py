@@ -5,15 +5,16 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import time
 from pathlib import Path
 
 from imagegen.on_member.common.contract import Installation
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import write_file
-from imagegen.on_member.common.packages import APT_GET, try_install
+from imagegen.on_member.common.packages import APT_GET, report_apt_error, try_install
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.release import install_files
-from imagegen.on_member.common.system import get_etcd_version, get_last_line, run_program
+from imagegen.on_member.common.system import get_etcd_version, run_program
 from imagegen.on_member.scripts.etcd_unit import Etcd
 from imagegen.on_member.scripts.script import say
 
@@ -21,6 +22,27 @@ PACKAGED = "/usr/bin/etcd"
 #: Name and version of each package that `apt-get --simulate` would install.
 TO_INSTALL = re.compile(r"^Inst (\S+) (?:\[\S+\] )?\((\S+)", re.MULTILINE)
 ALLOW_DOWNGRADES = "--allow-downgrades"  # the spec may have an older version
+#: How apt and dpkg report that another program, such as the daily update, holds one of their locks.
+APT_LOCKED = re.compile("Could not get lock|locked by another")
+APT_LOCK_TIMEOUT = 600
+APT_HINT = "fix this error of apt, then run this script again"
+
+
+def run_apt(*command: str) -> str:
+    """Run a command of apt, and return its output. Wait while another program holds a lock.
+
+    apt's own DPkg::Lock::Timeout does not apply to updates, to downloads or to apt-mark.
+    """
+    deadline = time.monotonic() + APT_LOCK_TIMEOUT
+    status, output = run_program(*command)
+    if status and APT_LOCKED.search(output):
+        say("waiting for another program that uses apt")
+    while status and APT_LOCKED.search(output) and time.monotonic() < deadline:
+        time.sleep(2)
+        status, output = run_program(*command)
+    if status:
+        raise FailedError(report_apt_error(status, output), APT_HINT)
+    return output
 
 
 def fetch(etcd: Etcd, release: str, folder: Path) -> None:
@@ -44,18 +66,15 @@ def hold_package(install: Installation) -> None:
     is_missing, output = run_program("dpkg-query", "--search", PACKAGED)
     if not is_missing:
         word = "unhold" if install["mode"] == "package" and not install.get("hold") else "hold"
-        status, output = run_program("apt-mark", word, output.partition(":")[0])
-        if status:
-            raise FailedError(f"apt-mark {word}: {get_last_line(output)}")
+        run_apt("apt-mark", word, output.partition(":")[0])
 
 
 def find_packages(packages: list[str]) -> tuple[str, list[str]]:
     """Return the etcd version in the package sources, and the packages that apt would install."""
-    problem = try_install([ALLOW_DOWNGRADES, "--download-only", *packages])
-    status, output = run_program(*APT_GET, ALLOW_DOWNGRADES, "--simulate", "install", *packages)
-    if problem or status:
-        hint = "fix the error of apt-get, then run this script again"
-        raise FailedError(problem or get_last_line(output), hint)
+    # By default, apt only warns of a mirror that does not answer, and keeps its outdated lists.
+    run_apt(*APT_GET, "-o", "APT::Update::Error-Mode=any", "update")
+    run_apt(*APT_GET, ALLOW_DOWNGRADES, "--download-only", "install", *packages)
+    output = run_apt(*APT_GET, ALLOW_DOWNGRADES, "--simulate", "install", *packages)
     names = {package.partition("=")[0] for package in packages}
     new = {name: version for name, version in TO_INSTALL.findall(output) if name in names}
     match = re.search(r"\b3\.\d+\.\d+", new.get("etcd-server", ""))
@@ -93,6 +112,6 @@ def install_packages(etcd: Etcd, packages: list[str]) -> None:
         os.environ["NEEDRESTART_SUSPEND"] = "1"
         held = etcd.config["install"].get("hold", "")
         if problem := try_install([ALLOW_DOWNGRADES, "--option", path, *packages], held):
-            raise FailedError(problem, "fix the error of apt-get, then run this script again")
+            raise FailedError(problem, APT_HINT)
     finally:
         shutil.rmtree(folder)

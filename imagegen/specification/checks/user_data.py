@@ -101,6 +101,20 @@ def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
                 yield SettingProblem(path, "must be one word of a command", _UNQUOTED)
 
 
+def check_planned_reboot(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about a reboot before first boot has started, which looks like a power cut."""
+    for key in ("package_reboot_if_required", "apt_reboot_if_required"):
+        path = ("extra_user_data", key)
+        if draft.get(object, *path) and draft.get(str, "first_boot") != FirstBoot.PLAIN:
+            yield create_warning(
+                path,
+                "after this reboot, cloud-init repeats all its steps as after a power cut: the "
+                "machine gets new SSH host keys, and files with `append` get their lines twice",
+                "remove it, and run `imagegen reboot SPEC --ssh --if-required` once the cluster is "
+                "healthy",
+            )
+
+
 def check_shell_syntax(draft: Draft) -> Iterator[SettingProblem]:
     """Warn about commands that the shell cannot parse."""
     for key in ("bootcmd", "runcmd"):

@@ -226,6 +226,21 @@ def test_a_newer_kernel_of_the_same_flavour_needs_a_reboot(tmp_path, running, in
     assert root.run(NEEDS_REBOOT).returncode == 0
 
 
+@pytest.mark.parametrize(
+    ("mapping", "needed"),
+    [
+        ("r-xp 00026000 fe:00 131 /usr/lib/x86_64-linux-gnu/libc.so.6 (deleted)", True),
+        ("r-xp 00026000 fe:00 131 /usr/lib/x86_64-linux-gnu/libc.so.6", False),
+        ("r--s 00000000 fe:00 132 /var/lib/etcd/member/snap/db (deleted)", False),
+    ],
+)
+def test_an_etcd_with_a_replaced_library_needs_a_reboot(tmp_path, mapping, needed):
+    root = GuestRoot(tmp_path)
+    root.add_program("systemctl", "echo 42")
+    root.write("/proc/42/maps", f"7f00-7f80 {mapping}\n")
+    assert (root.run(NEEDS_REBOOT).returncode == 0) is needed
+
+
 def test_no_machine_reboots_while_another_member_is_down(cluster: ScriptedCluster) -> None:
     cluster.stop(cluster.names[2])
     with pytest.raises(ProblemsError, match="does not answer"):

@@ -29,6 +29,8 @@ HostKey /etc/ssh/host
 AuthorizedKeysFile /etc/ssh/key.pub
 UsePAM no
 StrictModes no
+Match User u
+DisableForwarding yes
 """
 
 
@@ -56,10 +58,10 @@ class Server(Machine):
         eventually((folder / "run/sshd.pid").exists, "sshd listens")
         self.allow_sudo("NOPASSWD:")
 
-    def allow_sudo(self, tag: str) -> None:
+    def allow_sudo(self, tag: str, defaults: str = "") -> None:
         """Allow the user u sudo, with or without a password."""
         path = self.folder / "etc/sudoers"
-        path.write_text(f"u ALL=(ALL) {tag} ALL\n")
+        path.write_text(f"{defaults}\nu ALL=(ALL) {tag} ALL\n")
         path.chmod(0o440)
 
     @property
@@ -241,3 +243,23 @@ def test_unreachable_ports_are_forwarded(server, client, tmp_path):
                 return connection.recv(4) == b"HTTP"
 
         eventually(answers, "the port answers")
+
+
+def test_sudo_that_requires_a_terminal(server, client):
+    server.allow_sudo("NOPASSWD:", "Defaults requiretty")
+    with open_hosts("u") as hosts, pytest.raises(SshError, match="tty") as caught:
+        hosts["a"].connect()
+    server.allow_sudo("NOPASSWD:")
+    assert "Defaults:u !requiretty" in caught.value.problems[0].hint
+
+
+def test_an_sshd_without_forwarding_is_named(server, client):
+    with open_hosts("u") as hosts:
+        hosts.forward_ports()  # a closed port is not evidence
+    web = ("python3", "-m", "http.server", "2379", "--bind", ADDRESS)
+    with server.while_running(*web):
+        eventually(lambda: ":2379" in server.run("ss", "-ltn").stdout, "the port is open")
+        with open_hosts("u") as hosts, pytest.raises(SshError, match="not allow port forwarding"):
+            hosts.forward_ports()
+        with open_hosts() as hosts:
+            hosts.forward_ports()

@@ -36,8 +36,9 @@ class SimulatedMachine:
         server = self.server
         shutil.rmtree(disk, ignore_errors=True)
         server.disk, server.version = disk, server.version or self.etcd.version
+        needed = ("/etc/etcd/", guest.ETCD_DEFAULTS, guest.CONFIG, guest.NEEDRESTART)
         for entry in yaml.load((documents / "user-data").read_text(), LOADER)["write_files"]:
-            if entry["path"].startswith(("/etc/etcd/", guest.ETCD_DEFAULTS, guest.CONFIG)):
+            if entry["path"].startswith(needed):
                 self.write(entry["path"], decode_content(entry))
         self.write(PACKAGED_ETCD, server.version.encode())
         server.read_startup_files()

@@ -197,3 +197,9 @@ def test_a_database_without_its_wal_is_rescued_before_it_is_replaced() -> None:
 def test_the_log_of_etcd_is_named_for_a_member_that_is_down() -> None:
     report = build_report(answering("a"), answering("b"), silent("c"))
     assert "journalctl --unit=etcd" in get_finding(report, "unreachable").hint
+
+
+def test_a_member_that_drops_or_rejects_packets_may_have_a_firewall() -> None:
+    report = build_report(*(silent(name, Cause.UNREACHABLE) for name in "abc"))
+    hints = [finding.hint for finding in report.findings if finding.kind == "unreachable"]
+    assert ["firewall" in hint and "ports 2379 and 2380" in hint for hint in hints] == [True] * 3

@@ -254,3 +254,15 @@ def test_older_settings_do_not_return_once_etcd_has_run_with_newer_ones(simulate
     simulated.imagegen("apply", "cluster.yaml")
     assert "with the previous settings" in simulated.run_script("b", "apply").stdout
     assert "ETCD_CLIENT_CRL_FILE" in server.settings
+
+
+# --- settings of the image ------------------------------------------------------------
+
+
+def test_a_member_of_an_earlier_version_is_exempted_from_needrestart(simulated):
+    server = simulated[simulated.names[0]].server
+    server.locate(guest.NEEDRESTART).unlink()
+    simulated.imagegen("apply", "cluster.yaml")
+    simulated.run_scripts("apply")
+    assert "override_rc" in server.locate(guest.NEEDRESTART).read_text()
+    assert not server.starts

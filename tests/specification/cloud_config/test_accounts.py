@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 from imagegen.documents.cloud_config import compose_system_settings, merge_extra_user_data
+from imagegen.documents.plain_config import compose_plain_config
 from tests.conftest import make_cluster, require_program
 from tests.helpers.cloud_init import RELEASES, run_in
+from tests.helpers.releases import install_section
 from tests.specification.specs import PLAIN, find_written, list_problems, parse_clean
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f"
@@ -102,3 +104,17 @@ def test_useradd_fails_for_the_same_users(version: str, tmp_path: Path) -> None:
         assert run_in(version, _CREATE, json.dumps([str(tmp_path), config]).encode()) == user, (
             settings
         )
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("version", RELEASES)
+def test_a_plain_member_has_group_etcd_even_if_useradd_creates_no_groups(version, tmp_path):
+    require_program("useradd")
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "etc/login.defs").write_text("USERGROUPS_ENAB no\n")
+    (tmp_path / "etc/passwd").write_text("root:x:0:0::/root:/bin/sh\n")
+    (tmp_path / "etc/group").write_text("root:x:0:\nusers:x:100:\n")
+    cluster = make_cluster(f"{DEBIAN}first_boot: plain\n{install_section('3.6.17')}")
+    config = compose_plain_config(cluster, cluster.members[0], [])
+    assert not run_in(version, _CREATE, json.dumps([str(tmp_path), config]).encode())
+    assert "\netcd:" in (tmp_path / "etc/group").read_text()
