@@ -6,8 +6,8 @@ BIN := $(VENV)/bin
 
 .PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
   test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full fuzz fuzz-short \
-  bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms lint audit airgap \
-  dist pins clean
+  bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms boot-ubuntu \
+  boot-hardened boot-weekly lint audit airgap dist pins clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 22
@@ -137,6 +137,15 @@ boot-test: venv  ## boot three Debian 13 machines from their seed ISOs; needs ro
 packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root
 	$(BOOT) golden-one
 
+boot-ubuntu: venv  ## boot and change a cluster of Debian with Ubuntu's components, and build its golden image; needs root
+	$(BOOT) --release ubuntu-like ubuntu golden-package
+
+boot-hardened: venv  ## the same guest with a firewall and other rules of the CIS benchmarks; needs root
+	$(BOOT) --release hardened hardened firewalled golden-release
+
+boot-weekly: venv  ## run the script of the weekly workflow for Ubuntu with that guest; needs root
+	$(BOOT) --release ubuntu-like weekly
+
 PLATFORMS = $(BIN)/python -m tests.machines.platforms --release $(or $(RELEASE),trixie) \
   --report out/boot/$@.json
 
@@ -211,9 +220,10 @@ lint: venv  ## check format, style and types
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/mypy --strict packer/scripts/seed_overrides.py
-	if command -v shellcheck >/dev/null; then shellcheck .ci/run .ci/test-as-nobody .ci/tools \
+	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/run .ci/test-as-nobody .ci/tools \
 	  examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
 	  tests/machines/platforms/*.sh; fi
+	if command -v actionlint >/dev/null; then actionlint .github/workflows/*.yml; fi
 
 # pip-audit has its own environment, because imagegen does not depend on it.
 audit: venv  ## check the dependencies for known vulnerabilities; needs access to PyPI

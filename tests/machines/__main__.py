@@ -29,9 +29,10 @@ from .drill import DRILLS as INCIDENTS
 from .life import LIFE, restored
 from .report import Report, Trial
 from .scenario import SCENARIOS as ARRIVALS
+from .ubuntu import UBUNTU
 
 DRILLS = INCIDENTS | LIFE
-SCENARIOS = ARRIVALS | {"restored": restored}
+SCENARIOS = ARRIVALS | {"restored": restored} | UBUNTU
 
 
 def main() -> int:
@@ -65,7 +66,7 @@ def main() -> int:
 
 
 def parse_arguments() -> argparse.Namespace:
-    """Parse the arguments; by default everything runs."""
+    """Parse the arguments; by default everything runs that works on plain Debian."""
     names = ("form", *DRILLS, *SCENARIOS)
     parser = argparse.ArgumentParser(
         prog="python -m tests.machines", description=(__doc__ or "").partition("\n")[0]
@@ -83,7 +84,7 @@ def parse_arguments() -> argparse.Namespace:
     if unknown := set(arguments.names) - set(names):
         parser.error(f"no drill or scenario: {', '.join(sorted(unknown))}")
     if not arguments.names:
-        arguments.names = list(names)
+        arguments.names = [name for name in names if name not in UBUNTU]
     return arguments
 
 

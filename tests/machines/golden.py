@@ -26,6 +26,7 @@ from tests.harness.virtual.testbed import Testbed, example, imagegen
 from . import drill
 from .drill import require
 from .install import release_archive
+from .ubuntu import read_recipe
 
 PACKAGES = ("openssh-client", "xorriso")
 OLDEST_PACKER = (1, 9, 5)
@@ -78,6 +79,16 @@ def golden(testbed: Testbed, count: int = 3) -> str:
     )
 
 
+def golden_package(testbed: Testbed) -> str:
+    """Start one member from an image with etcd's package, built from an unchanged base image."""
+    _require_packer()
+    image = bake(testbed, _build_base_image(testbed))
+    output = testbed.build("golden-package", example(1, install=PREINSTALLED))
+    with _without_package_source(testbed), replace(testbed, image=image).cluster(output) as cluster:
+        (figures,) = drill.form(cluster, seed=0, stagger=0)
+    return f"healthy after {figures.healthy:.0f} s"
+
+
 def golden_release(testbed: Testbed) -> str:
     """Start one member from an image with an upstream release instead of packages.
 
@@ -92,6 +103,8 @@ def golden_release(testbed: Testbed) -> str:
         testbed, _build_base_image(testbed), etcd_tarball=str(tarball), etcd_sha256=digest, **label
     )
     spec = example(1, install=PREINSTALLED | label)
+    if "ufw" in testbed.image.release.components:
+        spec |= read_recipe("ufw")
     foreign = testbed.work / "foreign.iso"
     documents = {"user-data": b"#cloud-config\n", "meta-data": b"local-hostname: foreign\n"}
     foreign.write_bytes(build_seed(documents, when=datetime.now(UTC)))

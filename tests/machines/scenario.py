@@ -30,7 +30,7 @@ from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
 from . import drill
 from .backup import backed_up
 from .drill import require
-from .golden import golden, golden_release
+from .golden import golden, golden_package, golden_release
 from .install import (
     bundle,
     bundle_faults,
@@ -523,5 +523,6 @@ SCENARIOS: dict[str, Callable[[Testbed], str]] = {
     "fetched": fetched,
     "golden": golden,
     "golden-one": partial(golden, count=1),
+    "golden-package": golden_package,
     "golden-release": golden_release,
 }

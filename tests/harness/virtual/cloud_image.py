@@ -63,11 +63,11 @@ def build_cloud_image(release: Release, mirror: DebianMirror, cache: Path) -> Im
     newer = () if release.codename == "bookworm" else PACKAGES_SINCE_DEBIAN_13
     system = SystemRecipe(
         release=release,
-        sources=mirror.list_sources(release.codename),
-        packages=(*lab.PACKAGES, *PACKAGES, *newer, "qemu-guest-agent"),
-        scripts=(*SCRIPTS, Path(__file__).with_name("cloud.sh")),
+        sources=release.list_sources(mirror),
+        packages=(*lab.PACKAGES, *PACKAGES, *newer, *release.components, "qemu-guest-agent"),
+        scripts=(*SCRIPTS, Path(__file__).with_name("cloud.sh"), *release.scripts),
         settings={
-            "INSTALLABLE": " ".join((*INSTALLABLE, *OPTIONAL)),
+            "INSTALLABLE": " ".join((*release.installable, *OPTIONAL)),
             "DATASOURCES": "",
             "DEVICE": f"PARTUUID={_ROOT_UUID}",
             "KERNEL_ARGUMENTS": f"console=ttyS0 {KERNEL_ARGUMENTS} tsc=reliable",

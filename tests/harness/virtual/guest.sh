@@ -13,6 +13,8 @@ export APT_CONFIG="$MMDEBSTRAP_APT_CONFIG"
 apt-get clean
 # shellcheck disable=SC2086  # a list of names
 apt-get --yes --download-only install $INSTALLABLE
+# A reinstalled libc6 has the same effect on running programs as a security update.
+apt-get --yes --download-only --reinstall install libc6
 mkdir -p "$POOL"
 mv "$root"/var/cache/apt/archives/*.deb "$POOL"
 (cd "$POOL" && apt-ftparchive packages . >Packages && apt-ftparchive release . >Release)

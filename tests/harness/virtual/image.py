@@ -41,11 +41,30 @@ class Release:
     network: tuple[str, ...]
     """What configures the network: cloud-init renders for what it finds."""
     architecture: Architecture = AMD64
+    variant: str = ""
+    """The name of a guest that differs from plain Debian by the next fields."""
+    components: tuple[str, ...] = ()
+    """Additional packages."""
+    scripts: tuple[Path, ...] = ()
+    """Applied to the root directory after all others."""
+    etcd_from: str = ""
+    """Another release, whose etcd packages the guest gets."""
 
     @property
     def name(self) -> str:
         """Return a name that distinguishes the images of releases and architectures."""
-        return f"{self.codename}-{self.architecture.name}"
+        return f"{self.variant or self.codename}-{self.architecture.name}"
+
+    def list_sources(self, mirror: DebianMirror) -> tuple[str, ...]:
+        """Return the apt sources of the system and of its etcd."""
+        others = mirror.list_sources(self.etcd_from) if self.etcd_from else ()
+        return (*mirror.list_sources(self.codename), *others)
+
+    @property
+    def installable(self) -> tuple[str, ...]:
+        """Return the packages of the guest's package source, as arguments for apt-get."""
+        suffix = f"/{self.etcd_from}" if self.etcd_from else ""
+        return tuple(package + suffix for package in INSTALLABLE)
 
     @property
     def packages(self) -> tuple[str, ...]:
@@ -53,6 +72,7 @@ class Release:
         return (
             *lab.PACKAGES,
             *self.network,
+            *self.components,
             f"linux-image-cloud-{self.architecture.name}",
             "qemu-guest-agent",  # the suite's access, which needs no network, keys or users
         )
@@ -61,7 +81,26 @@ class Release:
 FORKY = Release(codename="forky", distribution="debian-14", network=("netplan.io",))
 TRIXIE = Release(codename="trixie", distribution="debian-13", network=("netplan.io",))
 BOOKWORM = Release(codename="bookworm", distribution="debian-12", network=("ifupdown",))
-RELEASES = {release.codename: release for release in (FORKY, TRIXIE, BOOKWORM)}
+# No image of Ubuntu is available to the suite. These guests are Debian with Ubuntu's components.
+_UBUNTU_COMPONENTS = ("needrestart", "rust-coreutils", "sudo-rs", "systemd-resolved")
+UBUNTU_LIKE = replace(
+    FORKY,
+    distribution="ubuntu-26.04",
+    variant="ubuntu-like",
+    components=(*_UBUNTU_COMPONENTS, "iptables-persistent"),  # as in Oracle's images
+    scripts=(Path(__file__).with_name("ubuntu.sh"),),
+    etcd_from=TRIXIE.codename,
+)
+HARDENED = replace(
+    UBUNTU_LIKE,
+    variant="hardened",
+    components=(*_UBUNTU_COMPONENTS, "ufw"),
+    scripts=(*UBUNTU_LIKE.scripts, Path(__file__).with_name("hardened.sh")),
+)
+RELEASES = {
+    release.variant or release.codename: release
+    for release in (FORKY, TRIXIE, BOOKWORM, UBUNTU_LIKE, HARDENED)
+}
 
 
 @dataclass(frozen=True)
@@ -129,11 +168,11 @@ def build_image(release: Release, mirror: DebianMirror, cache: Path) -> Image:
     """Return the release's image, from the cache if its recipe has not changed."""
     system = SystemRecipe(
         release=release,
-        sources=mirror.list_sources(release.codename),
+        sources=release.list_sources(mirror),
         packages=release.packages,
-        scripts=SCRIPTS,
+        scripts=(*SCRIPTS, *release.scripts),
         settings={
-            "INSTALLABLE": " ".join(INSTALLABLE),
+            "INSTALLABLE": " ".join(release.installable),
             "DATASOURCES": release.architecture.datasources,
             "DEVICE": "/dev/vda",
         },

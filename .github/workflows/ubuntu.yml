@@ -1,0 +1,42 @@
+# Boot a cluster from Ubuntu's official cloud images every week.
+name: ubuntu
+on:
+  schedule:
+    - cron: "23 4 * * 1"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  boot:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        distribution: [ubuntu-24.04, ubuntu-26.04]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install the lab's programs and imagegen
+        run: |
+          sudo apt-get -qq update
+          sudo apt-get -qq install --no-install-recommends \
+            dnsmasq-base etcd-client nftables passt qemu-system-x86 qemu-utils
+          make .venv/.runs
+          echo "$PWD/.venv/bin" >>"$GITHUB_PATH"
+      - name: Allow KVM and user namespaces
+        run: |
+          sudo chmod 0666 /dev/kvm
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Boot the cluster, and run the drills
+        working-directory: ${{ runner.temp }}
+        env:
+          DISTRIBUTION: ${{ matrix.distribution }}
+        run: |
+          "$GITHUB_WORKSPACE/.ci/boot-image" "$DISTRIBUTION"
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: consoles-${{ matrix.distribution }}
+          path: ${{ runner.temp }}/consoles
