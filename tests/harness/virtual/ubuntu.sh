@@ -94,4 +94,6 @@ restart_services_after_updates
 configure_cloud_init
 chroot "$root" systemctl disable ssh.service
 chroot "$root" systemctl enable ssh.socket
+# On a slow machine, udev may rename an interface back after cloud-init has named it.
+ln -s /dev/null "$root/etc/systemd/network/99-default.link"
 use_rust_programs
