@@ -189,6 +189,19 @@ def test_playbook(rollouts: Rollouts) -> None:
     assert len(restarts) == before + 3
     assert all(earlier[1] < later[0] for earlier, later in pairwise(restarts))
 
+    # Only one member has a script, which warns about a setting that was made by hand.
+    last = rollouts.members[-1]
+    scripts = rollouts.folder / "one"
+    last.run("sh", "-c", "echo ETCD_MAX_TXN_OPS=128 >>/etc/default/etcd")
+    rollouts.cluster.imagegen("apply", "cluster.yaml", "--member", last.name, "--directory", "one")
+    command = (*command[:-2], f"scripts={scripts}", command[-1])
+    with rollouts.ssh.start(*command, cwd=rollouts.folder) as process:
+        output = process.communicate(timeout=600)[0]
+    last.run("sed", "-i", "/ETCD_MAX_TXN_OPS/d", "/etc/default/etcd")
+    assert process.returncode == 0, output
+    assert "also sets ETCD_MAX_TXN_OPS" in output
+    assert output.count("changed=0") >= 2
+
 
 def test_reboot(rollouts: Rollouts) -> None:
     """Reboot only where it is required, and let etcd defragment its database at that start."""
