@@ -98,6 +98,7 @@ docs store
 adopt other --endpoint https://127.0.0.9:2379 --ca pki/embed/client-ca-key.pem --dry-run
 schema
 status embed.yaml
+member send-keys external.yaml --wait 1s
 status embed.yaml --json
 member replace embed.yaml a
 member add changed.yaml b

@@ -23,7 +23,7 @@ resource "terraform_data" "machine" {
   # User-data changes with each renewal, setting and version of imagegen. Without this block,
   # Terraform would then replace all machines at once, and etcd's data would be lost.
   lifecycle {
-    ignore_changes       = [triggers_replace] # with a provider: [user_data]
+    ignore_changes       = [triggers_replace] # with a provider: user-data and the image
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }

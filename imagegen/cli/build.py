@@ -54,7 +54,8 @@ def build(
         typer.Option(help="Encoding of user-data for target generic. Default at first: plain."),
     ] = None,
     limit: Annotated[
-        int | None, typer.Option(help="Payload size limit for target generic, in bytes.", min=1)
+        int | None,
+        typer.Option(help="Payload size limit for targets generic and terraform, in bytes.", min=1),
     ] = None,
     served: Annotated[
         list[Software] | None,
@@ -174,7 +175,8 @@ def _print_next_steps(
     results: "list[BuiltCluster]", loaded: "list[LoadedSpec]", options: "Options", *, verbose: bool
 ) -> None:
     """Print what to do with the clusters whose files were written."""
-    from imagegen.cli.next_steps import Build, format_next_steps
+    from imagegen.cli.machine_steps import Build
+    from imagegen.cli.next_steps import format_next_steps
 
     specs = {item.spec.cluster: item for item in loaded}
     written = [result for result in results if select_content_changes(result.changes) or verbose]

@@ -89,6 +89,9 @@ COMMANDS: dict[str, Command | Group] = {
             "add": Command(
                 "Add a member that is new in the spec.", "cluster.yaml icc-etcd-6 --wait 10m"
             ),
+            "send-keys": Command(
+                "Send private keys over SSH to new machines that wait for them.", "cluster.yaml"
+            ),
             "remove": Command("Remove a member from the cluster.", "cluster.yaml icc-etcd-3"),
         },
     ),

@@ -1,5 +1,6 @@
 """``imagegen member``: replace, add or remove members of a running cluster."""
 
+import dataclasses
 import sys
 from collections.abc import Iterator
 from functools import partial
@@ -16,6 +17,8 @@ from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_probl
 if TYPE_CHECKING:
     from imagegen.day2.member.change import JoinResult
     from imagegen.day2.member.planner import MembershipPlan
+    from imagegen.inputs.load import LoadedSpec
+    from imagegen.inputs.options import Options
 
 PromotionOption = Annotated[
     str | None,
@@ -79,9 +82,9 @@ def replace(
         wait=seconds,
         say=partial(print_message, flush=True),
         announce=partial(_print_plan, "replace"),
-        wrote=_print_written,
+        wrote=partial(_print_written, loaded, options, wait),
     )
-    _print_result(result, wait, dry_run=dry_run)
+    _print_result(result, loaded, options, wait)
 
 
 def add(
@@ -129,15 +132,17 @@ def add(
         wait=seconds,
         say=partial(print_message, flush=True),
         announce=partial(_print_plan, "add"),
-        wrote=_print_written,
+        wrote=partial(_print_written, loaded, options, wait),
     )
-    _print_result(result, wait, dry_run=dry_run)
+    _print_result(result, loaded, options, wait)
 
 
-def _print_result(result: "JoinResult", wait: str | None, *, dry_run: bool) -> None:
+def _print_result(
+    result: "JoinResult", loaded: "LoadedSpec", options: "Options", wait: str | None
+) -> None:
     """Print what is left to do. Raise an error if the member was not promoted within ``wait``."""
     name = result.plan.subject.name
-    if dry_run:
+    if options.dry_run:
         print_message(DRY_RUN)
     elif result.built is None:
         print_message(f"{name}: nothing to do, it is already a voting member")
@@ -145,13 +150,53 @@ def _print_result(result: "JoinResult", wait: str | None, *, dry_run: bool) -> N
         hint = "check the console of its machine, then run the same command again"
         raise ImagegenError(f"could not be promoted within {wait}", where=name, hint=hint)
     elif not result.promoted:
-        print_message(f"""
-Next:
-  1. Attach the seed in {result.folder} to the new machine, in the same way
-     as for the first build, and power the machine on.
-  2. When its console reports a learner or a healthy member, run the same command again.
-     This gives a learner its vote.
-  3. Delete the files with private keys.""")
+        _print_steps(result, loaded, options, is_waiting=False)
+
+
+def _print_steps(
+    result: "JoinResult", loaded: "LoadedSpec", options: "Options", *, is_waiting: bool
+) -> None:
+    from imagegen.cli.machine_steps import Build
+    from imagegen.cli.next_steps import format_steps_for_new_member
+
+    assert result.built  # tells mypy that the seed was written
+    subject = result.plan.subject
+    build = Build(result.built, loaded, dataclasses.replace(options, members=(subject.name,)))
+    is_replacement = subject.known_id is not None
+    steps = format_steps_for_new_member(build, is_replacement=is_replacement, is_waiting=is_waiting)
+    print_message(steps, flush=True)
+
+
+def send_keys(
+    spec: parameters.Spec,
+    member: parameters.Members = None,
+    wait: Annotated[
+        str,
+        typer.Option(metavar="DURATION", help="Wait this long for machines that are booting."),
+    ] = "15m",
+    dry_run: parameters.DryRun = False,
+    pki: parameters.Pki = PKI,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+) -> None:
+    """Send private keys over SSH to new machines that wait for them.
+
+    This first checks that each machine has booted from its member's present seed. It also sends
+    the secrets for backups, and the programs that did not fit into user-data. You can repeat it:
+    members that have their keys are not changed.
+    """
+    from imagegen.cli.rollout import open_rollout
+    from imagegen.day2.member import send_keys as sending
+
+    seconds = parse_duration(wait)
+    members = tuple(dict.fromkeys(member or ()))
+    loaded, options = load_spec_and_options(
+        spec, now, pki=pki, templates=templates, members=members, dry_run=dry_run
+    )
+    with open_rollout(loaded, options, yes=True, as_json=False, asks_etcd=False) as rollout:
+        sending.send_keys(rollout, wait=seconds)
+    if dry_run:
+        print_message(DRY_RUN)
 
 
 def _parse_member_id(text: str | None) -> int | None:
@@ -162,8 +207,12 @@ def _parse_member_id(text: str | None) -> int | None:
         raise ImagegenError(f"--id: {text!r} is not a member ID", hint=hint) from None
 
 
-def _print_written(result: "JoinResult") -> None:
-    """Print where the member's seed is, and the warnings and notes of its build."""
+def _print_written(
+    loaded: "LoadedSpec", options: "Options", wait: str | None, result: "JoinResult"
+) -> None:
+    """Print where the member's seed is, the warnings of its build, and what ``wait`` waits for."""
+    from imagegen.day2.member.planner import StepKind
+
     built = result.built
     assert built is not None  # tells mypy that the seed was written
     print_problems(built.problems)
@@ -174,6 +223,8 @@ def _print_written(result: "JoinResult") -> None:
         print_message(
             "Power off the old machine first, or stop its etcd and free its address.", flush=True
         )
+    if wait and any(step.act is StepKind.WAIT for step in result.plan.steps):
+        _print_steps(result, loaded, options, is_waiting=True)
 
 
 def remove(

@@ -1,81 +1,28 @@
-"""The operator's steps after a build. They depend on the targets, and on whether the cluster runs.
+"""The operator's steps after a build, which depend on whether the cluster runs."""
 
-A step is a text whose commands are on lines of their own, so that they can be pasted.
-"""
-
-import os
-import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
-from functools import cached_property
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import PurePosixPath
 from shlex import quote
 
-from imagegen.cli.build_report import select_content_changes
-from imagegen.cli.hints import complete_commands
+from imagegen.cli.machine_steps import (
+    COMMAND,
+    LINE,
+    Build,
+    format_creation,
+    format_key_delivery,
+    format_key_removal,
+)
 from imagegen.cli.parameters import format_command
+from imagegen.cluster.cluster import Member
 from imagegen.documents import guest
 from imagegen.documents.output_names import (
-    BUNDLE_DISC,
     CLIENT,
-    KEYS,
-    KEYS_DISC,
-    MEMBERS,
     MONITORING,
-    SNAPSHOT_DISC,
     get_member_folder,
 )
-from imagegen.inputs.load import LoadedSpec
-from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
-from imagegen.output.build import BuiltCluster
-from imagegen.output.session import Session
 from imagegen.pki.model import DEFAULT_CLIENT
-from imagegen.specification.secrets import Secrets
 from imagegen.specification.software import Software
-from imagegen.store.record import ClusterRecord, MemberAdded, MemberPromoted
-from imagegen.targets.target import Target, choose_secrets_by_target
-
-#: The beginning of a step's next line, and of a command in it.
-_LINE = "\n     "
-_COMMAND = "\n       "
-#: A path in the instructions of a target, or the placeholder for a member's name.
-_PLACEHOLDER = re.compile(rf"\b(?:OUT/CLUSTER/|(?={MEMBERS}/NAME))(?P<path>[\w/.-]*\w)|\bNAME\b")
-
-
-class Build:
-    """What the next steps need to know about one cluster's build."""
-
-    def __init__(self, built: BuiltCluster, loaded: LoadedSpec, options: Options) -> None:
-        self.built, self.spec_path, self.options = built, loaded.path, options
-        self.name, self.spec = built.cluster.name, built.cluster.spec
-        self.session = Session(loaded, replace(options, forget=()))
-        self.store = self.session.store
-        self.changes = select_content_changes(built.changes)
-        self.written = (*self.changes.added, *self.changes.changed)
-        #: The members whose seeds were built.
-        self.members = options.members or tuple(member.name for member in built.cluster.members)
-        #: The name that stands for each of them in a sentence.
-        self.any_member = self.members[0] if len(self.members) == 1 else "NAME"
-
-    @cached_property
-    def record(self) -> ClusterRecord:
-        """Return the store's record, which shows whether the cluster has run."""
-        return self.session.stored.record
-
-    @cached_property
-    def secrets_by_target(self) -> Mapping[Target, Secrets]:
-        """Return the targets, including those of earlier builds, and how they deliver keys."""
-        options = self.session.choose_options(self.members[0])
-        targets = self.options.targets or resolve_targets(self.spec, options)
-        return choose_secrets_by_target(targets, resolve_secrets(self.spec, options))
-
-    def format_path(self, name: str) -> str:
-        """Return the path of a file in the cluster's output, quoted for a shell."""
-        return quote(str(self.built.directory / name))
-
-    def format_command(self, command: str) -> str:
-        """Return the line of an imagegen command for this cluster."""
-        return _COMMAND + complete_commands(f"imagegen {command}", self.spec_path)
+from imagegen.store.record import MemberAdded, MemberPromoted
 
 
 def format_next_steps(builds: Sequence[Build], *, verbose: bool) -> str:
@@ -87,6 +34,8 @@ def format_next_steps(builds: Sequence[Build], *, verbose: bool) -> str:
 
 
 def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
+    if build.is_dead_end:
+        return f"\n{_format_dead_end(build)}"
     lines = ["", "Next:"]
     if has_others:
         lines.append(f"  (for {build.name}; repeat for each cluster that is not running yet)")
@@ -96,16 +45,53 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
             f"apply new etcd settings:{build.format_command('apply SPEC --ssh')}\n  Otherwise:"
         )
     steps = (
-        _format_delivery(build),
+        format_creation(build),
         _format_power_on(build),
-        f"Detach and delete the files with private keys ({_name_key_files(build)}). "
-        + _format_backup(build),
+        _join_lines(format_key_removal(build), _format_backup(build)),
         *_list_client_steps(build),
     )
     lines += _number(steps)
     if verbose:
         lines += _list_details(build)
     return "\n".join(lines)
+
+
+def _format_dead_end(build: Build) -> str:
+    targets = ", ".join(target.name for target in build.secrets_by_target)
+    return f"The files are written, but no way to a running cluster is known for {targets}."
+
+
+def format_steps_for_new_member(build: Build, *, is_replacement: bool, is_waiting: bool) -> str:
+    """Return the steps of `member add` or `member replace`, which may be waiting for them."""
+    if build.is_dead_end:
+        return f"\n{_format_dead_end(build)}"
+    [member] = (member for member in build.built.cluster.members if member.name in build.members)
+    steps = [
+        format_creation(build),
+        _join_lines("Power on the machine.", format_key_delivery(build)),
+    ]
+    if is_replacement:
+        steps.insert(
+            0,
+            "Free the name and the address of the old machine, but keep its disks until the new "
+            f"member is healthy. Forget its SSH host key:{COMMAND}{_format_keygen(build, member)}",
+        )
+    if not is_waiting:
+        steps.append(
+            "When its console reports a learner or a healthy member, run the same command again. "
+            "This gives a learner its vote."
+        )
+    heading = "Next, in another terminal:" if is_waiting else "Next:"
+    return "\n".join(("", heading, *_number((*steps, format_key_removal(build)))))
+
+
+def _format_keygen(build: Build, member: Member) -> str:
+    address, port = member.plan.address, build.spec.ssh.port
+    return f"ssh-keygen -R {quote(str(address) if port in (None, 22) else f'[{address}]:{port}')}"
+
+
+def _join_lines(*lines: str) -> str:
+    return LINE.join(filter(None, lines))
 
 
 def _format_for_running(build: Build) -> str:
@@ -136,78 +122,15 @@ def _number(steps: Iterable[str]) -> list[str]:
     return [f"  {number}. {step}" for number, step in enumerate(steps, 1)]
 
 
-def _format_delivery(build: Build) -> str:
-    """Return how the machines get their seeds, and what else they need before they start."""
-    targets = build.secrets_by_target
-    parts = [_format_instructions(target.instructions, build) for target in targets]
-    if len(targets) > 1:
-        parts = [f"{target.name}: {part}" for target, part in zip(targets, parts, strict=True)]
-        parts.insert(0, "Follow the steps of one target.")
-    if build.options.new_cluster:
-        parts.insert(0, "Create new machines: those that have booted belong to the old cluster.")
-    return _LINE.join((*parts, *_list_attachments(build)))
-
-
-def _format_instructions(instructions: str, build: Build) -> str:
-    """Return a target's instructions with this build's paths, and each command for each member."""
-    lines: list[str] = []
-    for index, part in enumerate(instructions.split("`")):
-        if index % 2:
-            lines += [_COMMAND + _fill_in(part, build, member) for member in build.members]
-        elif prose := part.lstrip(".; ").rstrip():
-            sentence = f"{prose[0].upper()}{prose[1:]}{'' if prose.endswith(':') else '.'}"
-            lines.append((_LINE if lines else "") + _fill_in(sentence, build, build.any_member))
-    return "".join(lines)
-
-
-def _fill_in(text: str, build: Build, member: str) -> str:
-    """Return a part of a target's instructions with a member's name and real paths."""
-
-    def resolve(placeholder: re.Match[str]) -> str:
-        if not placeholder["path"]:
-            return member
-        name = placeholder["path"].replace("NAME", member)
-        if text[: placeholder.start()].endswith('"'):  # Terraform requires ./ in a local source
-            return os.path.join(os.curdir, build.built.directory, name)  # noqa: PTH118
-        return build.format_path(name)
-
-    return _PLACEHOLDER.sub(resolve, text)
-
-
-def _list_attachments(build: Build) -> Iterator[str]:
-    """Yield a sentence for each file that first boot needs besides the seed."""
-    spec, start, secrets = build.spec, build.options.start, build.secrets_by_target.values()
-    folder = get_member_folder(build.any_member)
-    waits = "first boot waits for it"
-    if Secrets.SPLIT in secrets:
-        yield (
-            f"Also attach {build.format_path(f'{folder}/{KEYS_DISC}')} as another disk, unless the "
-            f"target's script does it; {waits}."
-        )
-    if Secrets.EXTERNAL in secrets:
-        yield (
-            f"Copy the files in {build.format_path(f'{folder}/{KEYS}')} to {spec.pki.directory} on "
-            f"the member{', and backup-* to /etc/imagegen' if spec.backup else ''}; first boot "
-            "waits for them."
-        )
-    if start and start.snapshot.fits_a_disc:
-        yield f"Also attach {build.format_path(SNAPSHOT_DISC)} to every machine; {waits}."
-    elif start:
-        yield (
-            f"Copy {quote(str(start.snapshot.path))} to {guest.SNAPSHOT} on every member, as root. "
-            f"It is too large for an ISO, and {waits}."
-        )
-    if spec.install.bundled_files and not all(t.makes_seed for t in build.secrets_by_target):
-        yield f"Also attach {build.format_path(BUNDLE_DISC)}; {waits}."
-
-
 def _format_power_on(build: Build) -> str:
     is_alone = len(build.spec.members) == 1
     power_on = "Power on the machine." if is_alone else "Power on all machines, in any order."
-    if not _has_client(build):
-        return f"{power_on} Wait until {_describe_end(build)}."
-    status = build.format_command("status SPEC --wait 15m")
-    return f"{power_on} Then watch {'it' if is_alone else 'them'}:{status}"
+    watch = f"Wait until {_describe_end(build)}."
+    if _has_client(build):
+        status = build.format_command("status SPEC --wait 15m")
+        watch = f"Then watch {'it' if is_alone else 'them'}:{status}"
+    keys = format_key_delivery(build)
+    return _join_lines(power_on, keys, watch) if keys else f"{power_on} {watch}"
 
 
 def _has_client(build: Build) -> bool:
@@ -220,21 +143,12 @@ def _describe_end(build: Build) -> str:
     return "each console prints `imagegen: NAME: healthy`"
 
 
-def _name_key_files(build: Build) -> str:
-    files = {
-        Secrets.EMBED: "user-data and the seeds",
-        Secrets.SPLIT: KEYS_DISC,
-        Secrets.EXTERNAL: f"{KEYS}/",
-    }
-    return ", ".join(file for way, file in files.items() if way in build.secrets_by_target.values())
-
-
 def _format_backup(build: Build) -> str:
     file = f"store-{build.options.now:%Y%m%d-%H%M%S}.tar.gz"
     return (
         f"Back up {quote(str(build.store.path))} and move the file to a safe place, because the "
         "keys cannot be regenerated:"
-        + _COMMAND
+        + COMMAND
         + format_command("store", "backup", file, pki=build.options.pki)
     )
 
@@ -254,7 +168,7 @@ def _list_details(build: Build) -> Iterator[str]:
         yield f"  The result is also in {guest.RESULT} on the member."
     if _has_client(build):
         settings = f"cd {build.format_path(CLIENT)} && set -a && . ./etcdctl.env"
-        yield f"  To list the members:{_COMMAND}({settings} && etcdctl member list -w table)"
+        yield f"  To list the members:{COMMAND}({settings} && etcdctl member list -w table)"
         yield "  Their IDs must match those above."
     else:
         yield (
@@ -285,12 +199,12 @@ def _list_key_steps(build: Build, key_files: list[str], joining: list[str]) -> I
         yield (
             "The build wrote the members' private keys to these files. Only new machines need "
             "them, and a build writes them again. To delete them:"
-            + "".join(f"{_COMMAND}rm {paths}" for paths in _group_by_folder(build, unused))
+            + "".join(f"{COMMAND}rm {paths}" for paths in _group_by_folder(build, unused))
         )
     if of_clients:
         yield (
             "Protect these files, which contain the private keys of clients:"
-            + "".join(_COMMAND + build.format_path(name) for name in of_clients)
+            + "".join(COMMAND + build.format_path(name) for name in of_clients)
         )
 
 

@@ -21,7 +21,8 @@ def reboot(
         bool,
         typer.Option(
             "--if-required",
-            help="Skip machines that have neither a newer kernel nor /run/reboot-required.",
+            help="Reboot only machines with a newer kernel, /run/reboot-required, or an etcd that "
+            "uses a replaced library.",
         ),
     ] = False,
     defrag: Annotated[

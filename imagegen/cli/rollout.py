@@ -128,6 +128,7 @@ def open_rollout(
     *,
     yes: bool,
     as_json: bool,
+    asks_etcd: bool = True,
 ) -> Iterator[Rollout]:
     """Open connections to the cluster, over SSH where its ports are unreachable from here."""
     session, display = Session(loaded, options), Display(yes=yes, as_json=as_json)
@@ -135,7 +136,8 @@ def open_rollout(
     owner = describe_owner(os.environ.get("USER", str(os.getuid())), options.now)
     force = os.environ.get("IMAGEGEN_FORCE")
     with SshHosts(session.cluster, owner=owner, interactive=sys.stdin.isatty()) as hosts:
-        hosts.forward_ports(display.say)
+        if asks_etcd:
+            hosts.forward_ports(display.say)
         yield Rollout(session, hosts, who, display, [f"IMAGEGEN_FORCE={force}"] if force else [])
 
 

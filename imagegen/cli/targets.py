@@ -1,13 +1,16 @@
 """``imagegen targets``: list the platforms that a build supports."""
 
 import json
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.output import print_message, print_table
 from imagegen.cli.parameters import check_targets
+
+if TYPE_CHECKING:
+    from imagegen.targets.target import Target
 
 
 def targets(
@@ -30,15 +33,23 @@ def targets(
         print(json.dumps([target.to_json() for target in platforms], indent=2))
         return
     if not names:
-        print_table(
-            ("TARGET", "OUTPUT"), ((t.name, t.output.partition(". ")[0]) for t in platforms)
-        )
+        rows = ((t.name, _describe_proof(t), t.output.partition(". ")[0]) for t in platforms)
+        print_table(("TARGET", "PROOF", "OUTPUT"), rows)
         return
     for target in platforms:
         print_message(f"{target.name}: {target.output}")
-        print_message(f"  use: {target.instructions}")
+        print_message(f"  proof: {target.proof}")
+        if target.dead_end:
+            print_message(f"  no way to a running cluster is known: {target.dead_end}")
+        print_message(f"  use: {target.get_instructions()}")
+        if target.data_disk_device:
+            print_message(f"  data disk: {target.data_disk_device}")
         print_message(f"  encoding: {target.encoding}; size limit: {target.limit or 'none'}")
         print_message(f"  readable by: {target.readers}; default for --secrets: {target.secrets}")
         print_message(f"  source: {target.source}")
         if target.unverified:
             print_message(f"  not verified: {target.unverified}")
+
+
+def _describe_proof(target: "Target") -> str:
+    return "no known way" if target.dead_end else target.proof

@@ -11,9 +11,10 @@ does, or if etcd has renamed it. Settings that were added by hand are kept.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 
-from imagegen.base.problems import ResultWithProblems
+from imagegen.base.problems import ResultWithProblems, Severity
 from imagegen.base.values import frozen
 from imagegen.cluster.adopted import note_skipped_members
 from imagegen.day2.certs.revoke import CRL_SETTINGS
@@ -29,6 +30,7 @@ from imagegen.etcd.variables import SETTINGS
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.output.changes import FIRST_START, IDENTITY, Change, ChangeEffect
+from imagegen.output.member_packager import find_oversized_seeds
 from imagegen.output.prepare import prepare_without_signing
 from imagegen.output.session import open_session
 from imagegen.output.unapplied import list_unapplied, note_unchangeable, note_unknown_settings
@@ -74,6 +76,9 @@ def apply_settings(
                     has_timers=True,
                 )
             )
+        oversized = [
+            replace(item, severity=Severity.WARNING) for item in find_oversized_seeds(session)
+        ]
         target = directory or session.directory / APPLY
         commit_scripts(session, describe_apply(options), updates, target, over_ssh=not record)
     return SettingsDelivery(
@@ -83,6 +88,7 @@ def apply_settings(
         problems=(
             *prepared.problems,
             *check_templates(session.templates),
+            *oversized,
             *note_unchangeable(differences),
             *note_unknown_settings(received),
             *note_skipped_members(cluster),

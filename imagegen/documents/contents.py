@@ -44,11 +44,22 @@ class MachineSources:
     templates: Templates
     #: How the member receives its private keys: a value of :class:`Secrets`.
     secrets: str = Secrets.EMBED
+    #: Whether the programs travel beside user-data, because they do not fit into it.
+    separates_programs: bool = False
 
     @property
     def embeds_keys(self) -> bool:
         """Tell whether user-data contains the member's secrets."""
         return self.secrets == Secrets.EMBED
+
+    @property
+    def keys_label(self) -> str | None:
+        """Return the label of the disk from which the member accepts keys and programs."""
+        # The program of imagegen 0.2.0 can wait for only one of the two ways.
+        waits_for_files = self.secrets == Secrets.EXTERNAL and self.templates.has_old_programs
+        if waits_for_files or (self.embeds_keys and not self.separates_programs):
+            return None
+        return guest.get_keys_label(self.member.instance_id)
 
 
 @frozen
@@ -60,6 +71,8 @@ class Sources(MachineSources):
     is_running: bool = False
     #: The contents of the files that user-data writes before member.json, by their paths.
     written: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    #: The same for the programs that travel beside user-data.
+    programs: Mapping[str, bytes] = field(default_factory=dict, repr=False)
 
 
 def render_credential(part: str, sources: Sources) -> str | None:
@@ -190,6 +203,18 @@ def render_firstboot_unit(sources: Sources) -> str | None:
     return _render_unit(sources, "imagegen-firstboot.service.j2", required)
 
 
+def render_loader(sources: Sources) -> str | None:
+    """Return the program that installs the other programs, if user-data does not contain them."""
+    return join_program("loader") if sources.separates_programs else None
+
+
+def render_loader_dropin(sources: Sources) -> str | None:
+    """Return the setting with which the unit for first boot runs the loader first."""
+    if not sources.separates_programs:
+        return None
+    return f"[Service]\nExecStart=\nExecStart={guest.LOADER} {guest.PROGRAM} run\n"
+
+
 def render_etcd_dropin(sources: MachineSources, *, of_release: bool = False) -> str:
     """Return imagegen's settings for etcd's unit. ``of_release`` selects a release's unit."""
     spec = sources.cluster.spec
@@ -244,7 +269,7 @@ def _render_unit(
         member=member,
         disk=cluster.spec.data_disk,
         finished=guest.get_finished_path(member.instance_id),
-        keys=_list_key_paths(cluster, member, sources.secrets),
+        keys=_list_key_paths(sources),
         guest=SimpleNamespace(gate=get_gate(cluster), program=program, **ETCD_SERVICE),
         written=_list_written_directories(cluster, of_release=of_release),
     )
@@ -267,12 +292,11 @@ def _list_written_directories(cluster: Cluster, *, of_release: bool) -> list[str
     return list(dict.fromkeys((data, posixpath.dirname(log)) if log else (data,)))
 
 
-def _list_key_paths(cluster: Cluster, member: Member, secrets: str) -> list[str]:
+def _list_key_paths(sources: MachineSources) -> list[str]:
     """Return the paths that appear on the member when its private keys arrive."""
-    if secrets == Secrets.SPLIT:
-        return [f"/dev/disk/by-label/{guest.get_keys_label(member.instance_id)}"]
-    paths = cluster.credential_paths
-    return list(dict.fromkeys((paths.server_key, paths.peer_key)))
+    paths = sources.cluster.credential_paths
+    disk = [f"/dev/disk/by-label/{sources.keys_label}"] if sources.keys_label else []
+    return [*disk, *dict.fromkeys((paths.server_key, paths.peer_key))]
 
 
 def _list_hosts(cluster: Cluster, member: Member) -> list[tuple[str, tuple[str, ...]]]:

@@ -24,10 +24,10 @@ from imagegen.specification.secrets import Secrets
 
 if TYPE_CHECKING:
     from imagegen.on_member.common.contract import (
-        EarlierIds,
         FirstBootConfig,
         Identity,
         Installation,
+        OptionalSettings,
         SnapshotSource,
     )
 
@@ -51,15 +51,27 @@ def render_config(sources: Sources) -> str | None:
     """Return member.json, including the digests that first boot uses to detect damaged files."""
     if sources.cluster.spec.is_plain:
         return None
-    digests = {path: _hash_file(data) for path, data in sources.written.items()}
-    return _format_json(_compose_config(sources) | {"files": digests})
+    config = _compose_config(sources)
+    config["files"] = {path: _hash_file(data) for path, data in sources.written.items()}
+    if sources.programs:
+        config["programs"] = [
+            {
+                "path": path,
+                "name": guest.SEPARATE_PROGRAMS[path],
+                "sha256": hashlib.sha256(data).hexdigest(),
+            }
+            for path, data in sources.programs.items()
+        ]
+    return _format_json(config)
 
 
 def _compose_config(sources: Sources) -> FirstBootConfig:
     credentials = sources.pki.members[sources.member.name]
     texts = {credentials.server.certificate_pem, credentials.peer.certificate_pem}
     not_before = max(describe_certificate(text).not_before for text in texts)
-    return compose_firstboot_config(sources.cluster, sources.member, not_before, sources.secrets)
+    return compose_firstboot_config(
+        sources.cluster, sources.member, not_before, sources.secrets, sources.keys_label
+    )
 
 
 def _format_json(config: Mapping[str, Any]) -> str:
@@ -77,7 +89,11 @@ def _hash_file(data: bytes) -> str:
 
 
 def compose_firstboot_config(
-    cluster: Cluster, member: Member, not_before: datetime, secrets: str
+    cluster: Cluster,
+    member: Member,
+    not_before: datetime,
+    secrets: str,
+    keys_label: str | None = None,
 ) -> FirstBootConfig:
     """Return the content of member.json, which is not secret.
 
@@ -85,10 +101,10 @@ def compose_firstboot_config(
     """
     spec, paths = cluster.spec, cluster.credential_paths
     disk, joined = spec.data_disk, cluster.joined(member)
-    earlier: EarlierIds = {}
+    optional: OptionalSettings = {}
     if joined and joined.earlier_ids:
-        earlier["earlier_ids"] = list(map(format_id, joined.earlier_ids))
-    keys_label = guest.get_keys_label(member.instance_id) if secrets == Secrets.SPLIT else None
+        optional["earlier_ids"] = list(map(format_id, joined.earlier_ids))
+    has_keys_disk = secrets == Secrets.SPLIT
     keys = list(dict.fromkeys((paths.server_key, paths.peer_key)))
     keys += [paths.token_key] if spec.authentication else []
     return {
@@ -103,7 +119,7 @@ def compose_firstboot_config(
             {"name": o.name, "member_id": format_id(o.member_id), "peer_url": o.peer_url}
             for o in cluster.others(member)
         ],
-        **earlier,
+        **optional,
         "data_dir": cluster.data_directory,
         "wal_dir": spec.etcd.wal_directory,
         "tls": compose_tls_config(cluster),
@@ -127,7 +143,11 @@ def compose_firstboot_config(
             "unit": guest.get_mount_unit_name(disk.mount_point),
             # The kernel may give this name to the disk with the private keys. First boot then skips
             # that disk.
-            **({"skip": keys_label} if keys_label and _KERNEL_NAME.match(disk.device) else {}),
+            **(
+                {"skip": keys_label}
+                if keys_label and has_keys_disk and _KERNEL_NAME.match(disk.device)
+                else {}
+            ),
         },
         "after_boot": spec.after_boot,
         "state_dir": guest.STATE_DIRECTORY,

@@ -51,6 +51,15 @@ RENEWAL_CONFIG = "/etc/imagegen/renewal.json"
 RENEWAL_SERVICE = "/etc/systemd/system/imagegen-renewal.service"
 RENEWAL_DROPIN = "/etc/systemd/system/etcd.service.d/05-imagegen-renewal.conf"
 RENEWAL_TIMER = "/etc/systemd/system/imagegen-renewal.timer"
+#: For programs that do not fit into user-data: what installs them, and what starts that.
+LOADER = "/usr/local/lib/imagegen/loader"
+LOADER_DROPIN = f"{FIRSTBOOT_UNIT}.d/loader.conf"
+#: The file names that these programs have next to the private keys, by their paths.
+SEPARATE_PROGRAMS = {
+    BACKUP_PROGRAM: "program-backup",
+    RENEWAL_PROGRAM: "program-renewal",
+    PROGRAM: "program-firstboot",
+}
 #: The directory in which node exporter looks for metrics files (Debian's and Ubuntu's default).
 METRICS = "/var/lib/prometheus/node-exporter"
 

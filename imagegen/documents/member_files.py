@@ -7,7 +7,7 @@ This is the only such list. Seeds write its files, scripts install some of them 
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field, replace
 from enum import StrEnum
 from functools import cache, partial
@@ -75,6 +75,12 @@ class MemberFile:
         """Tell whether the content is secret: hidden from other users, and not in scripts."""
         return self.mode.endswith("00")
 
+    def is_in_user_data(self, sources: Sources) -> bool:
+        """Tell whether user-data contains this file. Otherwise it travels beside it."""
+        if self.path in guest.SEPARATE_PROGRAMS:
+            return not sources.separates_programs
+        return sources.embeds_keys or not self.is_secret
+
     def is_used(self, cluster: Cluster) -> bool:
         """Tell whether the spec asks for this file."""
         return not self.section or bool(getattr(cluster.spec, self.section))
@@ -128,12 +134,18 @@ def render_member_files(
         if not file.is_used(sources.cluster) or not select(file):
             continue
         if file.path == guest.CONFIG:  # it is the last file, and has digests of the others
-            in_seed = (item for item in rendered if sources.embeds_keys or not item.file.is_secret)
-            sources = replace(sources, written={item.path: item.data for item in in_seed})
+            sources = _add_contents(sources, rendered)
         if (content := file.render(sources)) is not None:
             data = content.encode() if isinstance(content, str) else content
             rendered.append(RenderedFile(file=file, data=data))
     return rendered
+
+
+def _add_contents(sources: Sources, files: Sequence[RenderedFile]) -> Sources:
+    written = {item.path: item.data for item in files if item.file.is_in_user_data(sources)}
+    separate = guest.SEPARATE_PROGRAMS.keys() - written.keys()
+    programs = {item.path: item.data for item in files if item.path in separate}
+    return replace(sources, written=written, programs=programs)
 
 
 def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
@@ -146,6 +158,7 @@ def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
     yield from _list_units(cluster)
     yield from _list_backup_files()
     yield from _list_renewal_files()
+    yield from _list_loader_files()
     yield MemberFile(
         path=guest.PROGRAM,
         description="the first-boot program",
@@ -365,4 +378,21 @@ def _list_renewal_files() -> Iterator[MemberFile]:
         path=guest.RENEWAL_CONFIG,
         description="the certificate program's configuration",
         render=renewal_files.render_config,
+    )
+
+
+def _list_loader_files() -> Iterator[MemberFile]:
+    yield MemberFile(
+        path=guest.LOADER,
+        description="the program that installs the other programs",
+        render=contents.render_loader,
+        requires=Requires.NEW_MACHINE,
+        mode="0755",
+        encoding="gz+b64",
+    )
+    yield MemberFile(
+        path=guest.LOADER_DROPIN,
+        description="the drop-in that starts the loader",
+        render=contents.render_loader_dropin,
+        requires=Requires.NEW_MACHINE,
     )

@@ -16,8 +16,9 @@ class NodeDocuments:
     """The documents that one member boots with.
 
     If ``secrets`` is embed, user-data contains the private keys. Otherwise only ``keys`` has them,
-    by their file names on the member. ``bundle`` are the files on the seed from which first boot
-    installs etcd.
+    by their file names on the member. ``programs`` has the programs that user-data lacks, by their
+    file names next to the keys. ``bundle`` are the files on the seed from which first boot installs
+    etcd.
     """
 
     cluster: Cluster
@@ -28,6 +29,7 @@ class NodeDocuments:
     meta_data: str
     network_config: str
     bundle: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    programs: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     @property
     def folder(self) -> str:

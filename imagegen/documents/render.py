@@ -46,20 +46,36 @@ def render_node(
     templates: Templates,
     *,
     secrets: str = Secrets.EMBED,
+    separate_programs: bool = False,
 ) -> NodeDocuments:
-    """Render the documents of one member. ``secrets`` is a value of :class:`Secrets`."""
+    """Render the documents of one member. ``secrets`` is a value of :class:`Secrets`.
+
+    With ``separate_programs``, user-data has only the digests of imagegen's programs.
+    """
     check_plain_support(cluster.spec, f"secrets: {secrets}")
-    sources = Sources(cluster=cluster, member=member, pki=pki, templates=templates, secrets=secrets)
+    sources = Sources(
+        cluster=cluster,
+        member=member,
+        pki=pki,
+        templates=templates,
+        secrets=secrets,
+        separates_programs=separate_programs and not cluster.spec.is_plain,
+    )
     files = render_member_files(sources)
     if len({item.path for item in files}) < len(files):
         raise_errors(find_path_conflicts(list_user_data_paths(cluster)))
-    separate_keys = [item for item in files if item.file.is_secret and not sources.embeds_keys]
+    beside = [item for item in files if not item.file.is_in_user_data(sources)]
     return NodeDocuments(
         cluster=cluster,
         member=member,
         secrets=secrets,
-        keys={PurePosixPath(key.path).name: key.encoded for key in separate_keys},
-        user_data=_render_user_data(sources, [item for item in files if item not in separate_keys]),
+        keys={PurePosixPath(key.path).name: key.encoded for key in beside if key.file.is_secret},
+        programs={
+            guest.SEPARATE_PROGRAMS[item.path]: item.data.decode()
+            for item in beside
+            if not item.file.is_secret
+        },
+        user_data=_render_user_data(sources, [item for item in files if item not in beside]),
         meta_data=_render_meta_data(cluster, member, templates),
         network_config=_render_network_config(cluster, member, templates),
     )

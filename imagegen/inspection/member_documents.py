@@ -190,6 +190,10 @@ class MemberDocuments:
                 f"ExecCondition=+{guest.PROGRAM} start-check",
             ),
         }
+        if "programs" in self.config:
+            del required_lines[guest.PROGRAM]
+            required_lines[guest.LOADER] = ("#!",)
+            required_lines[guest.LOADER_DROPIN] = (f"ExecStart={guest.LOADER} ",)
         if self.is_plain:
             gate = self.config["tls"]["peer_key"]
             required_lines = {guest.ETCD_DROPIN: (f"ConditionPathExists={gate}",)}

@@ -291,17 +291,18 @@ def _check_separate_keys(
     """Check that the keys outside of user-data match those that first boot expects."""
     required = {Path(path).name for path in member.list_key_paths()}
     where = base / (KEYS_DISC if (base / KEYS_DISC).is_file() else KEYS)
+    others = {*SECRET_NAMES, *guest.SEPARATE_PROGRAMS.values()}  # the manifest has their digests
     if member.secrets == Secrets.EMBED:
         # Another target may store the same keys separately.
         embedded = {Path(path).name: member.find_key(path) for path in member.list_key_paths()}
         for name, key in sorted(member.keys.items()):
-            if name not in SECRET_NAMES and key != embedded.get(name):
+            if name not in others and key != embedded.get(name):
                 yield make_error(where, f"{name} differs from the key in user-data")
         return
     is_deleted = not member.keys and key_image is None
     for name in () if is_deleted else sorted(required - member.keys.keys()):
         yield make_error(where, f"does not contain the private key {name}")
-    for name in sorted(member.keys.keys() - required - SECRET_NAMES):
+    for name in sorted(member.keys.keys() - required - others):
         yield make_error(where, f"contains {name}, which first boot does not use")
     expected = member.config["keys"].get("disk")
     if key_image and key_image.label != expected:

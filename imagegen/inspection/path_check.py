@@ -14,6 +14,7 @@ from pathlib import Path
 from imagegen.base.problems import ImagegenError, Problem, judge_for_seeds, select_warnings
 from imagegen.documents.cloud_config import normalize_extra_user_data
 from imagegen.inputs.load import collect_notes, load_spec, read_spec_text
+from imagegen.inputs.options import Options
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.output_directory import check_output, is_output_directory
 from imagegen.inspection.seed.findings import Findings
@@ -28,6 +29,8 @@ from imagegen.inspection.seed.source import (
     read_source,
 )
 from imagegen.inspection.seed.user_data import UserDataReader
+from imagegen.output.member_packager import find_oversized_seeds
+from imagegen.output.session import Session
 from imagegen.specification.document_reader import compose_yaml
 from imagegen.specification.model import Spec
 
@@ -58,7 +61,14 @@ def find_problems(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
 def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
     loaded = load_spec(path, data, now=now)
     user_data_problems = _check_extra_user_data(loaded.spec, read_spec_text(path, data), str(path))
-    return [*judge_for_seeds(loaded.problems), *collect_notes(loaded, now), *user_data_problems]
+    # The store in the default directory, if there is one, has the targets of the last build.
+    oversized = find_oversized_seeds(Session(loaded, Options(now=now, dry_run=True)))
+    return [
+        *judge_for_seeds(loaded.problems),
+        *collect_notes(loaded, now),
+        *user_data_problems,
+        *oversized,
+    ]
 
 
 def _check_extra_user_data(spec: Spec, text: str, source: str) -> Iterator[Problem]:

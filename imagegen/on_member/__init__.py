@@ -3,6 +3,7 @@
 Each command has one module as its entry point:
 
     firstboot/firstboot   in every seed: first boot, and the check before each start of etcd
+    firstboot/loader      in seeds whose programs do not fit: installs them before first boot
     timers/backup         in seeds with `backup`
     timers/renewal        in seeds with `renewal`
     scripts/apply         in the scripts of `imagegen apply` and `imagegen certs`
@@ -20,6 +21,6 @@ This has three consequences, which tests check:
 * A seed gets an optional module only if its spec needs it. So use the names of an optional module
   only inside functions, and only if the configuration asks for its feature.
 
-Seeds must fit into the 16,384 bytes that EC2 accepts, so each line of `firstboot` and its imports
-counts. Comments, docstrings and annotations do not: they are removed.
+A small spec must fit into the 16,384 bytes of EC2 and Linode without the loader, so each line of
+`firstboot` and its imports counts. Comments, docstrings and annotations do not: they are removed.
 """

@@ -49,6 +49,8 @@ class BuiltCluster(ResultWithProblems):
     notes: tuple[str, ...]
     #: Whether running members may lack something that the seeds have, until `imagegen apply`.
     differs_from_members: bool = False
+    #: The targets whose members get imagegen's programs beside user-data.
+    without_programs: frozenset[str] = frozenset()
 
 
 @frozen
@@ -107,6 +109,7 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
         changes=changes,
         notes=prepared.notes,
         differs_from_members=any(seed.may_differ for seed in seeds),
+        without_programs=packaged.without_programs,
         problems=problems,
     )
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field, replace
-from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from imagegen.base.problems import Problem, raise_errors
+from imagegen.base.problems import Problem, create_note, raise_errors
 from imagegen.base.values import frozen
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.cluster import Cluster, Member
@@ -23,14 +22,11 @@ from imagegen.documents.output_names import (
     SNAPSHOT_DISC,
     TERRAFORM,
 )
-from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.options import (
     Options,
     resolve_document_secrets,
-    resolve_secrets,
-    resolve_targets,
 )
 from imagegen.inputs.pinned_files import read_bundle
 from imagegen.media.iso_writer import build_image
@@ -48,22 +44,15 @@ from imagegen.output.manifest import (
     list_client_files,
     list_files,
 )
+from imagegen.output.member_packager import MemberPackager, TargetPackage
 from imagegen.output.monitoring import FILES, render_monitoring
 from imagegen.output.prepare import PreparedCluster
 from imagegen.output.seed_summary import summarize_client_files, summarize_seed
 from imagegen.output.session import OutputFiles, Session
-from imagegen.pki.issue import issue_pki
-from imagegen.pki.model import Pki
-from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.store.last_build import BuiltMember, LastBuild, SeedSummary
-from imagegen.targets.target import (
-    Payload,
-    Target,
-    check_capabilities,
-    check_size,
-    choose_secrets_by_target,
-)
+from imagegen.targets.capabilities import check_capabilities
+from imagegen.targets.target import Payload, Target
 
 
 @frozen
@@ -77,6 +66,8 @@ class PackagedMembers:
     warnings: list[Problem]
     #: For machines whose seed does not contain the bundle.
     bundle_iso: Artifact | None
+    #: The targets whose user-data is too small for the programs.
+    without_programs: frozenset[str]
 
 
 @frozen
@@ -86,7 +77,7 @@ class _PackagedMember:
     files: dict[str, bytes] = field(repr=False)
     entry: dict[str, Any]
     seed: SeedSummary
-    payloads: dict[Target, Payload] = field(repr=False)
+    packages: list[TargetPackage] = field(repr=False)
     size_problems: list[Problem]
 
 
@@ -99,6 +90,7 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
     entries, built = [], {}
     problems: list[Problem] = []
     payloads: dict[Target, Payload] = {}
+    without_programs: set[str] = set()
     for member in selected:
         own_options = session.choose_options(member.name)
         # Measure smaller alternatives only for the first problem, because sizes hardly differ.
@@ -110,7 +102,8 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
         choices = record_choices(cluster.spec, own_options)
         built[member.name] = BuiltMember(choices=choices, seed=packaged.seed)
         problems += packaged.size_problems
-        payloads |= packaged.payloads
+        payloads |= {package.target: package.payload for package in packaged.packages}
+        without_programs |= {p.target.name for p in packaged.packages if p.documents.programs}
     raise_errors(problems)
     needs_bundle_iso = bundle and not all(target.makes_seed for target in payloads)
     module_warnings = _check_terraform(cluster, selected, artifacts, session.directory)
@@ -118,8 +111,14 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
         artifacts=artifacts,
         entries=entries,
         built=built,
-        warnings=[*problems, *check_capabilities(cluster.spec, payloads), *module_warnings],
+        warnings=[
+            *problems,
+            *_note_separate_programs(without_programs),
+            *check_capabilities(cluster.spec, payloads),
+            *module_warnings,
+        ],
         bundle_iso=_build_bundle_iso(cluster, bundle) if needs_bundle_iso else None,
+        without_programs=frozenset(without_programs),
     )
 
 
@@ -132,48 +131,49 @@ def _package_member(
     *,
     measure: bool,
 ) -> _PackagedMember:
-    """Render a member's documents once for each key delivery, and package them for each target.
+    """Package a member's documents for each target, and add the plain documents and the keys.
 
     With ``measure``, the first problem with a size limit also names smaller alternatives.
     """
     cluster, pki = prepared.cluster, prepared.pki
-    choices = resolve_targets(cluster.spec, options), resolve_secrets(cluster.spec, options)
-    secrets_by_target = choose_secrets_by_target(*choices)
+    packager = MemberPackager(prepared, member, options, templates, bundle)
+    packages: list[TargetPackage] = []
+    problems: list[Problem] = []
+    for target, secrets in packager.secrets_by_target.items():
+        packages.append(package := packager.package(target, secrets))
+        problems += packager.check_size(package, measure=measure and not problems)
+
     document_secrets = resolve_document_secrets(cluster.spec, options)
     # The documents next to the seeds come last, because all key deliveries use the same file names.
-    deliveries = (*sorted({*secrets_by_target.values()} - {document_secrets}), document_secrets)
-    rendered: dict[Secrets, NodeDocuments] = {}
+    other_ways = sorted({*packager.secrets_by_target.values()} - {document_secrets})
     files: dict[str, bytes] = {}
-    for secrets in deliveries:
-        documents = render_node(cluster, member, pki, templates, secrets=secrets)
-        rendered[secrets] = replace(documents, bundle=bundle)
-        files |= render_plain_files(documents)
-
-    payloads: dict[Target, Payload] = {}
-    problems: list[Problem] = []
-    render = partial(_render_with_spec, cluster, member, pki, templates)
-    for target, secrets in secrets_by_target.items():
-        payloads[target] = target.package(rendered[secrets], options.payload)
-        files |= payloads[target].files
-        problems += check_size(
-            target,
-            rendered[secrets],
-            payloads[target],
-            options=options.payload,
-            render=render if measure and not problems else None,
-        )
+    for secrets in (*other_ways, document_secrets):
+        own = (item.documents for item in packages if item.documents.secrets == secrets)
+        programs = {name: text for documents in own for name, text in documents.programs.items()}
+        files |= render_plain_files(replace(packager.render(secrets), programs=programs))
+    for package in packages:
+        files |= package.payload.files
 
     entry = describe_member(cluster, member, pki, files)
     entry["options"] = describe_options(cluster.spec, options)
-    plain = rendered[document_secrets]
+    plain = packager.render(document_secrets)
     meta_data, user_data = map(load_trusted_yaml, (plain.meta_data, plain.user_data))
     return _PackagedMember(
         files=files,
         entry=entry,
         seed=summarize_seed(meta_data, plain.network_config, user_data),
-        payloads=payloads,
+        packages=packages,
         size_problems=problems,
     )
+
+
+def _note_separate_programs(targets: Collection[str]) -> Iterator[Problem]:
+    if targets:
+        yield create_note(
+            f"target {', '.join(sorted(targets))}",
+            "imagegen's programs do not fit into user-data, so they travel with the private keys, "
+            "as the files program-*",
+        )
 
 
 def _build_bundle_iso(cluster: Cluster, bundle: Mapping[str, bytes]) -> Artifact:
@@ -264,27 +264,16 @@ def _select_retained_isos(
     return {name: details for name, details in files.items() if name in retained}
 
 
-def _render_with_spec(
-    cluster: Cluster, member: Member, pki: Pki, templates: Templates, secrets: str, spec: Spec
-) -> NodeDocuments:
-    """Render a member's documents with a changed spec. New keys are temporary."""
-    changed = replace(cluster, spec=spec)
-    if spec.pki.algorithm != cluster.spec.pki.algorithm:
-        single_member = replace(changed, spec=replace(spec, members=(member.plan,), clients=()))
-        pki = issue_pki(single_member, stored=None, now=cluster.identity.created).pki
-    return render_node(changed, member, pki, templates, secrets=secrets)
-
-
 def render_plain_files(documents: NodeDocuments) -> dict[str, bytes]:
-    """Return a member's documents, and separately its keys if user-data does not contain them."""
+    """Return a member's documents, and the keys and programs that travel beside user-data."""
     folder = documents.folder
     files = {f"{folder}/{name}": data for name, data in documents.files().items()}
-    keys = {name: text.encode() for name, text in documents.keys.items()}
+    keys = {name: text.encode() for name, text in {**documents.keys, **documents.programs}.items()}
     if documents.secrets == Secrets.SPLIT:
         label = guest.get_keys_label(documents.member.instance_id)
         when = documents.cluster.identity.created
         files[f"{folder}/{KEYS_DISC}"] = build_image(keys, when=when, label=label)
-    elif documents.secrets == Secrets.EXTERNAL:
+    else:
         files |= {f"{folder}/{KEYS}/{name}": data for name, data in keys.items()}
     return files
 

@@ -84,14 +84,14 @@ def _describe_excess(
 
 def _suggest_reduction(resource: ProviderResource) -> str:
     limit = load_target(resource.target).limit
-    if limit and limit.alternative:
-        return (
-            f"on this platform, create the machines with target {resource.target}: without private "
-            f"keys, larger user-data is then {limit.alternative}"
-        )
+    assert limit  # tells mypy that only a resource with a limit can exceed it
+    if _COMPRESSED not in resource.fields:
+        return "if you use this provider, make extra_user_data smaller"
+    # --limit counts the bytes before base64, which has four characters for three bytes.
+    size = limit.bytes * 3 // 4 if resource.fields[_COMPRESSED] is bytes else limit.bytes
     return (
-        f"if you use this provider, make user-data smaller: adding --target {resource.target} to "
-        "the build lists what takes the space"
+        f"if you use this provider, build with --limit {size}: the programs then travel with the "
+        "private keys"
     )
 
 

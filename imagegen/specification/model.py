@@ -554,7 +554,9 @@ class DataDisk:
     """A disk for the data directory only."""
 
     device: str = declare_required(
-        kinds.DEVICE, "Path of the disk. Use a persistent name: /dev/disk/by-id/..."
+        kinds.DEVICE,
+        "Path of the disk. Use a persistent name: /dev/disk/by-id/... "
+        "If it differs for each member, end it with `*`, which must match only one disk.",
     )
     label: str = declare_setting(
         Text(

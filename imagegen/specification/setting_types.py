@@ -290,6 +290,7 @@ ABSOLUTE_PATH = Text(
 )
 DEVICE = replace(
     ABSOLUTE_PATH,
+    pattern=rf"{ABSOLUTE_PATH.pattern}|/dev/disk/by-id/[A-Za-z0-9._@:+-]+\*",
     hint="use a path such as /dev/disk/by-id/virtio-etcd-data",
     suggest=lambda text: f"/dev/{text}" if text.isalnum() else "",
 )

@@ -30,7 +30,7 @@ from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.iso_writer import build_image
 from imagegen.specification.model import MemberSpec, NetworkSpec, Nic
 from imagegen.specification.nics import list_nics, name_nics, name_vlans
-from imagegen.targets.target import Payload, PayloadOptions, Target
+from imagegen.targets.target import Payload, PayloadOptions, Proof, Target
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -143,9 +143,11 @@ TARGETS = (
         output="members/NAME/config-drive/config-drive.iso, a disk image labelled config-2",
         encoding="ISO 9660",
         instructions="attach members/NAME/config-drive/config-drive.iso to each machine, as a"
-        " CD or a read-only disk",
+        " CD or a read-only disk[[, and a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/configdrive.html",
         package=package,
+        proof=Proof.BOOTED,
+        seed_removal="detach each config-drive.iso, and delete the platform's copy",
         unverified="booted with QEMU only; not tested on a platform",
     ),
 )

@@ -6,7 +6,7 @@ AWS CLI encodes ``UserData`` there a second time (botocore, ``base64_encode_user
 cannot contain binary data, and cloud-init 22.4 does not decode twice. The script passes it
 as ``--user-data fileb://``.
 
-Larger user-data without private keys is uploaded to an S3 bucket. EC2 then gets
+User-data without private keys that is still too large is uploaded to an S3 bucket. EC2 then gets
 ``#include-once`` with a URL that expires after an hour. cloud-init (22.4 to 26.2,
 user_data.py) downloads it at the first boot and reads its own copy at later boots. That copy
 must be text, or later boots fail, so the file in the bucket is not compressed. cloud-init
@@ -36,9 +36,11 @@ from imagegen.specification.secrets import Secrets
 from imagegen.specification.setting_types import Address
 from imagegen.targets.target import (
     Exposure,
+    KeysDisk,
     NetworkCoverage,
     Payload,
     PayloadOptions,
+    Proof,
     SizeLimit,
     Target,
 )
@@ -223,14 +225,19 @@ TARGETS = (
         limit=LIMIT,
         readers=Exposure.GUEST,
         instructions="export IMAGE_ID, INSTANCE_TYPE, SUBNET_ID and SECURITY_GROUP_ID, and"
-        " S3_BUCKET if the script asks for it. Then run: `members/NAME/ec2/run-instance`. EC2"
-        " assigns its own instance-id",
-        source="https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html"
-        " ",
+        " S3_BUCKET if the script asks for it. Then run:"
+        " `[[DISKS='DeviceName=/dev/sdg,Ebs={VolumeSize=20,VolumeType=gp3}' ]]"
+        "members/NAME/ec2/run-instance`. EC2 assigns its own instance-id"
+        "[[. The data disk's path needs amazon-ec2-utils in the image]]",
+        source="https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html",
         package=package,
-        data_disk_device="/dev/nvme1n1",
-        # Only instances that are not based on Nitro have xvd; some images link it to sd.
+        keys_disk=KeysDisk.BY_SCRIPT,
+        keys_removal="run the commands that each script has printed",
+        proof=Proof.BOOTED,
+        # The numbers of NVMe disks can change, and instance storage has such names too.
+        data_disk_device="/dev/sdg",
         data_disk_names=("nvme", "xvd", "sd"),
+        temporary_disks=("/dev/nvme", "/dev/disk/by-id/nvme-Amazon_EC2_NVMe_Instance_Storage"),
         unverified="booted with a simulated metadata service; the script was tested with the AWS"
         " CLI against a simulated EC2 and S3 only",
     ),

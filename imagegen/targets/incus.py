@@ -21,14 +21,18 @@ keys (API extension custom_volume_iso, which LXD 5.0 lacks).
 
 from __future__ import annotations
 
+import re
 import shlex
+from collections.abc import Iterator
 
+from imagegen.base.problems import Problem, create_warning
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.hardware import list_mac_addresses
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.templates import format_yaml_block, format_yaml_text
+from imagegen.specification.model import DataDisk, Spec
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.target import Payload, PayloadOptions, Target
+from imagegen.targets.target import KeysDisk, Payload, PayloadOptions, Proof, Target
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -63,15 +67,18 @@ def render_launch_script(documents: NodeDocuments) -> str:
         if mac
     )
     split = documents.secrets == Secrets.SPLIT
-    pool = "pool=${POOL:-default}\n" if split else ""
-    check = _CHECK_KEYS if split else ""
+    disk = documents.cluster.spec.data_disk
+    pool = "pool=${POOL:-default}\n" if split or disk else ""
+    check = (_CHECK_KEYS if split else "") + (_CHECK_DATA if disk else "")
+    add = (_ADD_DATA.replace("DEVICE", _name_device(disk)) if disk else "") + (_ADD_KEYS * split)
+    unset = _UNSET_USER_DATA if documents.secrets == Secrets.EMBED else ""
     return f"""\
 #!/usr/bin/env bash
 # Creates and starts the virtual machine {name}. Settings:
 #   IMAGE    an image with cloud-init, such as images:debian/13/cloud
 #   PROFILE  a profile with a disk named root and the NICs {nics} (default: default)
 #   CLIENT   incus (default), or lxc for LXD
-{_ABOUT_POOL if split else ""}set -euo pipefail
+{_ABOUT_POOL if pool else ""}{_ABOUT_SIZE if disk else ""}set -euo pipefail
 image=${{IMAGE:?set it to an image, such as images:debian/13/cloud}}
 profile=${{PROFILE:-default}}
 client=${{CLIENT:-incus}}
@@ -83,12 +90,50 @@ if "$client" info "$name" </dev/null >/dev/null 2>&1; then
   exit 1
 fi
 {check}"$client" init "$image" "$name" --vm --profile "$profile"{overrides} <instance.yaml
-{_ADD_KEYS if split else ""}"$client" start "$name"
+{add}"$client" start "$name"
 echo "When etcd is running: $client config device remove $name cloud-init"
-{_REMOVE_KEYS if split else ""}"""
+{unset}{_REMOVE_KEYS if split else ""}"""
 
 
-_ABOUT_POOL = "#   POOL     the storage pool for the disk with private keys (default: default)\n"
+def _name_device(disk: DataDisk) -> str:
+    """Return the name of the device that has the spec's path in the guest."""
+    match = _DISK_PATH.fullmatch(disk.device)
+    return shlex.quote(match[1].replace("--", "-") if match else "data")
+
+
+def _check_data_disk(spec: Spec) -> Iterator[Problem]:
+    device = spec.data_disk.device if spec.data_disk else ""
+    if ("incus_" in device or "lxd_" in device) and not _DISK_PATH.fullmatch(device):
+        yield create_warning(
+            "data_disk.device",
+            f"incus: machines do not have {device}: Incus and LXD double each hyphen in a "
+            "disk's name, and the name with its prefix has at most 20 characters",
+            f"set it to {_DATA_DISK}, or for LXD to the same with lxd_",
+        )
+
+
+#: The path of a disk on virtio-scsi, which is the default bus (PathNameEncode in both sources).
+_DISK_PATH = re.compile(
+    r"/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_(?=.{,20}$)(?:incus|lxd)_((?:\w|--)+)"
+)
+_DATA_DISK = "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_incus_data"
+_ABOUT_SIZE = "#   DATA_SIZE  the size of the data disk (default: 10GiB)\n"
+_CHECK_DATA = """\
+data=$name-data
+if "$client" storage volume show "$pool" "$data" </dev/null >/dev/null 2>&1; then
+  echo "error: volume $data already exists, but a new member needs a blank disk. Rename it:" \\
+    "$client storage volume rename $pool $data $data-old" >&2
+  exit 1
+fi
+"""
+_ADD_DATA = """\
+"$client" storage volume create "$pool" "$data" --type=block "size=${DATA_SIZE:-10GiB}" </dev/null
+"$client" config device add "$name" DEVICE disk "pool=$pool" "source=$data"
+"""
+_UNSET_USER_DATA = """\
+echo "then: $client config unset $name cloud-init.user-data"
+"""
+_ABOUT_POOL = "#   POOL     the storage pool for data and for private keys (default: default)\n"
 _CHECK_KEYS = """\
 keys=$name-keys
 case $("$client" storage volume import --help </dev/null) in
@@ -127,8 +172,14 @@ TARGETS = (
         unverified="tested with the client of Incus 6.0.4 only; no machine was launched with Incus"
         " or LXD",
         package=package,
-        # The name of a disk on virtio-scsi, which is the default bus.
-        data_disk_device="/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_incus_NAME",
+        data_disk_device=_DATA_DISK,
+        keys_disk=KeysDisk.BY_SCRIPT,
+        seed_removal="run, for LXD with lxc: `incus config device remove NAME cloud-init`"
+        " `incus config unset NAME cloud-init.user-data`",
+        keys_removal="run, for LXD with lxc: `incus config device remove NAME keys`"
+        ' `incus storage volume delete "${POOL:-default}" NAME-keys`',
+        check=_check_data_disk,
+        proof=Proof.CLIENT,
         data_disk_names=("sd", "nvme"),
     ),
 )

@@ -34,7 +34,7 @@ from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.templates import format_yaml_block
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.target import Payload, PayloadOptions, SizeLimit, Target
+from imagegen.targets.target import KeysDisk, Payload, PayloadOptions, SizeLimit, Target
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -48,7 +48,9 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     machine = format_yaml_block(virtual_machine)
     texts = {"vm.yaml": f"{_list_requirements(documents)}---\n{seed}\n---\n{machine}\n"}
     if documents.secrets == Secrets.SPLIT:
-        keys = {key: text.encode() for key, text in documents.keys.items()}
+        keys = {
+            key: text.encode() for key, text in {**documents.keys, **documents.programs}.items()
+        }
         texts["keys.yaml"] = f"{format_yaml_block(build_secret(documents, f'{name}-keys', keys))}\n"
     folder = f"{documents.folder}/kubevirt"
     files = {f"{folder}/{file}": text.encode() for file, text in texts.items()}
@@ -168,6 +170,8 @@ def _list_requirements(documents: NodeDocuments) -> str:
     return "# Create these objects first:\n" + "".join(f"#   {need}\n" for need in needs)
 
 
+_KEEP_SECRETS = "keep the Secrets in Kubernetes: without them, a machine cannot restart or migrate"
+
 TARGETS = (
     Target(
         name="kubevirt",
@@ -185,5 +189,8 @@ TARGETS = (
         unverified="not tested on a Kubernetes cluster",
         makes_data_disk=True,
         package=package,
+        keys_disk=KeysDisk.BY_SCRIPT,
+        seed_removal=_KEEP_SECRETS,
+        keys_removal=_KEEP_SECRETS,
     ),
 )

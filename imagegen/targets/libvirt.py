@@ -18,7 +18,14 @@ from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import SEED
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.target import Payload, PayloadOptions, Target, render_bash_script
+from imagegen.targets.target import (
+    KeysDisk,
+    Payload,
+    PayloadOptions,
+    Proof,
+    Target,
+    render_bash_script,
+)
 
 _UPLOAD = r"""
 # Uploads the member's disks to a storage pool, also on a remote libvirt host. The root and
@@ -179,6 +186,14 @@ def _add(parent: ET.Element, tag: str, text: str = "", **attributes: str) -> ET.
     return element
 
 
+def _describe_removal(disk: str) -> str:
+    find = f"virsh domblklist NAME | awk '/{disk}[.]iso$/ {{print $1}}'"
+    return (
+        f'run: `virsh detach-disk NAME "$({find})" --persistent`'
+        f' `virsh vol-delete --pool "${{POOL:-default}}" CLUSTER.NAME.{disk}.iso`'
+    )
+
+
 TARGETS = (
     Target(
         name="libvirt",
@@ -194,5 +209,9 @@ TARGETS = (
         unverified="domain.xml was checked only with libvirt's schema and parser",
         makes_data_disk=True,
         package=package,
+        keys_disk=KeysDisk.BY_SCRIPT,
+        proof=Proof.BOOTED,
+        seed_removal=_describe_removal("seed"),
+        keys_removal=_describe_removal("keys"),
     ),
 )

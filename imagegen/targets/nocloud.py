@@ -20,7 +20,14 @@ from functools import partial
 from imagegen.base.problems import ImagegenError
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import SEED, SERVED
-from imagegen.targets.target import Exposure, NetworkCoverage, Payload, PayloadOptions, Target
+from imagegen.targets.target import (
+    Exposure,
+    NetworkCoverage,
+    Payload,
+    PayloadOptions,
+    Proof,
+    Target,
+)
 
 #: The first version of cloud-init that accepts a URL after ``nocloud``, not ``nocloud-net``.
 NOCLOUD_TAKES_URL = (23, 2)
@@ -66,6 +73,16 @@ def package_iso(documents: NodeDocuments, options: PayloadOptions, *, file: str)
     return Payload(files={f"{documents.folder}/{file}": documents.seed()})
 
 
+def package_for_xcp_ng(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
+    """Return the seed ISO under the member's name, because a repository has no subfolders.
+
+    Operators' scripts may still use the plain file name.
+    """
+    names = (f"{documents.member.name}-{SEED}", SEED)
+    paths = (f"{documents.folder}/xcp-ng/{name}" for name in names)
+    return Payload(files=dict.fromkeys(paths, documents.seed()))
+
+
 #: A target whose members get a seed ISO.
 _seed_target = partial(Target, encoding="ISO 9660", makes_seed=True)
 
@@ -75,16 +92,20 @@ TARGETS = (
         name="nocloud-iso",
         output=f"members/NAME/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=SEED),
-        instructions="attach members/NAME/seed.iso to each machine, as a CD or a read-only disk",
+        instructions="attach members/NAME/seed.iso to each machine, as a CD or a read-only disk"
+        "[[, and a blank data disk]]",
+        proof=Proof.BOOTED,
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
     ),
     _seed_target(
         name="xcp-ng",
-        output=f"members/NAME/xcp-ng/{SEED}, a disk image labelled cidata",
-        package=partial(package_iso, file=f"xcp-ng/{SEED}"),
-        instructions="copy members/NAME/xcp-ng/seed.iso to an ISO storage repository, and"
-        " insert it into each machine's CD drive with xe vm-cd-add",
-        source="https://docs.xcp-ng.org/storage/#iso-sr",
+        output=f"members/NAME/xcp-ng/NAME-{SEED}, a disk image labelled cidata",
+        package=package_for_xcp_ng,
+        instructions="copy members/NAME/xcp-ng/NAME-seed.iso to an ISO storage repository, and set"
+        ' SR to its UUID. Then run: `xe sr-scan uuid="$SR"`'
+        " `xe vm-cd-add vm=NAME cd-name=NAME-seed.iso device=3`. For a machine that has an empty"
+        " CD drive, use vm-cd-insert without the device[[. Give each machine a blank data disk]]",
+        source="https://docs.xcp-ng.org/storage/#iso-sr; https://github.com/xcp-ng/xcp/issues/313",
         unverified="not tested on this platform",
         data_disk_device="/dev/xvdb",
         data_disk_names=("xvd",),
@@ -93,7 +114,8 @@ TARGETS = (
         name="hyper-v",
         output=f"members/NAME/hyper-v/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=f"hyper-v/{SEED}"),
-        instructions="run: `Add-VMDvdDrive -VMName NAME -Path members/NAME/hyper-v/seed.iso`",
+        instructions="run: `Add-VMDvdDrive -VMName NAME -Path members/NAME/hyper-v/seed.iso`"
+        "[[. Give each machine a blank data disk]]",
         source="https://learn.microsoft.com/en-us/powershell/module/hyper-v/add-vmdvddrive",
         unverified="not tested on this platform",
         data_disk_device="/dev/sdb",
@@ -106,8 +128,11 @@ TARGETS = (
         readers=Exposure.NETWORK,
         instructions="write each folder in OUT/CLUSTER/nocloud-dir to an ISO labelled cidata;"
         " or build with --seed-url, serve OUT/CLUSTER/nocloud-dir at that URL, and boot each"
-        " machine with one of the options in its boot-arguments",
+        " machine with one of the options in its boot-arguments"
+        "[[. Give each machine a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
         package=package_folder,
+        proof=Proof.BOOTED,
+        seed_removal="delete the ISOs, or the files on the web server",
     ),
 )

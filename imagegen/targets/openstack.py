@@ -23,9 +23,11 @@ from imagegen.specification.nics import list_addresses_by_nic
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import (
     Exposure,
+    KeysDisk,
     NetworkCoverage,
     Payload,
     PayloadOptions,
+    Proof,
     SizeLimit,
     Target,
 )
@@ -116,9 +118,14 @@ TARGETS = (
         limit=SizeLimit(bytes=65_535, counted_data="user-data in base64"),
         readers=Exposure.GUEST,
         instructions="export IMAGE, FLAVOR and NETWORK, and run:"
-        " `members/NAME/openstack/create-server`. The server's UUID is its instance-id",
+        " `members/NAME/openstack/create-server[[ --block-device"
+        " source_type=blank,destination_type=volume,volume_size=20,boot_index=-1]]`."
+        " The server's UUID is its instance-id",
         source="https://docs.openstack.org/nova/latest/user/metadata.html",
         package=package,
+        keys_disk=KeysDisk.BY_SCRIPT,
+        keys_removal="run the commands that each script has printed",
+        proof=Proof.BOOTED,
         has_vendor_data=True,
         unverified="booted with a simulated metadata service; the script's options were checked"
         " with the OpenStack client, but not used on an OpenStack cloud;"

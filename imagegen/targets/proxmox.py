@@ -17,7 +17,15 @@ from __future__ import annotations
 from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.target import Payload, PayloadOptions, SizeLimit, Target, render_bash_script
+from imagegen.targets.target import (
+    KeysDisk,
+    Payload,
+    PayloadOptions,
+    Proof,
+    SizeLimit,
+    Target,
+    render_bash_script,
+)
 
 _SCRIPT = r"""
 # Creates the member's machine on this Proxmox VE node. Run it as root, then: qm start VMID.
@@ -183,5 +191,11 @@ TARGETS = (
         unverified="not tested on a Proxmox VE node",
         makes_data_disk=True,
         package=package,
+        keys_disk=KeysDisk.BY_SCRIPT,
+        proof=Proof.BOOTED,
+        seed_removal="on the node, delete the copied directories and the snippets"
+        ' CLUSTER.*, and run for each ID: `qm set "$VMID" --delete scsi1 --delete cicustom`',
+        keys_removal="on the node, delete the copied directories and the ISO images"
+        ' CLUSTER.*.keys.iso, and run for each ID: `qm set "$VMID" --delete scsi2`',
     ),
 )

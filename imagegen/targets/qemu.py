@@ -15,7 +15,14 @@ from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import SEED
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.target import Payload, PayloadOptions, Target, render_bash_script
+from imagegen.targets.target import (
+    KeysDisk,
+    Payload,
+    PayloadOptions,
+    Proof,
+    Target,
+    render_bash_script,
+)
 
 _SCRIPT = r"""
 # Starts the member with its console on this terminal. To shut it down, press Ctrl-a c and
@@ -156,5 +163,8 @@ TARGETS = (
         " https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
         makes_data_disk=True,
         package=package,
+        keys_disk=KeysDisk.BY_SCRIPT,
+        proof=Proof.BOOTED,
+        keys_removal="run.sh no longer needs keys.iso once the member is healthy",
     ),
 )

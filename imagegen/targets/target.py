@@ -1,40 +1,36 @@
-"""Define what a target is, and check that a platform supports what the spec needs.
+"""Define what a target is.
 
-All other modules of this package list their targets in ``TARGETS``. ``MODULES`` names them.
+The modules that ``MODULES`` names list their targets in ``TARGETS``.
 """
 
 from __future__ import annotations
 
 import importlib
+import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import field, replace
-from enum import StrEnum
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import field
+from enum import Enum, StrEnum, auto
 from functools import cache
-from typing import TypeAlias
 
-from imagegen.base.problems import ImagegenError, Problem, Severity, create_note, create_warning
+from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.values import frozen
-from imagegen.base.yaml import load_trusted_yaml
-from imagegen.cluster.hardware import suggest_virtio_device
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding
-from imagegen.specification.model import DataDisk, Spec
-from imagegen.specification.nics import list_network_settings
+from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.suggestions import find_nearest
 
 #: The targets that each module of this package defines, so that a build imports only its own.
 MODULES = {
+    "clouds": ("azure", "cloudstack", "digitalocean", "gce", "hetzner", "linode", "nutanix", "oci"),
     "config_drive": ("config-drive",),
     "ec2": ("ec2",),
-    "generic": (
-        *("azure", "cloudstack", "digitalocean", "gce", "generic", "hetzner", "linode"),
-        *("multipass", "nutanix", "oci"),
-    ),
+    "generic": ("generic",),
     "incus": ("incus",),
     "kubevirt": ("kubevirt",),
     "libvirt": ("libvirt",),
+    "multipass": ("multipass",),
     "nocloud": ("hyper-v", "nocloud-dir", "nocloud-iso", "xcp-ng"),
     "openstack": ("openstack",),
     "proxmox": ("proxmox",),
@@ -43,23 +39,7 @@ MODULES = {
     "vsphere": ("vsphere",),
 }
 TARGET_NAMES = sorted(name for names in MODULES.values() for name in names)
-#: Warn if less than this share of a limit is free.
-SIZE_WARNING_MARGIN = 0.10
-#: The algorithm with the smallest certificates that all clients support.
-SMALLEST_ALGORITHM = "ecdsa-p256"
-#: Where cloud-init saves the cloud-config in a platform's vendor-data.
-VENDOR_CONFIG = "/var/lib/cloud/instance/vendor-cloud-config.txt"
-#: The kernel's names of disks, by the beginning of their paths.
-_DISK_NAMES = {
-    **{f"/dev/{name}": name for name in ("nvme", "sd", "vd", "xvd")},
-    "/dev/disk/by-id/ata-": "sd",
-    "/dev/disk/by-id/nvme-": "nvme",
-    "/dev/disk/by-id/scsi-": "sd",
-    "/dev/disk/by-id/virtio-": "vd",
-    "/dev/disk/by-id/wwn-": "sd",
-}
-#: The first disk of each kind. Platforms attach data disks after it.
-_SYSTEM_DISKS = ("/dev/nvme0n1", "/dev/sda", "/dev/xvda")
+_FOR_DATA_DISK = re.compile(r"\[\[(.*?)\]\]")
 
 
 @frozen
@@ -68,7 +48,7 @@ class PayloadOptions:
 
     #: URL at which the folder ``nocloud-dir`` will be served, without the member's name.
     seed_url: str | None = None
-    #: The encoding and the size limit, only for target ``generic``.
+    #: The encoding for target ``generic``, and the size limit for that and for ``terraform``.
     encoding: Encoding = Encoding.PLAIN
     limit: int | None = None
 
@@ -81,17 +61,30 @@ class Exposure(StrEnum):
     NETWORK = "any host that reaches the server"
 
 
+class KeysDisk(Enum):
+    """How a machine can get the disk with its private keys. Without one, they go over SSH."""
+
+    BY_OPERATOR = auto()
+    BY_SCRIPT = auto()
+    #: The platform can make a disk from a file, but imagegen does not have steps for that.
+    NO_STEPS = auto()
+    IMPOSSIBLE = auto()
+
+
+class Proof(StrEnum):
+    """How far imagegen's tests have proved a target."""
+
+    BOOTED = "booted"
+    CLIENT = "checked with the platform's client"
+    FILES = "files only"
+
+
 class NetworkCoverage(StrEnum):
     """Which of the spec's network settings a payload delivers to the members."""
 
     ALL = "the network-config"
     ADDRESSES = "the addresses, which the platform assigns"
     NOTHING = "nothing"
-
-
-#: Network settings that have an effect without network-config, if the platform assigns the
-#: addresses.
-_BY_ADDRESSES = frozenset({"network.prefix", "network.gateway", "nics.addresses", "nics.dhcp"})
 
 
 @frozen
@@ -143,6 +136,10 @@ class Target:
 
     ``source`` is the document that the facts are from. ``unverified`` lists facts without a
     primary source, and what was not tested.
+
+    In instructions and removals, commands are between backticks. NAME, ADDRESS and MAC
+    stand for each member's, and CLUSTER for the cluster's name. Text between [[ and ]] applies only
+    to a spec with a data disk.
     """
 
     name: str
@@ -166,11 +163,43 @@ class Target:
     data_disk_names: tuple[str, ...] = ()
     #: Whether the platform can give cloud-init its own configuration, as vendor-data.
     has_vendor_data: bool = False
+    #: Beginnings of paths that may belong to a disk whose data the platform erases.
+    temporary_disks: tuple[str, ...] = ()
+    keys_disk: KeysDisk = KeysDisk.BY_OPERATOR
+    #: How to remove embedded keys, and the disk with the keys, if the usual sentence does not fit.
+    seed_removal: str = ""
+    keys_removal: str = ""
+    #: Why no way to a running cluster is known.
+    dead_end: str = ""
+    #: Reports settings of a spec that do not work on this platform.
+    check: Callable[[Spec], Iterable[Problem]] = lambda _: ()
+    proof: Proof = Proof.FILES
 
     @property
     def secrets(self) -> Secrets:
         """Return how private keys are delivered by default."""
-        return Secrets.EMBED if self.readers is Exposure.ROOT else Secrets.SPLIT
+        if self.readers is Exposure.ROOT:
+            return Secrets.EMBED
+        return Secrets.EXTERNAL if self.keys_disk is KeysDisk.IMPOSSIBLE else Secrets.SPLIT
+
+    @property
+    def attaches_disks(self) -> bool:
+        """Tell whether there are steps that attach a file as a disk."""
+        return self.keys_disk in (KeysDisk.BY_OPERATOR, KeysDisk.BY_SCRIPT)
+
+    def get_removal(self, secrets: Secrets) -> str:
+        """Return how to remove the private keys from the platform; empty if it never has them."""
+        if secrets == Secrets.EMBED:
+            detach = "detach each seed, and delete the platform's copy"
+            stays = "the platform keeps user-data, and so the keys, as long as the machine exists"
+            return self.seed_removal or (detach if self.makes_seed else stays)
+        if secrets == Secrets.SPLIT and self.attaches_disks:
+            return self.keys_removal or "detach each keys.iso, and delete the platform's copy"
+        return ""
+
+    def get_instructions(self, *, has_data_disk: bool = False) -> str:
+        """Return the instructions for a spec with or without a data disk."""
+        return _FOR_DATA_DISK.sub(r"\1" if has_data_disk else "", self.instructions)
 
     def to_json(self) -> dict[str, object]:
         """Return the facts as ``targets --json`` prints them."""
@@ -182,9 +211,11 @@ class Target:
             "limit_of": self.limit.counted_data if self.limit else None,
             "readers": str(self.readers),
             "secrets": self.secrets,
-            "attach": self.instructions,
+            "attach": self.get_instructions(),
             "source": self.source,
             "unverified": self.unverified,
+            "proof": self.proof.name.lower(),
+            "dead_end": self.dead_end,
         }
 
 
@@ -216,142 +247,3 @@ def choose_document_secrets(names: Iterable[str], secrets: Secrets | None) -> Se
     """Return how documents next to the seeds contain keys: embedded, if any target does this."""
     modes = set(choose_secrets_by_target(names, secrets).values()) or {secrets or Secrets.EMBED}
     return Secrets.EMBED if Secrets.EMBED in modes else modes.pop()
-
-
-#: Renders the member's documents with another mode of secrets or a changed spec.
-Render: TypeAlias = Callable[[str, Spec], NodeDocuments]
-
-
-def check_size(
-    target: Target,
-    documents: NodeDocuments,
-    payload: Payload,
-    *,
-    options: PayloadOptions | None = None,
-    render: Render | None = None,
-) -> Iterator[Problem]:
-    """Report a payload above the platform's size limit, or (as a warning) just below it.
-
-    With ``render``, the hint lists alternatives with their measured sizes.
-    """
-    limit, where = payload.limit or target.limit, f"{documents.member.name}: target {target.name}"
-    if limit is None or payload.counted_size <= limit.bytes * (1 - SIZE_WARNING_MARGIN):
-        return
-    is_too_large = payload.counted_size > limit.bytes
-    if alternative := limit.get_alternative(documents.secrets):
-        if is_too_large:
-            yield create_note(where, f"{payload.counted_size:,} bytes of user-data, {alternative}")
-        return
-    hints = []
-    if render:
-        for change, secrets, spec in _list_reductions(documents):
-            smaller = target.package(render(secrets, spec), options or PayloadOptions())
-            size, alternative = smaller.counted_size, limit.get_alternative(secrets)
-            if size < payload.counted_size or alternative:
-                note = f", {alternative or 'still too large'}" if size > limit.bytes else ""
-                hints.append(f"{change}: {size:,} bytes{note}")
-    unlimited = ", ".join(name for name, other in list_targets().items() if other.limit is None)
-    files = load_trusted_yaml(documents.user_data)["write_files"]
-    sizes = {file["path"]: len(str(file.get("content", ""))) for file in files}
-    largest = sorted(sizes, key=lambda path: -sizes[path])
-    yield Problem(
-        where=where,
-        what=f"{payload.counted_size:,} bytes; the limit is {limit}. Bytes of each file in "
-        f"user-data: {', '.join(f'{path} {sizes[path]:,}' for path in largest)}",
-        hint="; or ".join([*hints, f"choose a target without a limit: {unlimited}"]),
-        severity=Severity.ERROR if is_too_large else Severity.WARNING,
-    )
-
-
-def _list_reductions(documents: NodeDocuments) -> Iterator[tuple[str, str, Spec]]:
-    """Yield changes that can make user-data smaller, each with the mode of secrets and the spec."""
-    spec, secrets = documents.cluster.spec, documents.secrets
-    can_split = secrets == Secrets.EMBED and not spec.is_plain
-    if can_split:
-        yield "use --secrets split", Secrets.SPLIT, spec
-    if spec.pki.algorithm.startswith("rsa") and not spec.pki.imports:
-        small_keys = replace(spec, pki=replace(spec.pki, algorithm=SMALLEST_ALGORITHM))
-        yield f"use pki.algorithm {SMALLEST_ALGORITHM} in a new cluster", secrets, small_keys
-        if can_split:
-            yield "use both", Secrets.SPLIT, small_keys
-    if spec.extra_user_data:
-        yield "remove extra_user_data", secrets, replace(spec, extra_user_data={})
-
-
-def check_capabilities(spec: Spec, payloads: Mapping[Target, Payload]) -> Iterator[Problem]:
-    """Report settings of the spec that these targets do not deliver to the members."""
-    without_seed = [target.name for target in payloads if not target.makes_seed]
-    if without_seed and spec.install.seed_label:
-        yield create_warning(
-            "install.seed_label",
-            "the image requires a disk with this label, but these targets do not create one: "
-            f"{', '.join(without_seed)}",
-            "choose target nocloud-iso, or create a disk with this label yourself",
-        )
-    if spec.data_disk:
-        yield from _check_data_disk(spec.data_disk, payloads)
-    for target, payload in payloads.items():
-        yield from _check_network(spec, target, payload.network)
-    yield from _check_vendor_data(payloads)
-
-
-def _check_vendor_data(targets: Iterable[Target]) -> Iterator[Problem]:
-    """Report that a platform's own commands do not run.
-
-    cloud-init merges vendor-data into user-data by the rules in vendor-data, whatever ``merge_how``
-    user-data has (cloudinit/util.py, ``mergemanydict``). By default, user-data's list wins.
-    """
-    if names := [target.name for target in targets if target.has_vendor_data]:
-        yield create_note(
-            f"target {', '.join(names)}",
-            "bootcmd, runcmd and write_files in the platform's vendor-data have no effect, because "
-            "cloud-init replaces them with the lists in user-data",
-            f"read {VENDOR_CONFIG} on any machine of the platform, and repeat the entries that you "
-            "need in extra_user_data",
-        )
-
-
-def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Problem]:
-    """Report a device name that the data disk cannot have on these platforms."""
-    makers = [target.name for target in payloads if target.makes_data_disk]
-    if makers and (suggestion := suggest_virtio_device(disk)):
-        yield create_warning(
-            "data_disk.device",
-            f"{', '.join(makers)}: machines do not have {disk.device}, and first boot would "
-            "wait for it; their data disk is a virtio disk",
-            f"set it to {suggestion}, with at most 20 characters after virtio-, or to /dev/vdb",
-        )
-    kernel_names = {name for start, name in _DISK_NAMES.items() if disk.device.startswith(start)}
-    for target in payloads:
-        if kernel_names - {*target.data_disk_names}:
-            reason = f"machines do not have {disk.device}, and first boot would wait for it"
-        elif disk.device in _SYSTEM_DISKS:
-            reason = f"{disk.device} is usually the disk with the operating system"
-        else:
-            continue
-        if target.data_disk_names:
-            yield create_warning(
-                "data_disk.device",
-                f"{target.name}: {reason}",
-                "set it to the path that the disk has on such a machine, for example "
-                f"{target.data_disk_device}",
-            )
-
-
-def _check_network(spec: Spec, target: Target, coverage: NetworkCoverage) -> Iterator[Problem]:
-    settings = list_network_settings(spec)
-    hint = "configure these settings on the platform or in the image"
-    if coverage is NetworkCoverage.ADDRESSES:
-        settings = [name for name in settings if name not in _BY_ADDRESSES]
-    else:
-        hint += (
-            ". First boot waits until each member has exactly the addresses in the spec, so the "
-            "platform must assign them"
-        )
-    if settings and coverage is not NetworkCoverage.ALL:
-        yield create_warning(
-            f"target {target.name}",
-            "does not deliver network-config, so these settings have no effect: "
-            f"{', '.join(settings)}",
-            hint,
-        )

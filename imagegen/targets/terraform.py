@@ -25,6 +25,7 @@ operator has to add :data:`LIFECYCLE_LINES`.
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 from textwrap import indent
@@ -36,10 +37,11 @@ from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import KEYS_DISC, TERRAFORM
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.target import Exposure, Payload, PayloadOptions, Target
+from imagegen.targets.target import Exposure, Payload, PayloadOptions, Proof, SizeLimit, Target
 
 #: The module's folder in the cluster's directory, and the ending of each member's file in it.
 MODULE, ENDING = TERRAFORM, ".tf.json"
+_COUNTED = "user_data_base64 before base64"
 
 #: Makes Terraform replace a machine only when the member's instance-id changes. Creating the
 #: terraform_data does not trigger a replacement, so existing machines are kept. The trigger is its
@@ -51,13 +53,15 @@ resource "terraform_data" "instance_id" {
 }
 # In the machine's resource, and in each resource that holds its seed:
 lifecycle {
-  ignore_changes       = [user_data] # every argument that you set from the module
+  # The image, and every argument that you set from the module. These are for aws_instance.
+  # hcloud_server: [user_data, image]. openstack_compute_instance_v2: [user_data, image_id].
+  ignore_changes       = [user_data_base64, ami]
   replace_triggered_by = [terraform_data.instance_id[each.key].id]
 }"""
 
 
-def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
-    """Return the module's file for this member."""
+def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:
+    """Return the module's file for this member. Only the operator knows the provider's limit."""
     member, name = documents.member, documents.member.name
     network = documents.network_config
     encoded = encode_document(documents.user_data.encode(), Encoding.GZIP_BASE64)
@@ -83,7 +87,11 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     output = {"description": description, "sensitive": True, "value": value}
     module = {"output": {(f"_{name}" if name[0].isdigit() else name): output}}
     data = json.dumps(module, indent=2) + "\n"
-    return Payload(files={f"{MODULE}/{name}{ENDING}": data.encode()})
+    return Payload(
+        files={f"{MODULE}/{name}{ENDING}": data.encode()},
+        counted_size=len(base64.b64decode(encoded)),
+        limit=SizeLimit(bytes=options.limit, counted_data=_COUNTED) if options.limit else None,
+    )
 
 
 def read_field(data: bytes, field: str) -> str | None:
@@ -107,7 +115,7 @@ add module "etcd" {{ source = "OUT/CLUSTER/terraform" }}, and create the machine
          and openstack_compute_instance_v2
        user_data, meta_data, network_config: to libvirt_cloudinit_disk, or each as source_raw.data
          of a proxmox_virtual_environment_file (bpg)
-       address, mac: to the machine's NIC
+       address, mac: to the machine's NIC[[. Also give each machine a blank data disk]]
      Add these lines. Without them, Terraform replaces all machines after a later build, and
      etcd's data is lost:
 {indent(LIFECYCLE_LINES, " " * 7)}
@@ -123,5 +131,6 @@ TARGETS = (
         source="https://developer.hashicorp.com/terraform/language/syntax/json",
         unverified="tested with Terraform and OpenTofu, but not on a provider's real platform",
         package=package,
+        proof=Proof.CLIENT,
     ),
 )

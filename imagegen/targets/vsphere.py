@@ -31,8 +31,10 @@ from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import (
     Exposure,
+    KeysDisk,
     Payload,
     PayloadOptions,
+    Proof,
     SizeLimit,
     Target,
     render_bash_script,
@@ -162,13 +164,18 @@ TARGETS = (
         instructions="export GOVC_URL, and run while the machines are powered off, with each"
         " machine's inventory path in VM: `VM=NAME members/NAME/vsphere/set-guestinfo.sh`. Or"
         " set guestinfo.metadata (base64) and guestinfo.userdata (gzip+base64) from the files in"
-        " members/NAME/vsphere in another way",
+        " members/NAME/vsphere in another way[[. Give each machine a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/vmware.html;"
         " https://github.com/vmware/open-vm-tools/issues/288;"
         " https://github.com/vmware-tanzu/vm-operator/issues/148",
         unverified="tested with govc and its simulator vcsim, not with a vCenter or ESXi host;"
         " whether a value can exceed 64 KiB; whether deleted values persist over a power cycle",
         package=package,
+        keys_disk=KeysDisk.BY_SCRIPT,
+        proof=Proof.BOOTED,
+        seed_removal="each member deletes its user-data from guestinfo when it is healthy",
+        keys_removal="eject keys.iso from each machine, and run:"
+        ' `govc datastore.rm "${FOLDER:-imagegen}/CLUSTER.NAME.keys.iso"`',
         data_disk_device="/dev/sdb",
         data_disk_names=("sd", "nvme"),
     ),

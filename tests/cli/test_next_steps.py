@@ -73,7 +73,7 @@ def test_each_member_has_a_command(target, program, here):
         assert words[0] == program
         assert member in words
         assert (here / words[-1]).parent == here / "out/c/members" / member / target
-    assert commands[3][:2] == ["imagegen", "status"]
+    assert commands[-2][:2] == ["imagegen", "status"]
 
 
 def test_a_build_of_one_member_names_only_its_seed(here):

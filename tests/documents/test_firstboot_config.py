@@ -81,6 +81,6 @@ def test_a_member_gets_only_the_necessary_modules():
 def test_disks_whose_order_can_change(device, secrets, can_change):
     """First boot skips the disk with the keys if it can have the data disk's name."""
     cluster = make_cluster(f"{PLAIN}data_disk: {{device: {device}}}\n")
-    config = compose_firstboot_config(cluster, cluster.members[0], NOW, secrets)
-    assert config["data_disk"].get("skip") == (config["keys"]["disk"] if can_change else None)
+    config = compose_firstboot_config(cluster, cluster.members[0], NOW, secrets, "keys-1")
+    assert config["data_disk"].get("skip") == ("keys-1" if can_change else None)
     assert ("disk_order" in select_modules(config)) is can_change

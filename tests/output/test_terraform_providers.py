@@ -95,8 +95,8 @@ def test_the_compressed_field_is_too_large(size, resources, tmp_path):
     spec = spec_of("c") + add_file(make_noise(size))
     run = build(tmp_path, spec, "--quiet")
     assert list_excesses(run).keys() == resources
-    assert "adding --target hetzner to the build lists" in run.err
-    again = Run("build", "c.yaml", "--target", "terraform", "--target", "hetzner", cwd=tmp_path)
+    assert "build with --limit 24576" in run.err
+    again = Run("build", "c.yaml", "--target", "terraform", "--limit", "16384", cwd=tmp_path)
     assert "/etc/large" in again.err
 
 

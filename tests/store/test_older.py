@@ -63,6 +63,7 @@ CHANGED_SINCE_ALL = {
     "/etc/hostname": "DHCP must not change the host name",
     "/etc/needrestart/conf.d/imagegen.conf": "only imagegen restarts etcd",
     "/etc/systemd/system/etcd.service.d/10-imagegen.conf": "etcd ignores the image's proxy",
+    "first boot's keys": "a member that waits for files also accepts a disk",
 }
 #: Files that have other comments, which `imagegen diff` ignores.
 REWORDED = dict.fromkeys(

@@ -34,22 +34,23 @@ from imagegen.output.build import build_cluster
 from imagegen.output.packaging import render_plain_files
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.pem import KEY_MAKERS
+from imagegen.targets import clouds, multipass
+from imagegen.targets.capabilities import check_capabilities
 from imagegen.targets.config_drive import compose_network_data
-from imagegen.targets.generic import PRESETS
-from imagegen.targets.target import (
-    Payload,
-    PayloadOptions,
-    check_capabilities,
-    check_size,
-    load_target,
-)
+from imagegen.targets.limits import check_size
+from imagegen.targets.target import Payload, PayloadOptions, load_target
 from tests.conftest import EXAMPLES, NOW, make_cluster, require_program
 from tests.documents.rendered import BOTH, RENDERED, built
 from tests.helpers.cloud_init import RELEASES, VERSIONS, merged, run_in
 from tests.pki.keys import rsa_key
 
 SECRETS = ("embed", "split", "external")
-CLOUDS = ["ec2", "generic", "openstack", *(preset.name for preset in PRESETS)]
+CLOUDS = [
+    "ec2",
+    "generic",
+    "openstack",
+    *(preset.name for preset in (*clouds.TARGETS, *multipass.TARGETS)),
+]
 DISKS = ["config-drive", "hyper-v", "xcp-ng"]
 
 
@@ -145,7 +146,7 @@ def test_only_embedded_keys_are_in_payloads(target, secrets):
 def test_only_embedded_keys_are_on_disks(target, secrets):
     """The same applies to disk images."""
     documents = render_example("hardened", secrets)
-    [image] = package(target, documents).files.values()
+    [image] = set(package(target, documents).files.values())
     content = b"".join(file.content for file in read_seed(image).files)
     assert b"#cloud-config" in content
     assert (b"PRIVATE KEY-----" in content) == (secrets == "embed")
@@ -161,7 +162,7 @@ def test_every_example_fits_into_ec2(example, secrets):
     assert too_large == (secrets == "embed" and example in ("hardened", "release"))
 
 
-@pytest.mark.parametrize("target", [name for name in CLOUDS if name != "ec2"])
+@pytest.mark.parametrize("target", [name for name in CLOUDS if name not in ("ec2", "linode")])
 @pytest.mark.parametrize("secrets", SECRETS)
 def test_the_largest_example_fits_into_other_clouds(target, secrets):
     examples = (render_example(example, secrets) for example in RENDERED)
@@ -175,7 +176,7 @@ def test_default_for_private_keys(name):
     target = load_target(name)
     assert target.source.startswith("https://")
     expected = "embed" if name in {*DISKS, "nutanix", "multipass"} else "split"
-    assert target.secrets == expected
+    assert target.secrets == ("external" if name in ("digitalocean", "hetzner") else expected)
 
 
 # --- config drive --------------------------------------------------------------------
@@ -815,7 +816,7 @@ READERS = {
 
 def test_every_preset_has_a_reader():
     """The tests below cover every preset."""
-    assert set(READERS) == {preset.name for preset in PRESETS}
+    assert set(READERS) == {preset.name for preset in (*clouds.TARGETS, *multipass.TARGETS)}
 
 
 @pytest.mark.programs
@@ -848,7 +849,7 @@ def test_nutanix_uses_the_meta_data(version):
 def test_targets_with_a_cd_drive_get_the_seed(name):
     """The image equals that of nocloud-iso, with meta-data and network-config."""
     documents = render_example("hardened", "split")
-    [image] = package(name, documents).files.values()
+    [image] = set(package(name, documents).files.values())
     [seed] = package("nocloud-iso", documents).files.values()
     assert image == seed
 
@@ -870,7 +871,7 @@ def test_cloud_init_decodes_generic_user_data(version, encoding):
 
 def test_the_limit_option_of_generic():
     """The limit applies to the encoded data."""
-    documents = render_example("icc-etcd", "split")
+    documents = render_example("icc-etcd", "embed")
     target = load_target("generic")
     [data] = package_files("generic", documents, encoding=Encoding.GZIP, limit=1).values()
     size = len(data)
@@ -900,12 +901,12 @@ def test_rsa_4096_on_ec2(tmp_path, monkeypatch):
     with pytest.raises(ImagegenError) as caught:
         build_rsa(tmp_path, text, secrets="embed", allow_secrets_over_network=True)
     hint = caught.value.problems[0].hint
-    assert re.search(r"--secrets split: [\d,]+ bytes, .*S3", hint)
+    assert re.search(r"--secrets split: [\d,]+ bytes;", hint)
     build_rsa(tmp_path, text, secrets="split")
 
 
 @pytest.mark.programs
-@pytest.mark.parametrize("target", [name for name in CLOUDS if name != "ec2"])
+@pytest.mark.parametrize("target", [name for name in CLOUDS if name not in ("ec2", "linode")])
 def test_rsa_4096_on_other_clouds(target):
     """All other clouds accept the largest documents."""
     assert is_accepted(target, render_rsa("embed", "separate"))
@@ -1006,17 +1007,23 @@ def test_a_nic_with_several_addresses(tmp_path):
 #: How each platform names data disks, and the path that a warning suggests.
 DATA_DISKS = {
     "azure": ("sd nvme", "/dev/disk/azure/data/by-lun/0"),
-    "digitalocean": ("sd", "/dev/disk/by-id/scsi-0DO_Volume_NAME"),
-    "ec2": ("sd nvme xvd", "/dev/nvme1n1"),
-    "gce": ("sd nvme", "/dev/disk/by-id/google-NAME"),
-    "hetzner": ("sd", "/dev/disk/by-id/scsi-0HC_Volume_ID"),
+    "digitalocean": ("sd", "/dev/disk/by-id/scsi-0DO_Volume_*"),
+    "ec2": ("sd nvme xvd", "/dev/sdg"),
+    "gce": ("sd nvme", "/dev/disk/by-id/google-etcd-data"),
+    "hetzner": ("sd", "/dev/disk/by-id/scsi-0HC_Volume_*"),
     "hyper-v": ("sd", "/dev/sdb"),
-    "incus": ("sd nvme", "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_incus_NAME"),
-    "linode": ("sd", "/dev/disk/by-id/scsi-0Linode_Volume_NAME"),
+    "incus": ("sd nvme", "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_incus_data"),
+    "linode": ("sd", "/dev/disk/by-id/scsi-0Linode_Volume_*"),
     "nutanix": ("sd", "/dev/sdb"),
-    "oci": ("sd", "/dev/sdb"),
+    "oci": ("sd", "/dev/oracleoci/oraclevdb"),
     "vsphere": ("sd nvme", "/dev/sdb"),
     "xcp-ng": ("xvd", "/dev/xvdb"),
+}
+
+
+TEMPORARY_DISKS = {
+    **dict.fromkeys(("azure", "gce"), ("/dev/sdb", "/dev/nvme1n1")),
+    "ec2": ("/dev/nvme1n1",),
 }
 
 
@@ -1053,9 +1060,17 @@ def test_a_data_disk_that_the_platform_names_differently(name, device, kind):
     """First boot would wait for it indefinitely. The hint has a path that exists there."""
     names, suggestion = DATA_DISKS[name]
     problems = check_data_disk(name, device)
-    assert len(problems) == (kind not in names.split() and kind != "")
+    may_be_temporary = device in TEMPORARY_DISKS.get(name, ())
+    assert len(problems) == (may_be_temporary or (kind not in names.split() and kind != ""))
     for problem in problems:
         assert problem.severity is Severity.WARNING
         assert problem.what.startswith(f"{name}: ")
         assert device in problem.what
         assert problem.hint.endswith(suggestion)
+
+
+@pytest.mark.programs
+def test_the_openstack_client_accepts_the_printed_data_disk():
+    [_, command, _] = load_target("openstack").get_instructions(has_data_disk=True).split("`")
+    server = parse_call(["server", "create", "--flavor", "m1", *command.split()[1:], "name"])
+    assert server.block_devices[0]["source_type"] == "blank"

@@ -33,12 +33,9 @@ from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.output.packaging import render_plain_files
-from imagegen.targets.target import (
-    Payload,
-    check_capabilities,
-    check_size,
-    load_target,
-)
+from imagegen.targets.capabilities import check_capabilities
+from imagegen.targets.limits import check_size
+from imagegen.targets.target import Payload, load_target
 from imagegen.targets.vsphere import add_redaction
 from tests.conftest import EXAMPLES, ROOT, make_cluster, require_program
 from tests.helpers.cloud_init import VERSIONS, run_in

@@ -9,9 +9,11 @@ from imagegen import targets
 from imagegen.targets.target import MODULES
 from tests.conftest import EXAMPLES
 
+COMMON = {"capabilities", "limits", "target"}
+
 
 def test_the_table_has_every_target():
-    names = {module.name for module in pkgutil.iter_modules(targets.__path__)} - {"target"}
+    names = {module.name for module in pkgutil.iter_modules(targets.__path__)} - COMMON
     defined = {
         name: {target.name for target in import_module(f"imagegen.targets.{name}").TARGETS}
         for name in names
@@ -28,8 +30,7 @@ def test_a_build_imports_only_its_target_and_features(tmp_path):
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
     imported = {word.removeprefix("imagegen.") for word in done.stdout.split()}
     assert {name for name in imported if name.startswith("targets.")} == {
-        "targets.target",
-        "targets.nocloud",
+        f"targets.{name}" for name in (*COMMON, "nocloud")
     }
     features = {"pki.imported_certificates", "output.backup_secrets", "output.terraform_module"}
     assert not imported & {*features, "day2", "inspection", "lab", "live"}

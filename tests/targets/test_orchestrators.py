@@ -31,7 +31,8 @@ from imagegen.documents.templates import Templates
 from imagegen.output.packaging import render_plain_files
 from imagegen.pki.issue import issue_pki
 from imagegen.targets import incus, kubevirt, terraform
-from imagegen.targets.target import PayloadOptions, check_size, load_target
+from imagegen.targets.limits import check_size
+from imagegen.targets.target import PayloadOptions, load_target
 from tests.conftest import EXAMPLES, NOW, make_cluster, require_program
 from tests.documents.rendered import RENDERED, built
 from tests.helpers.cloud_init import VERSIONS, merged, run_in
@@ -493,6 +494,9 @@ def test_the_script_creates_and_starts_the_machine(secrets, tmp_path):
     assert devices == ["eth0,hwaddr=52:54:00:20:00:11", "eth1,hwaddr=52:54:00:30:00:11"]
     assert yaml.safe_load(stdin) == load_instance(documents)
     assert last == ["start", "vault-etcd-1"]
+    (created, _, _), (attached, _, _), *middle = middle
+    assert created[2:6] == ["create", "fast", "vault-etcd-1-data", "--type=block"]
+    assert attached[4:] == ["data", "disk", "pool=fast", "source=vault-etcd-1-data"]
     if secrets != "split":
         assert not middle
         return

@@ -20,15 +20,9 @@ import yaml
 from imagegen.base.problems import select_warnings
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.media.iso_reader import read_seed
-from imagegen.targets.target import (
-    Payload,
-    PayloadOptions,
-    SizeLimit,
-    check_capabilities,
-    check_size,
-    list_targets,
-    load_target,
-)
+from imagegen.targets.capabilities import check_capabilities
+from imagegen.targets.limits import check_size
+from imagegen.targets.target import Payload, PayloadOptions, SizeLimit, list_targets, load_target
 from tests.conftest import EXAMPLES, require_program
 from tests.documents.rendered import documents
 from tests.helpers.cloud_init import VERSIONS, run_in
@@ -231,7 +225,7 @@ def test_network_settings_that_are_not_delivered(name):
     payload = target.package(node, PayloadOptions())
     is_delivered = any(b"10.20.1.53" in decode_all(data) for data in payload.files.values())
     problems = check_capabilities(node.cluster.spec, {target: payload})
-    texts = [p.what for p in select_warnings(problems) if p.where != "data_disk.device"]
+    texts = [p.what for p in select_warnings(problems) if "network-config" in p.what]
     assert ["network.dns, " in text for text in texts] == ([] if is_delivered else [True])
 
 

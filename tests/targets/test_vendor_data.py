@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
-from imagegen.targets.target import VENDOR_CONFIG
+from imagegen.targets.capabilities import VENDOR_CONFIG
 from tests.conftest import EXAMPLES, ROOT
 from tests.helpers.cloud_init import RELEASES, run_in
 from tests.helpers.command import Run

@@ -1,13 +1,38 @@
 # AWS, with the provider hashicorp/aws.
-# Use this in place of terraform_data.machine in ../main.tf, and declare the variables.
+# Use this in place of terraform_data.machine in ../main.tf.
+
+terraform {
+  required_providers {
+    aws = {
+      source  = "hashicorp/aws"
+      version = ">= 6.0"
+    }
+  }
+}
+
+variable "image" {
+  description = "ID of an AMI with cloud-init."
+  type        = string
+}
+
+variable "network" {
+  description = "ID of the subnet with the members' addresses."
+  type        = string
+}
+
+variable "security_group" {
+  description = "ID of a security group that allows ports 22, 2379 and 2380."
+  type        = string
+}
 
 resource "aws_instance" "machine" {
-  for_each         = module.etcd
-  ami              = var.image
-  instance_type    = "m7i.large"
-  subnet_id        = var.network
-  private_ip       = each.value.address
-  user_data_base64 = each.value.user_data_base64
+  for_each               = module.etcd
+  ami                    = var.image
+  instance_type          = "m7i.large"
+  subnet_id              = var.network
+  vpc_security_group_ids = [var.security_group]
+  private_ip             = each.value.address
+  user_data_base64       = each.value.user_data_base64
 
   lifecycle {
     ignore_changes       = [user_data_base64, ami]

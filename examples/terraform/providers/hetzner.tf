@@ -1,5 +1,23 @@
 # Hetzner Cloud, with the provider hetznercloud/hcloud.
-# Use this in place of terraform_data.machine in ../main.tf, and declare the variables.
+# Use this in place of terraform_data.machine in ../main.tf.
+
+terraform {
+  required_providers {
+    hcloud = {
+      source = "hetznercloud/hcloud"
+    }
+  }
+}
+
+variable "image" {
+  description = "Name of an image, such as debian-13."
+  type        = string
+}
+
+variable "network" {
+  description = "ID of the subnet with the members' addresses."
+  type        = string
+}
 
 resource "hcloud_server" "machine" {
   for_each    = module.etcd

@@ -1,5 +1,19 @@
 # libvirt, with the provider dmacvicar/libvirt 0.9.
-# Use this in place of terraform_data.machine in ../main.tf, and declare the variables.
+# Use this in place of terraform_data.machine in ../main.tf.
+
+terraform {
+  required_providers {
+    libvirt = {
+      source  = "dmacvicar/libvirt"
+      version = "~> 0.9.0"
+    }
+  }
+}
+
+variable "pool" {
+  description = "Name of the storage pool."
+  type        = string
+}
 
 # Add your libvirt_domain and its disks, each with the same replace_triggered_by: a new member needs
 # empty disks. Attach both volumes below, and give the domain's NIC the address each.value.mac.

@@ -1,5 +1,29 @@
 # OpenStack, with the provider terraform-provider-openstack/openstack.
-# Use this in place of terraform_data.machine in ../main.tf, and declare the variables.
+# Use this in place of terraform_data.machine in ../main.tf.
+
+terraform {
+  required_providers {
+    openstack = {
+      source  = "terraform-provider-openstack/openstack"
+      version = ">= 1.31"
+    }
+  }
+}
+
+variable "image" {
+  description = "ID of an image with cloud-init."
+  type        = string
+}
+
+variable "flavor" {
+  description = "ID of the flavor."
+  type        = string
+}
+
+variable "network" {
+  description = "ID of the network with the members' addresses."
+  type        = string
+}
 
 resource "openstack_compute_instance_v2" "machine" {
   for_each  = module.etcd

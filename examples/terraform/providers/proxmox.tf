@@ -1,5 +1,23 @@
 # Proxmox VE, with the provider bpg/proxmox.
-# Use this in place of terraform_data.machine in ../main.tf, and declare the variables.
+# Use this in place of terraform_data.machine in ../main.tf.
+
+terraform {
+  required_providers {
+    proxmox = {
+      source = "bpg/proxmox"
+    }
+  }
+}
+
+variable "node" {
+  description = "Name of the node."
+  type        = string
+}
+
+variable "snippets" {
+  description = "ID of a storage that accepts snippets."
+  type        = string
+}
 
 resource "proxmox_virtual_environment_file" "user_data" {
   for_each     = module.etcd

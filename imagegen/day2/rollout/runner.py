@@ -5,7 +5,8 @@ restart also works while a member is down. The order is chosen again before each
 the leader can change meanwhile.
 
 Every change over SSH goes through :meth:`Rollout.deliver`. It asks the operator, locks the members,
-continues an interrupted run, and records each step in the store.
+continues an interrupted run, and records each step in the store. Only machines that are not
+members yet go through :meth:`Rollout.deliver_to_new_machines`.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from imagegen.base.problems import ImagegenError, ProblemsError
+from imagegen.base.problems import ImagegenError, Problem, ProblemsError, raise_errors
 from imagegen.base.values import frozen
 from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
 from imagegen.day2.rollout.journal import Journal
 from imagegen.day2.rollout.script_result import read_confirmed, run_for_result
-from imagegen.day2.rollout.ssh import LockedError, SshError, SshHosts, list_secrets
+from imagegen.day2.rollout.ssh import LockedError, NotUpError, SshError, SshHosts, list_secrets
 from imagegen.live.client import PATIENCE, TIMEOUT, CallerFactory
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import DeniedError
@@ -143,6 +144,38 @@ class Rollout:
                 self.wait_until_healthy(name, healthy_within)
             if self._unreachable:
                 raise ProblemsError(error.problems[0] for error in self._unreachable)
+
+    def deliver_to_new_machines(
+        self, names: Sequence[str], change: Callable[[str], object], *, wait: float
+    ) -> None:
+        """Call ``change`` for each machine as soon as it is up, for at most ``wait`` seconds.
+
+        These members do not serve yet, so their order and the cluster's health do not matter, and
+        the failure of one does not stop the others. ``change`` may raise NotUpError to be repeated.
+        """
+        deadline, remaining = self.clock.now() + wait, list(names)
+        reasons: dict[str, str] = {}
+        failures: list[Problem] = []
+        with self._observer.watch(names):
+            while remaining:
+                name = remaining.pop(0)
+                try:
+                    self.hosts[name].connect(partial(self.report, name))
+                    change(name)
+                except ImagegenError as error:
+                    [problem] = error.problems
+                    if isinstance(error, NotUpError) and self.clock.now() < deadline:
+                        if reasons.get(name) != problem.what:
+                            self.report(name, f"waiting for the machine: {problem.what}")
+                        reasons[name] = problem.what
+                        remaining.append(name)
+                        self.clock.sleep(2)
+                        continue
+                    self.report(name, problem.what, Progress.FAILED)
+                    failures.append(problem)
+                else:
+                    self.report(name, "done", Progress.DONE)
+            raise_errors(failures)
 
     def _change_in_order(self, names: Sequence[str], take_turn: Callable[[str], bool]) -> None:
         remaining, attempts = list(names), dict.fromkeys(names, 0)

@@ -29,7 +29,7 @@ from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.base.transfer import REPORT_EVERY, describe_transfer
 from imagegen.cluster.cluster import Cluster, Member
-from imagegen.day2.rollout.ssh_errors import suggest_remedy
+from imagegen.day2.rollout.ssh_errors import may_be_booting, suggest_remedy
 from imagegen.documents.output_names import SCRIPT
 from imagegen.live.client import CallerFactory
 
@@ -86,6 +86,10 @@ _CONNECTION_OPTIONS = (
 
 class SshError(ImagegenError):
     """A member cannot be changed over SSH."""
+
+
+class NotUpError(SshError):
+    """The machine does not accept connections, but may still be booting."""
 
 
 class LockedError(SshError):
@@ -173,7 +177,7 @@ class SshHost:
         message = (
             f"cannot run programs as root over SSH: {output[-1] if output else 'ssh has ended'}"
         )
-        return SshError(
+        return (NotUpError if may_be_booting(text) else SshError)(
             message, where=name, hint=suggest_remedy(text, self._options, self._address)
         )
 

@@ -16,6 +16,7 @@ _HINTS = {
     "ssh.user to root",
     **dict.fromkeys(("sudo:", "sudo-rs:", "sudoers"), _ALLOW_SUDO),
 }
+_DENIED = "Permission denied"
 _JUMP_HINT = (
     ". The connection goes through the jump host {jump}, to which imagegen's options do not apply: "
     "without a terminal, it must not ask for a password"
@@ -30,8 +31,14 @@ def suggest_remedy(output: str, options: Sequence[str], address: str) -> str:
     known_host = settings.get("hostkeyalias") or (host if port == "22" else f"[{host}]:{port}")
     jump, user = settings.get("proxyjump"), settings.get("user", "USER")
     default = "Check that `{login}` works" + (_JUMP_HINT if jump else "")
+    default += ". To log in as another user, set ssh.user in the spec" if _DENIED in output else ""
     hint = next((_HINTS[part] for part in _HINTS if part in output), default)
     return hint.format(known_host=shlex.quote(known_host), login=login, jump=jump, user=user)
+
+
+def may_be_booting(output: str) -> bool:
+    """Tell whether a connection may succeed later without any change by the operator."""
+    return "booting up" in output or not any(part in output for part in (*_HINTS, _DENIED))
 
 
 def read_settings(options: Sequence[str], address: str) -> dict[str, str]:

@@ -109,13 +109,24 @@ class KeySource(TypedDict):
     unit: str
 
 
-class EarlierIds(TypedDict, total=False):
-    """The IDs that a member had before it was replaced, to recognise its old data."""
+class SeparateProgram(TypedDict):
+    """A program that did not fit into user-data."""
 
+    path: str
+    #: Its file name next to the private keys.
+    name: str
+    sha256: str
+
+
+class OptionalSettings(TypedDict, total=False):
+    """The settings of first boot that most members do not have."""
+
+    #: The IDs that a member had before it was replaced, to recognise its old data.
     earlier_ids: list[str]
+    programs: list[SeparateProgram]
 
 
-class FirstBootConfig(EtcdConfig, EarlierIds):
+class FirstBootConfig(EtcdConfig, OptionalSettings):
     """member.json."""
 
     addresses: list[str]

@@ -17,10 +17,7 @@ from imagegen.on_member.firstboot.disk_order import name_next_disk
 def prepare_data_disk(config: FirstBootConfig, progress: Progress) -> None:
     """Format the data disk if it is blank, and mount it; fail if it has other data."""
     disk = config["data_disk"]
-    device, label = disk["device"], disk["label"]
-    while not Path(device).exists():
-        progress.report("waiting", f"data disk {device} is missing", "attach it")
-        time.sleep(ASK_EVERY)
+    device, label = wait_for_device(disk["device"], progress), disk["label"]
     status, listing = run_program("wipefs", "--no-act", "--json", device)
     if status:
         raise FailedError(f"cannot read {device}: {get_last_line(listing)}")
@@ -51,6 +48,22 @@ def prepare_data_disk(config: FirstBootConfig, progress: Progress) -> None:
         )
     begun.unlink(missing_ok=True)
     run_systemctl("start", disk["unit"])
+
+
+def wait_for_device(pattern: str, progress: Progress) -> str:
+    """Return the only disk whose path matches. A * at the end stands for any text."""
+    while not (devices := list_disks(pattern)):
+        progress.report("waiting", f"data disk {pattern} is missing", "attach it")
+        time.sleep(ASK_EVERY)
+    if len(devices) > 1:
+        raise FailedError(f"several disks match {pattern}: {' '.join(devices)}", "keep only one")
+    return devices[0]
+
+
+def list_disks(pattern: str) -> list[str]:
+    """Return the paths that match, without the partitions of a disk that also matches."""
+    paths = sorted(map(str, Path(pattern).parent.glob(Path(pattern).name)))
+    return [path for path in paths if path.rpartition("-part")[0] not in paths]
 
 
 def is_zero(device: Path) -> bool:

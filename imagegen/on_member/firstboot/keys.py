@@ -18,24 +18,24 @@ from imagegen.on_member.common.system import run_program, run_systemctl
 def take_keys(config: FirstBootConfig, progress: Progress) -> None:
     """Wait for private keys that match the certificates in user-data.
 
-    They arrive on a disk, or the operator copies them to the member.
+    They arrive on a disk or as copied files, whichever way the seed was built for.
     """
     keys, tls = config["keys"], config["tls"]
     pairs = [(tls[f"{role}_cert"], Path(tls[f"{role}_key"])) for role in ("client", "peer")]
-    disk = keys["disk"] and locate(config, f"dev/disk/by-label/{keys['disk']}")
+    disk = locate(config, f"dev/disk/by-label/{keys['disk']}")
     while problem := check_keys(pairs):
-        if disk and disk.exists():
+        if disk.exists():
             problem = copy_keys(disk, pairs, Path(config["state_dir"], "keys"))
             if not problem:
                 hint = "detach and delete this disk: it contains private keys"
                 progress.report("starting", f"copied the private keys from {disk.name}", hint)
                 break
-        elif disk or not any(key.exists() for _, key in pairs):
-            missing = f"no disk labelled {disk.name}" if disk else f"no {pairs[0][1]}"
-            hint = (
-                "attach this member's keys.iso" if disk else "copy the keys to that path, as root"
+        elif not any(key.exists() for _, key in pairs):
+            raise LaterError(
+                f"private keys are missing: no disk labelled {keys['disk']}, and no {pairs[0][1]}",
+                "attach this member's keys.iso, or run: imagegen member send-keys SPEC",
+                keys["unit"],
             )
-            raise LaterError(f"private keys are missing: {missing}", hint, keys["unit"])
         progress.report("waiting", f"private keys: {problem}", "provide the matching keys")
         time.sleep(ASK_EVERY)
     while absent := [file["path"] for file in config["owned"] if not Path(file["path"]).exists()]:

@@ -31,7 +31,8 @@ from imagegen.specification.yaml_nodes import format_path
 #: Device names that exist only after a disk is formatted, partitioned or divided into volumes. A
 #: blank multipath disk also has a name in /dev/mapper.
 _NOT_ON_BLANK_DISK = re.compile(
-    r"/dev/(disk/(by-(label|uuid|partlabel|partuuid)/.*|.*-part\d+)|(?!disk/|mapper/mpath).*/.*"
+    r"/dev/(disk/(by-(label|uuid|partlabel|partuuid)/.*|.*-part\d+)|"
+    r"(?!disk/|mapper/mpath|oracleoci/oraclevd[a-z]+$).*/.*"
     r"|x?[hsv]d[a-z]+\d+|(nvme\d+n|mmcblk)\d+p\d+)"
 )
 #: Directories that are emptied at every reboot.

@@ -42,7 +42,7 @@ PACKAGES_SINCE_DEBIAN_13 = (
     "zstd",
 )
 #: Packages that the package source has in addition to etcd, for :func:`add_packages`.
-OPTIONAL = ("rsyslog", "ssl-cert")
+OPTIONAL = ("restic", "rsyslog", "ssl-cert")
 
 #: Where the root partition starts, in bytes.
 ROOT_OFFSET = 4 << 20

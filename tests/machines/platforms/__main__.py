@@ -21,17 +21,17 @@ from tests.harness.virtual.testbed import Testbed
 
 from ..__main__ import attempt
 from ..report import Report
-from . import clouds, hypervisors, libvirt
+from . import clouds, hetzner, hypervisors, libvirt
 
 #: Targets that form a cluster of the given size, and those that start one member.
 CLUSTERS: Mapping[str, Callable[[Testbed, int], str]] = {
     "ec2": clouds.boot_ec2,
+    "hetzner": hetzner.boot_hetzner,
     "libvirt": libvirt.follow_page,
 }
 SINGLE_MEMBERS: Mapping[str, Callable[[Testbed], str]] = {
     "config-drive": hypervisors.boot_config_drive,
     "gce": clouds.boot_gce,
-    "hetzner": clouds.boot_hetzner,
     "openstack": clouds.boot_openstack,
     "proxmox": hypervisors.boot_proxmox,
     "qemu": hypervisors.boot_qemu,
@@ -39,7 +39,7 @@ SINGLE_MEMBERS: Mapping[str, Callable[[Testbed], str]] = {
 }
 TARGETS = sorted({*CLUSTERS, *SINGLE_MEMBERS})
 #: These targets get the unchanged image, so that their members install etcd at first boot.
-INSTALLING = ("hetzner", "libvirt")
+INSTALLING = ("libvirt",)
 
 
 def main() -> int:
@@ -69,7 +69,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.machines.platforms", description=__doc__)
     parser.add_argument("targets", nargs="*", metavar="TARGET", help=", ".join(TARGETS))
     parser.add_argument("--release", choices=sorted(RELEASES), default="trixie")
-    parser.add_argument("--members", type=int, default=3, help=f"for {' and '.join(CLUSTERS)}")
+    parser.add_argument("--members", type=int, default=3, help=f"for {', '.join(CLUSTERS)}")
     parser.add_argument("--report", type=Path, help="JSON file for the results")
     arguments = parser.parse_args()
     if unknown := set(arguments.targets) - set(TARGETS):

@@ -4,13 +4,14 @@ import base64
 import json
 import uuid
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import yaml
 
-from imagegen.targets.target import VENDOR_CONFIG
+from imagegen.targets.capabilities import VENDOR_CONFIG
 from tests.harness.virtual.cluster import Member, VirtualCluster
 from tests.harness.virtual.network import Network, WebServer, serve_dhcp
 from tests.harness.virtual.testbed import Testbed
@@ -69,25 +70,14 @@ def boot_openstack(testbed: Testbed) -> str:
 
     def check(member: Member) -> None:
         require("vendor-runcmd" in member.sh(f"cat {VENDOR_CONFIG}"), "vendor-data was not read")
-        require(not _list_vendor_files(member), "vendor-data's commands ran: correct the manual")
+        require(not list_vendor_files(member), "vendor-data's commands ran: correct the manual")
 
     with build_for(testbed, "openstack", make_cloud_spec(1)) as cluster:
         return _boot(testbed, cluster, "OpenStack", _describe_openstack, check)
 
 
-def boot_hetzner(testbed: Testbed) -> str:
-    """Start one member whose spec repeats the commands in vendor-data."""
-
-    def check(member: Member) -> None:
-        files = _list_vendor_files(member)
-        require(len(files) == len(VENDOR_COMMANDS), f"the repeated commands have left only {files}")
-
-    spec = make_cloud_spec(1, extra_user_data=VENDOR_COMMANDS)
-    with build_for(testbed, "hetzner", spec) as cluster:
-        return _boot(testbed, cluster, "Hetzner", _describe_hetzner, check)
-
-
-def _list_vendor_files(member: Member) -> list[str]:
+def list_vendor_files(member: Member) -> list[str]:
+    """Return the files that the commands of vendor-data leave."""
     return member.sh("find /run /var -maxdepth 1 -name 'vendor-*cmd'").split()
 
 
@@ -99,12 +89,27 @@ def _boot(
     check: Callable[[Member], None] = lambda _: None,
 ) -> str:
     for member in cluster.members:
-        instance = describe(member, cluster.output / "members" / member.name)
-        member.machine.options = ("-smbios", f"type=1,{instance.firmware}")
-        _publish(instance.pages, testbed.work / PAGES / f"{get_address(member)}.json")
-    leases = {member.machine.mac: get_address(member) for member in cluster.members}
-    with serve_dhcp(testbed.network, leases, testbed.work / "dhcp.log"):
+        create_instance(testbed, cluster, member, describe)
+    with serve_addresses(testbed, cluster):
         return boot_twice(cluster, data_source, keeps_data_source=True, check=check)
+
+
+def create_instance(
+    testbed: Testbed,
+    cluster: VirtualCluster,
+    member: Member,
+    describe: Callable[[Member, Path], Instance],
+) -> None:
+    """Give a machine the cloud's firmware, and its present documents to the metadata service."""
+    instance = describe(member, cluster.output / "members" / member.name)
+    member.machine.options = ("-smbios", f"type=1,{instance.firmware}")
+    _publish(instance.pages, testbed.work / PAGES / f"{get_address(member)}.json")
+
+
+def serve_addresses(testbed: Testbed, cluster: VirtualCluster) -> AbstractContextManager[None]:
+    """Assign the members' addresses with DHCP while the context is open."""
+    leases = {member.machine.mac: get_address(member) for member in cluster.members}
+    return serve_dhcp(testbed.network, leases, testbed.work / "dhcp.log")
 
 
 def _publish(pages: Mapping[str, str | bytes], file: Path) -> None:
@@ -188,7 +193,8 @@ def _describe_gce(member: Member, folder: Path) -> Instance:
     return Instance("manufacturer=Google,product=Google Compute Engine", pages)
 
 
-def _describe_hetzner(member: Member, folder: Path) -> Instance:
+def describe_hetzner(member: Member, folder: Path) -> Instance:
+    """Return what Hetzner tells a machine."""
     nic = {"type": "physical", "name": "eth0", "mac_address": member.machine.mac}
     metadata = {
         "instance-id": 4711,

@@ -56,7 +56,7 @@ def boot_twice(
     """
     figures = drill.form(cluster, seed=0, stagger=0)
     for member in cluster.members:
-        _check_data_source(member, data_source)
+        check_data_source(member, data_source)
         _check_identity(member)
         check(member)
     drill.put(cluster, "before the reboot")
@@ -75,7 +75,7 @@ def boot_twice(
         if keeps_data_source:
             member.machine.wait_for_line(CLOUD_INIT_DONE, LATER_BOOT)
             drill.check_cloud_init(member)
-            _check_data_source(member, data_source)
+            check_data_source(member, data_source)
             check(member)
         _check_identity(member)
     drill.check_membership(cluster)
@@ -86,7 +86,8 @@ def boot_twice(
     )
 
 
-def _check_data_source(member: Member, name: str) -> None:
+def check_data_source(member: Member, name: str) -> None:
+    """Check that cloud-init has used this data source."""
     used = json.loads(member.sh("cat /run/cloud-init/result.json"))["v1"]["datasource"]
     require(used.startswith(f"DataSource{name}"), f"{member.name}: cloud-init has used {used}")
 

@@ -1,6 +1,6 @@
 """Test the parts of the platform boots that do not need a machine."""
 
-from imagegen.targets.target import list_targets
+from imagegen.targets.target import Proof, list_targets
 from tests.conftest import ROOT
 
 from .__main__ import TARGETS
@@ -14,8 +14,8 @@ def test_only_targets_that_boot_are_called_booted() -> None:
         name: page.partition(f"\n| `{name}` |")[2].partition("\n")[0] for name in list_targets()
     }
     booted = {name for name, row in rows.items() if "| booted" in row}
-    assert "nocloud-iso" in booted
-    assert booted <= {*TARGETS, "nocloud-dir", "nocloud-iso"}
+    assert booted == {name for name, t in list_targets().items() if t.proof is Proof.BOOTED}
+    assert booted == {*TARGETS, "nocloud-dir", "nocloud-iso"}
 
 
 def test_the_libvirt_page_needs_no_checkout() -> None:

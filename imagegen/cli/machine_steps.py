@@ -1,0 +1,226 @@
+"""The steps for new machines on the targets' platforms: create them, and deliver and remove keys.
+
+A step is a text whose commands are on lines of their own, so that they can be pasted.
+"""
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from functools import cached_property
+from shlex import quote
+
+from imagegen.cli.build_report import select_content_changes
+from imagegen.cli.hints import complete_commands
+from imagegen.cluster.cluster import Member
+from imagegen.cluster.hardware import assign_mac_addresses
+from imagegen.documents import guest
+from imagegen.documents.output_names import (
+    BUNDLE_DISC,
+    KEYS,
+    KEYS_DISC,
+    MEMBERS,
+    SNAPSHOT_DISC,
+    get_member_folder,
+)
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
+from imagegen.output.build import BuiltCluster
+from imagegen.output.session import Session
+from imagegen.specification.secrets import Secrets
+from imagegen.store.record import ClusterRecord
+from imagegen.targets.target import KeysDisk, Target, choose_secrets_by_target
+
+#: The beginning of a step's next line, and of a command in it.
+LINE = "\n     "
+COMMAND = "\n       "
+#: A path in the instructions of a target, or a word that stands for a value of the member.
+_PLACEHOLDER = re.compile(
+    rf"\b(?:OUT/CLUSTER/|(?={MEMBERS}/NAME))(?P<path>[\w/.-]*\w)|\b(?:NAME|CLUSTER|ADDRESS)\b"
+    r"|(?<==)MAC\b"
+)
+
+
+class Build:
+    """What the next steps need to know about one cluster's build."""
+
+    def __init__(self, built: BuiltCluster, loaded: LoadedSpec, options: Options) -> None:
+        self.built, self.spec_path, self.options = built, loaded.path, options
+        self.name, self.spec = built.cluster.name, built.cluster.spec
+        self.session = Session(loaded, replace(options, forget=()))
+        self.store = self.session.store
+        self.changes = select_content_changes(built.changes)
+        self.written = (*self.changes.added, *self.changes.changed)
+        #: The members whose seeds were built.
+        self.members = options.members or tuple(member.name for member in built.cluster.members)
+        #: The name that stands for each of them in a sentence.
+        self.any_member = self.members[0] if len(self.members) == 1 else "NAME"
+
+    @cached_property
+    def record(self) -> ClusterRecord:
+        """Return the store's record, which shows whether the cluster has run."""
+        return self.session.stored.record
+
+    @cached_property
+    def secrets_by_target(self) -> Mapping[Target, Secrets]:
+        """Return the targets, including those of earlier builds, and how they deliver keys."""
+        options = self.session.choose_options(self.members[0])
+        targets = self.options.targets or resolve_targets(self.spec, options)
+        return choose_secrets_by_target(targets, resolve_secrets(self.spec, options))
+
+    @property
+    def is_dead_end(self) -> bool:
+        """Tell whether none of the targets has a known way to a running cluster."""
+        return all(target.dead_end for target in self.secrets_by_target)
+
+    def format_path(self, name: str) -> str:
+        """Return the path of a file in the cluster's output, quoted for a shell."""
+        return quote(str(self.built.directory / name))
+
+    def format_command(self, command: str) -> str:
+        """Return the line of an imagegen command for this cluster."""
+        return COMMAND + complete_commands(f"imagegen {command}", self.spec_path)
+
+
+def format_creation(build: Build) -> str:
+    """Return how to create the machines, and what they need before they start."""
+    has_data_disk = build.spec.data_disk is not None
+    instructions = {
+        target: LINE.join(
+            (
+                _format_instructions(target.get_instructions(has_data_disk=has_data_disk), build),
+                *_list_attachments(build, target, secrets),
+            )
+        )
+        for target, secrets in build.secrets_by_target.items()
+    }
+    parts = _label(build, instructions)
+    if len(parts) > 1:
+        parts.insert(0, "Follow the steps of one target.")
+    if build.options.new_cluster:
+        parts.insert(0, "Create new machines: those that have booted belong to the old cluster.")
+    return LINE.join(parts)
+
+
+def _label(build: Build, texts: Mapping[Target, str]) -> list[str]:
+    """Return the texts, each with its target's name if the build has several."""
+    has_several = len(build.secrets_by_target) > 1
+    return [f"{target.name}: {text}" if has_several else text for target, text in texts.items()]
+
+
+def _format_instructions(instructions: str, build: Build) -> str:
+    """Return a target's instructions with this build's paths, and each command for each member."""
+    members = [member for member in build.built.cluster.members if member.name in build.members]
+    lines: list[str] = []
+    for index, part in enumerate(instructions.split("`")):
+        if index % 2:
+            lines += dict.fromkeys(COMMAND + _fill_in(part, build, member) for member in members)
+        elif prose := part.lstrip(".; ").rstrip():
+            text = _fill_in(prose, build, members[0] if len(members) == 1 else None)
+            first = text[0] if _PLACEHOLDER.match(prose) else text[0].upper()
+            lines.append(
+                f"{LINE if lines else ''}{first}{text[1:]}{'' if text[-1] == ':' else '.'}"
+            )
+    return "".join(lines)
+
+
+def _fill_in(text: str, build: Build, member: Member | None) -> str:
+    """Return a part of a target's instructions with real paths, and the values of a member."""
+    values = {"CLUSTER": build.name, "NAME": "NAME"}
+    if member:
+        mac = assign_mac_addresses(build.built.cluster, member)[0]
+        values |= {"NAME": member.name, "ADDRESS": str(member.plan.address), "MAC": mac}
+
+    def resolve(placeholder: re.Match[str]) -> str:
+        if not placeholder["path"]:
+            return values[placeholder[0]]
+        name = placeholder["path"].replace("NAME", values["NAME"])
+        if text[: placeholder.start()].endswith('"'):  # Terraform requires ./ in a local source
+            return os.path.join(os.curdir, build.built.directory, name)  # noqa: PTH118
+        return build.format_path(name)
+
+    return _PLACEHOLDER.sub(resolve, text)
+
+
+def _list_attachments(build: Build, target: Target, secrets: Secrets) -> Iterator[str]:
+    """Yield a sentence for each disk or file that first boot needs besides the seed."""
+    spec, start, waits = build.spec, build.options.start, "first boot waits for it"
+    if spec.data_disk and _has_other_disk_path(target, spec.data_disk.device):
+        yield (
+            f"These commands give the data disk the path {target.data_disk_device}, but the spec "
+            f"has {spec.data_disk.device}. Check that this is the same disk."
+        )
+    if secrets == Secrets.SPLIT and target.keys_disk is KeysDisk.BY_OPERATOR:
+        keys = build.format_path(f"{get_member_folder(build.any_member)}/{KEYS_DISC}")
+        yield f"Also attach {keys} as another disk, if the platform can."
+    if start and start.snapshot.fits_a_disc and target.attaches_disks:
+        yield f"Also attach {build.format_path(SNAPSHOT_DISC)} to every machine; {waits}."
+    elif start:
+        yield (
+            f"Copy {quote(str(start.snapshot.path))} to {guest.SNAPSHOT} on every member, as root; "
+            f"{waits}."
+        )
+    if spec.install.bundled_files and not target.makes_seed:
+        yield f"Also attach {build.format_path(BUNDLE_DISC)}; {waits}."
+
+
+def _has_other_disk_path(target: Target, device: str) -> bool:
+    """Tell whether the target's commands create a data disk that may not have this path."""
+    creates_disk = "`" in target.instructions and target.keys_disk is not KeysDisk.BY_OPERATOR
+    return (
+        creates_disk and "[[" in target.instructions and target.data_disk_device not in ("", device)
+    )
+
+
+def format_key_delivery(build: Build) -> str:
+    """Return how running machines get their keys over SSH; empty if they do not need that."""
+    always, optional = [], []
+    for target, secrets in build.secrets_by_target.items():
+        if secrets == Secrets.SPLIT and target.keys_disk is KeysDisk.BY_OPERATOR:
+            optional.append(target.name)
+        elif secrets == Secrets.SPLIT and target.keys_disk is KeysDisk.BY_SCRIPT:
+            continue
+        elif secrets != Secrets.EMBED or target.name in build.built.without_programs:
+            always.append(target.name)
+    if not always and not optional:
+        return ""
+    embeds_keys = {*build.secrets_by_target.values()} == {Secrets.EMBED}
+    send = f"send the {'programs' if embeds_keys else 'private keys'} over SSH"
+    if not always:
+        send = f"if you could not attach {KEYS_DISC}, {send}"
+    elif len(always) < len(build.secrets_by_target):
+        send = f"for {', '.join(always)}, or without {KEYS_DISC}, {send}"
+    options = "".join(f" --member {name}" for name in build.options.members)
+    lines = [
+        f"{send[0].upper()}{send[1:]}:{build.format_command('member send-keys SPEC')}{options}"
+    ]
+    if not build.spec.ssh.user:
+        lines.append(
+            "It logs in at each member's address with your ssh configuration. `ssh.user` and "
+            "`ssh.jump_host` in the spec change the user and the way there."
+        )
+    if Secrets.EXTERNAL in build.secrets_by_target.values():
+        keys = build.format_path(f"{get_member_folder(build.any_member)}/{KEYS}")
+        backup = ", and backup-* to /etc/imagegen" if build.spec.backup else ""
+        lines.append(
+            f"Or copy the files in {keys} to {build.spec.pki.directory} on the member{backup}."
+        )
+    return LINE.join(lines).replace("`", "")
+
+
+def format_key_removal(build: Build) -> str:
+    """Return how to remove the private keys from the platforms and from the output."""
+    instructions = {
+        target: _format_instructions(text, build)
+        for target, secrets in build.secrets_by_target.items()
+        if (text := target.get_removal(secrets))
+    }
+    files = {
+        Secrets.EMBED: "user-data and the seeds",
+        Secrets.SPLIT: KEYS_DISC,
+        Secrets.EXTERNAL: f"{KEYS}/",
+    }
+    used = ", ".join(file for way, file in files.items() if way in build.secrets_by_target.values())
+    folder = build.format_path(get_member_folder(build.any_member))
+    first = f"Once etcd is healthy, delete the files with private keys in {folder} ({used})."
+    return LINE.join((first, *_label(build, instructions)))

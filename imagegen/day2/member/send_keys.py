@@ -1,0 +1,174 @@
+"""Send private keys over SSH to new machines that wait for them, with the programs they lack.
+
+Everything comes from the store. A machine gets only what belongs to the seed that it has booted
+from, and only if that is the member's present seed.
+"""
+
+from __future__ import annotations
+
+import json
+import posixpath
+import shlex
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from imagegen.base.callbacks import do_nothing
+from imagegen.base.problems import ImagegenError, raise_errors
+from imagegen.cluster.adopted import find_adopted_among
+from imagegen.day2.rollout.runner import Rollout
+from imagegen.day2.rollout.ssh import LOST, NotUpError, SshHost
+from imagegen.documents import guest
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import FileKind, RenderedFile, render_member_files
+from imagegen.output.prepare import prepare_without_signing
+from imagegen.output.session import Session
+from imagegen.pki.pem import parse_certificates, parse_private_key
+from imagegen.store.received import compute_digest
+
+#: Succeeds if cloud-init will not write any more files.
+_CLOUD_INIT_HAS_ENDED = "[ -e /run/cloud-init/result.json ] || [ ! -d /etc/cloud ]"
+#: Installs standard input as the file $1, if all of its $2 bytes have arrived.
+_INSTALL = """\
+set -e
+new=$(mktemp "$(dirname "$1")/.imagegen.XXXXXX")
+trap 'rm -f "$new"' EXIT
+cat >"$new"
+[ "$(wc -c <"$new")" = "$2" ]
+sync "$new"
+mv -T "$new" "$1"
+"""
+#: Members of earlier versions do not notice files while they wait for a disk.
+_CONTINUE = """\
+! systemctl is-active --quiet imagegen-keys.path ||
+    systemctl start --no-block imagegen-firstboot.service
+"""
+_NEW_MACHINE = "Create the machine again from the present seed, which `imagegen build SPEC` writes"
+
+
+def send_keys(rollout: Rollout, *, wait: float) -> None:
+    """Send their keys to the members that the options name, by default all.
+
+    Wait ``wait`` seconds for machines that are still booting. A dry run only checks the machines.
+    """
+    session = Session(rollout.loaded, rollout.options)
+    raise_errors(find_adopted_among(session.cluster, rollout.options.members))
+    if session.spec.is_plain:
+        message = "members with `first_boot: plain` have their private keys in user-data"
+        raise ImagegenError(message, where=session.spec.cluster)
+    prepared, chosen = prepare_without_signing(session), rollout.options.members
+    sources = {
+        member.name: session.get_sources(member, prepared.pki)
+        for member in prepared.cluster.members
+        if not chosen or member.name in chosen
+    }
+
+    def send(name: str) -> None:
+        say = partial(rollout.report, name)
+        _send_to_member(rollout.hosts[name], sources[name], say, dry_run=rollout.options.dry_run)
+
+    rollout.deliver_to_new_machines(list(sources), send, wait=wait)
+
+
+def _send_to_member(
+    host: SshHost, sources: Sources, say: Callable[[str], object], *, dry_run: bool
+) -> None:
+    config = _read_config(host, sources)
+    if _run(host, shlex.join(("test", "-e", config["finished"]))) == 0:
+        say("has finished its first boot")
+        return
+    files = render_member_files(replace(sources, secrets=config["keys"]["secrets"]))
+    _check_certificates(host, sources, files)
+    missing = _select_missing(host, sources, config, files)
+    if dry_run or not missing:
+        say(f"would get {', '.join(missing)}" if missing else "already has its keys")
+        return
+    for path, data in missing.items():
+        output: list[str] = []
+        program = shlex.join(("sh", "-c", _INSTALL, "sh", path, str(len(data))))
+        if _run(host, program, data, output.append):
+            hint = "Fix this, then run this command again"
+            reason = f"cannot write {path}: {' '.join(output)}"
+            raise ImagegenError(reason, where=sources.member.name, hint=hint)
+    _run(host, _CONTINUE)
+    say(f"sent {', '.join(map(posixpath.basename, missing))}")
+
+
+def _run(
+    host: SshHost, program: str, data: bytes = b"", say: Callable[[str], object] = do_nothing
+) -> int:
+    if (status := host.run(program, data, say)) == LOST:
+        raise NotUpError("the SSH connection was lost", where=host.member.name)
+    return status
+
+
+def _read_config(host: SshHost, sources: Sources) -> dict[str, Any]:
+    """Return the machine's member.json, after checking that it is from the member's seed."""
+    member = sources.member
+    has_ended = _run(host, _CLOUD_INIT_HAS_ENDED) == 0
+    config: dict[str, Any] = {}
+    with suppress(TypeError, ValueError):
+        config = dict(json.loads(b"".join(host.read_file(guest.CONFIG))))
+    if config.get("instance_id") == member.instance_id:
+        return config
+    if not has_ended:
+        raise NotUpError("cloud-init has not applied the member's seed yet", where=member.name)
+    seed = f"the seed {config['instance_id']!r}" if "instance_id" in config else "another seed"
+    raise ImagegenError(
+        f"the machine at {member.plan.address} has booted from {seed}, not {member.instance_id}",
+        where=member.name,
+        hint="Nothing was sent. Check which machine has this address, and which user-data it got",
+    )
+
+
+def _check_certificates(host: SshHost, sources: Sources, files: Iterable[RenderedFile]) -> None:
+    """Check that the machine has certificates for the keys in the store."""
+    by_path = {item.path: item for item in files}
+    for item in by_path.values():
+        if item.file.kind is not FileKind.CERTIFICATE:
+            continue
+        public_key = parse_private_key(by_path[item.file.key].encoded).public_key()
+        with suppress(ValueError):
+            certificate = parse_certificates(b"".join(host.read_file(item.path)).decode())[0]
+            if certificate.public_key() == public_key:
+                continue
+        message = f"{item.path} on the machine does not belong to the member's key in the store"
+        raise ImagegenError(message, where=sources.member.name, hint=_NEW_MACHINE)
+
+
+def _select_missing(
+    host: SshHost, sources: Sources, config: Mapping[str, Any], files: Sequence[RenderedFile]
+) -> dict[str, bytes]:
+    """Return the files to send. etcd's keys are last, because first boot continues with them."""
+    secrets = sorted(
+        (item for item in files if item.file.is_secret),
+        key=lambda item: item.file.kind is FileKind.KEY,
+    )
+    expected = {program["path"]: program["sha256"] for program in config.get("programs", ())}
+    present = _read_digests(host, [*expected, *(item.path for item in secrets)])
+    programs = {item.path: item.data for item in files if item.path in guest.SEPARATE_PROGRAMS}
+    folder, missing = posixpath.dirname(sources.cluster.credential_paths.peer_key), {}
+    for path, digest in expected.items():
+        if present.get(path) == digest:
+            continue
+        if compute_digest(programs.get(path, b"")) != digest:
+            raise ImagegenError(
+                f"the machine needs {path} of another spec or another version of imagegen",
+                where=sources.member.name,
+                hint=f"Copy the files program-* of its build to {folder}. Or: {_NEW_MACHINE}",
+            )
+        missing[f"{folder}/{guest.SEPARATE_PROGRAMS[path]}"] = programs[path]
+    return missing | {
+        item.path: item.data
+        for item in secrets
+        if present.get(item.path) != compute_digest(item.data)
+    }
+
+
+def _read_digests(host: SshHost, paths: Iterable[str]) -> dict[str, str]:
+    """Return the SHA-256 of each of these files that the machine has."""
+    lines: list[str] = []
+    _run(host, shlex.join(("sha256sum", "--", *paths)), say=lines.append)
+    return {path: digest for digest, _, path in (line.partition("  ") for line in lines)}

@@ -1,0 +1,138 @@
+"""Check that a platform supports what the spec needs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from imagegen.base.problems import Problem, create_note, create_warning
+from imagegen.cluster.hardware import suggest_virtio_device
+from imagegen.specification.model import DataDisk, Spec
+from imagegen.specification.nics import list_network_settings
+from imagegen.targets.target import NetworkCoverage, Payload, Target
+
+#: Where cloud-init saves the cloud-config in a platform's vendor-data.
+VENDOR_CONFIG = "/var/lib/cloud/instance/vendor-cloud-config.txt"
+
+
+#: The kernel's names of disks, by the beginning of their paths.
+_DISK_NAMES = {
+    **{f"/dev/{name}": name for name in ("nvme", "sd", "vd", "xvd")},
+    "/dev/disk/by-id/ata-": "sd",
+    "/dev/disk/by-id/nvme-": "nvme",
+    "/dev/disk/by-id/scsi-": "sd",
+    "/dev/disk/by-id/virtio-": "vd",
+    "/dev/disk/by-id/wwn-": "sd",
+}
+
+
+#: The first disk of each kind. Platforms attach data disks after it.
+_SYSTEM_DISKS = ("/dev/nvme0n1", "/dev/sda", "/dev/xvda")
+
+
+#: Network settings that have an effect without network-config, if the platform assigns the
+#: addresses.
+_BY_ADDRESSES = frozenset({"network.prefix", "network.gateway", "nics.addresses", "nics.dhcp"})
+
+
+def check_capabilities(spec: Spec, payloads: Mapping[Target, Payload]) -> Iterator[Problem]:
+    """Report settings of the spec that these targets do not deliver to the members."""
+    without_seed = [target.name for target in payloads if not target.makes_seed]
+    if without_seed and spec.install.seed_label:
+        yield create_warning(
+            "install.seed_label",
+            "the image requires a disk with this label, but these targets do not create one: "
+            f"{', '.join(without_seed)}",
+            "choose target nocloud-iso, or create a disk with this label yourself",
+        )
+    if spec.data_disk:
+        yield from _check_data_disk(spec.data_disk, payloads)
+    for target, payload in payloads.items():
+        yield from _check_network(spec, target, payload.network)
+        yield from _check_steps(spec, target)
+        yield from target.check(spec)
+    yield from _check_vendor_data(payloads)
+
+
+def _check_steps(spec: Spec, target: Target) -> Iterator[Problem]:
+    """Report if the target's steps do not lead to a running cluster with this spec."""
+    where, no_way = f"target {target.name}", "no way to a running cluster is known"
+    if target.dead_end:
+        hint = "choose another platform: `imagegen targets` lists them"
+        yield create_warning(where, f"{no_way}: {target.dead_end}", hint)
+    elif spec.install.bundled_files and not (target.makes_seed or target.attaches_disks):
+        message = f"{no_way}: the bundle is on a disk, and there are no steps that attach it"
+        yield create_warning(where, message, "set install.mode to release or package")
+    has_other_addresses = any(member.nics or member.address.version == 6 for member in spec.members)
+    if has_other_addresses and "ADDRESS" in target.instructions:
+        yield create_note(
+            where,
+            "the printed commands assign only one IPv4 address to each machine",
+            "change them for IPv6 addresses and for further interfaces",
+        )
+
+
+def _check_vendor_data(targets: Iterable[Target]) -> Iterator[Problem]:
+    """Report that a platform's own commands do not run.
+
+    cloud-init merges vendor-data into user-data by the rules in vendor-data, whatever ``merge_how``
+    user-data has (cloudinit/util.py, ``mergemanydict``). By default, user-data's list wins.
+    """
+    if names := [target.name for target in targets if target.has_vendor_data]:
+        yield create_note(
+            f"target {', '.join(names)}",
+            "bootcmd, runcmd and write_files in the platform's vendor-data have no effect, because "
+            "cloud-init replaces them with the lists in user-data",
+            f"read {VENDOR_CONFIG} on any machine of the platform, and repeat the entries that you "
+            "need in extra_user_data",
+        )
+
+
+def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Problem]:
+    """Report a device name that the data disk cannot have on these platforms."""
+    makers = [target.name for target in payloads if target.makes_data_disk]
+    if makers and (suggestion := suggest_virtio_device(disk)):
+        yield create_warning(
+            "data_disk.device",
+            f"{', '.join(makers)}: machines do not have {disk.device}, and first boot would "
+            "wait for it; their data disk is a virtio disk",
+            f"set it to {suggestion}, with at most 20 characters after virtio-, or to /dev/vdb",
+        )
+    kernel_names = {name for start, name in _DISK_NAMES.items() if disk.device.startswith(start)}
+    for target in payloads:
+        if kernel_names - {*target.data_disk_names}:
+            reason = f"machines do not have {disk.device}, and first boot would wait for it"
+        elif disk.device in _SYSTEM_DISKS:
+            reason = f"{disk.device} is usually the disk with the operating system"
+        elif disk.device.startswith(target.temporary_disks):
+            reason = (
+                f"{disk.device} may be a temporary disk, which first boot would format and the "
+                "platform would erase when the machine stops"
+            )
+        else:
+            continue
+        if target.data_disk_names:
+            yield create_warning(
+                "data_disk.device",
+                f"{target.name}: {reason}",
+                "set it to the path that the disk has on such a machine, for example "
+                f"{target.data_disk_device}",
+            )
+
+
+def _check_network(spec: Spec, target: Target, coverage: NetworkCoverage) -> Iterator[Problem]:
+    settings = list_network_settings(spec)
+    hint = "configure these settings on the platform or in the image"
+    if coverage is NetworkCoverage.ADDRESSES:
+        settings = [name for name in settings if name not in _BY_ADDRESSES]
+    else:
+        hint += (
+            ". First boot waits until each member has exactly the addresses in the spec, so the "
+            "platform must assign them"
+        )
+    if settings and coverage is not NetworkCoverage.ALL:
+        yield create_warning(
+            f"target {target.name}",
+            "does not deliver network-config, so these settings have no effect: "
+            f"{', '.join(settings)}",
+            hint,
+        )

@@ -1,0 +1,108 @@
+"""imagegen.cli.machine_steps: the printed steps lead to a running cluster on each platform."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+import yaml
+
+from imagegen.targets.target import load_target
+from tests.helpers.command import Run, spec_of
+
+SEND_KEYS = "imagegen member send-keys c.yaml"
+
+
+def build(folder: Path, target: str, *flags: str, more: str = "") -> Run:
+    (folder / "c.yaml").write_text(spec_of("c") + more)
+    run = Run("build", "c.yaml", "--target", target, *flags, cwd=folder)
+    assert run.status == 0, run.err
+    return run
+
+
+def list_commands(output: str) -> list[str]:
+    return re.findall(r"(?m)^ {7}(\S.*)", output)
+
+
+@pytest.mark.parametrize("target", ["azure", "gce", "hetzner", "linode", "oci"])
+def test_each_machine_gets_its_address_its_data_disk_and_its_keys(target, tmp_path):
+    disk = f"data_disk: {{device: {load_target(target).data_disk_device}}}\n"
+    run = build(tmp_path, target, more=disk)
+    commands = list_commands(run.out)
+    for member in yaml.safe_load(spec_of("c"))["members"]:
+        own = " ".join(command for command in commands if f" {member['name']}" in command)
+        assert re.search(rf"\b{member['address']}\b", own)
+        assert re.search("volume|disk", own)
+    assert commands[-3:-1] == [SEND_KEYS, "imagegen status c.yaml --wait 15m"]
+    assert not re.search(r"attach \S*keys.iso|--secrets|\[\[|same disk", run.out)
+    assert "data_disk" not in run.err
+
+
+@pytest.mark.parametrize(("target", "is_named"), [("ec2", False), ("generic", True)])
+def test_keys_go_over_ssh_only_without_a_disk(target, is_named, tmp_path):
+    assert (SEND_KEYS in build(tmp_path, target).out) is is_named
+
+
+def test_a_platform_without_a_known_way_gets_no_steps(tmp_path):
+    run = build(tmp_path, "digitalocean")
+    assert "address cannot be chosen" in run.err
+    assert "no way to a running cluster is known" in run.out
+    assert "Next:" not in run.out
+
+
+def test_multipass_gets_the_address_on_a_second_nic(tmp_path):
+    launch = list_commands(build(tmp_path, "multipass").out)[0]
+    netplan = yaml.safe_load((tmp_path / "out/c/members/c-1/multipass/netplan.yaml").read_text())
+    nic = netplan["network"]["ethernets"]["etcd"]
+    assert f"mode=manual,mac={nic['match']['macaddress']}" in launch
+    assert nic["addresses"] == [f"{yaml.safe_load(spec_of('c'))['members'][0]['address']}/24"]
+
+
+@pytest.mark.parametrize(
+    ("target", "step"),
+    [
+        ("incus", "incus config unset c-2 cloud-init.user-data"),
+        ("kubevirt", "Keep the Secrets"),
+        ("libvirt", "c.c-2.seed.iso"),
+        ("oci", "open ports 2379 and 2380"),
+        ("xcp-ng", "xe vm-cd-add vm=c-2 cd-name=c-2-seed.iso"),
+    ],
+)
+def test_a_platform_has_its_own_step(target, step, tmp_path):
+    assert step in build(tmp_path, target).out
+
+
+@pytest.mark.parametrize(
+    ("target", "more", "warning"),
+    [
+        ("azure", "data_disk: {device: /dev/nvme1n1}", "may be a temporary disk"),
+        ("azure", "data_disk: {device: /dev/sdb}", "may be a temporary disk"),
+        ("ec2", "data_disk: {device: /dev/nvme1n1}", "for example /dev/sdg"),
+        ("gce", "distribution: debian-13", "do not have cloud-init"),
+        ("multipass", "data_disk: {device: /dev/sdb}", "cannot attach a data disk"),
+        (
+            "incus",
+            "data_disk: {device: /dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_incus_etcd-data}",
+            "double each hyphen",
+        ),
+    ],
+)
+def test_a_setting_that_fails_on_the_platform_causes_a_warning(target, more, warning, tmp_path):
+    assert warning in build(tmp_path, target, more=f"{more}\n").err
+
+
+def test_a_replaced_member_gets_the_steps_of_its_platform(simulated):
+    simulated.imagegen(
+        "build", "cluster.yaml", "--force", "--target", "hetzner", "--forget", "target"
+    )
+    simulated.power_off("b")
+    commands = list_commands(simulated.imagegen("member", "replace", "cluster.yaml", "b"))
+    assert [command.split()[:3] for command in commands] == [
+        ["ssh-keygen", "-R", "192.0.2.12"],
+        ["hcloud", "server", "create"],
+        ["hcloud", "server", "attach-to-network"],
+        ["hcloud", "server", "poweron"],
+        ["imagegen", "member", "send-keys"],
+    ]
+    assert commands[-1].endswith("--member b")

@@ -1,0 +1,92 @@
+"""Which machines get a member's keys. tests/real_etcd sends them over a real sshd."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from imagegen.base.problems import ImagegenError
+from imagegen.day2.member.send_keys import send_keys
+from imagegen.day2.rollout.events import Observer
+from imagegen.day2.rollout.runner import Rollout
+from imagegen.day2.rollout.ssh import NotUpError
+from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
+from imagegen.inspection.member_documents import MemberDocuments
+from imagegen.output.build import build_cluster
+from imagegen.output.session import Session
+from tests.conftest import NOW
+from tests.helpers.command import spec_of
+
+
+class Machine:
+    """A machine that waits for its keys, and records what it receives."""
+
+    def __init__(self, member, seed: Path) -> None:
+        self.member, self.refusals, self.received = member, 0, []
+        self.files = dict(MemberDocuments.read("", (seed / "user-data").read_bytes()).files)
+
+    def connect(self, say) -> None:
+        self.refusals -= 1
+        if self.refusals >= 0:
+            raise NotUpError("Connection refused", where=self.member.name)
+
+    def read_file(self, path: str) -> Iterator[bytes]:
+        yield self.files.get(path, "").encode()
+
+    def run(self, program: str, data: bytes, say) -> int:
+        self.received += [data] if data else []
+        return int(program.startswith("test -e"))
+
+
+class Hosts(dict):
+    def route(self, who):
+        return who
+
+
+@pytest.fixture
+def rollout(tmp_path: Path) -> Rollout:
+    (tmp_path / "c.yaml").write_text(spec_of("c") + "secrets: external\n")
+    loaded = load_spec(tmp_path / "c.yaml", now=NOW)
+    options = Options(now=NOW, output=tmp_path / "out", pki=tmp_path / "pki")
+    built = build_cluster(loaded, options)
+    seeds = built.directory / "members"
+    hosts = Hosts({m.name: Machine(m, seeds / m.name) for m in built.cluster.members})
+    clock = Mock(now=iter(range(1000)).__next__)
+    return Rollout(Session(loaded, options), hosts, lambda _: Mock(clock=clock), Observer())
+
+
+def read_keys(rollout: Rollout, name: str) -> set[bytes]:
+    return {path.read_bytes() for path in rollout.options.output.glob(f"c/members/{name}/keys/*")}
+
+
+def test_each_machine_gets_its_own_keys_once_it_is_up(rollout):
+    rollout.hosts["c-1"].refusals = 3
+    send_keys(rollout, wait=100)
+    for name, machine in rollout.hosts.items():
+        assert set(machine.received) == read_keys(rollout, name) != set()
+
+
+@pytest.mark.parametrize(
+    ("path", "reason"),
+    [
+        ("/etc/imagegen/member.json", "has booted from the seed 'c-2-"),
+        ("/etc/etcd/peer.pem", "does not belong to the member's key"),
+    ],
+)
+def test_another_machine_gets_nothing(rollout, path, reason):
+    first, second, _ = rollout.hosts.values()
+    first.files[path] = second.files[path]
+    with pytest.raises(ImagegenError, match=reason):
+        send_keys(rollout, wait=100)
+    assert not first.received
+    assert second.received
+
+
+def test_a_machine_that_stays_down_is_reported(rollout):
+    rollout.hosts["c-3"].refusals = 10_000
+    with pytest.raises(ImagegenError, match="c-3: Connection refused"):
+        send_keys(rollout, wait=10)

@@ -1,0 +1,137 @@
+"""imagegen.output.member_packager: the size of user-data is not a dead end."""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import hashlib
+import json
+import random
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from imagegen.documents import guest
+from imagegen.inspection.member_documents import MemberDocuments
+from imagegen.media.iso_reader import read_seed
+from imagegen.targets.target import list_targets
+from tests.conftest import EXAMPLES
+from tests.documents.rendered import RENDERED
+from tests.helpers.command import Run
+
+
+def make_noise(size: int) -> str:
+    return base64.b64encode(random.Random(1).randbytes(size)).decode()
+
+
+def make_spec(members: int, ssh_key: str) -> str:
+    entries = (f"{{name: demo-{n}, address: 10.240.0.1{n}}}" for n in range(1, members + 1))
+    return (
+        f"cluster: demo\ndistribution: debian-13\nmembers: [{', '.join(entries)}]\n"
+        f"ssh_authorized_keys: [{ssh_key} ops@example]\n"
+    )
+
+
+def make_ssh_key(key) -> str:
+    return key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+
+
+SMALL = make_spec(3, make_ssh_key(ed25519.Ed25519PrivateKey.generate()))
+BACKUP = "backup: {repository: 's3:https://s3.example.org/etcd', password_file: password}\n"
+LARGE = (
+    make_spec(5, make_ssh_key(rsa.generate_private_key(65537, 3072)))
+    + BACKUP
+    + "renewal: {url: 'https://certs.example.org/demo/'}\n"
+    + "data_disk: {device: /dev/disk/by-id/virtio-etcd-data}\n"
+)
+LIMITED = [name for name, target in list_targets().items() if target.limit]
+
+
+def build(folder: Path, spec: str, *flags: str) -> Run:
+    (folder / "password").write_text("correct horse\n")
+    (folder / "password").chmod(0o600)
+    (folder / "c.yaml").write_text(spec)
+    return Run("build", "c.yaml", *flags, cwd=folder)
+
+
+@pytest.mark.sampled(3)
+@pytest.mark.parametrize("target", LIMITED)
+def test_the_largest_spec_fits_every_platform(target, tmp_path):
+    run = build(tmp_path, LARGE, "--target", target)
+    assert run.status == 0, run.err
+    assert "the limit is" not in run.err
+    assert "S3 bucket" not in run.err
+    check = Run("check", "out", cwd=tmp_path)
+    assert check.status == 0, check.err
+
+
+@pytest.mark.parametrize("target", ["ec2", "linode"])
+def test_a_small_spec_stays_one_document(target, tmp_path):
+    assert build(tmp_path, SMALL, "--target", target, "--secrets", "external").status == 0
+    keys = (tmp_path / "out/demo/members/demo-1/keys").iterdir()
+    assert {path.name for path in keys} == {"peer-key.pem", "server-key.pem"}
+
+
+@pytest.mark.parametrize("secrets", ["split", "external"])
+def test_user_data_has_the_digests_of_the_programs_next_to_the_keys(secrets, tmp_path):
+    run = build(tmp_path, SMALL + BACKUP, "--target", "linode", "--secrets", secrets)
+    assert "do not fit into user-data" in run.err
+    folder = tmp_path / "out/demo/members/demo-1"
+    compressed = base64.b64decode((folder / "linode/user-data.gz.b64").read_text())
+    assert len(compressed) <= 16_384
+    member = MemberDocuments.read("linode", gzip.decompress(compressed))
+    assert not list(member.find_problems(datetime.now(UTC)))
+    beside = {path.name: path.read_bytes() for path in folder.glob("keys/*")}
+    if secrets == "split":
+        beside = {f.name: f.content for f in read_seed((folder / "keys.iso").read_bytes()).files}
+    digests = {program["path"]: program["sha256"] for program in member.config["programs"]}
+    assert digests == {
+        path: hashlib.sha256(beside[guest.SEPARATE_PROGRAMS[path]]).hexdigest()
+        for path in (guest.PROGRAM, guest.BACKUP_PROGRAM)
+    }
+    assert not digests.keys() & member.files.keys()
+
+
+def test_an_operator_who_asks_for_embedded_keys_gets_one_document_or_an_error(tmp_path):
+    run = build(tmp_path, LARGE, "--target", "nutanix", "--secrets", "embed")
+    assert run.status == 1
+    assert "use --secrets split" in run.err
+    assert "Send the programs over SSH" in build(tmp_path, LARGE, "--target", "nutanix").out
+
+
+def test_the_limit_option_makes_the_terraform_module_fit(tmp_path):
+    assert "--limit 16384" in build(tmp_path, LARGE, "--target", "terraform").err
+    run = Run("build", "c.yaml", "--limit", "16384", "--force", cwd=tmp_path)
+    assert run.status == 0, run.err
+    assert "too large" not in run.err
+    module = json.loads((tmp_path / "out/demo/terraform/demo-1.tf.json").read_text())
+    assert len(base64.b64decode(module["output"]["demo-1"]["value"]["user_data_base64"])) <= 16_384
+
+
+def test_check_and_apply_report_a_seed_that_can_no_longer_be_built(tmp_path):
+    """The target is not in the spec: the store remembers it."""
+    assert build(tmp_path, SMALL, "--target", "hetzner").status == 0
+    own_file = f"extra_user_data: {{write_files: [{{path: /a, content: {make_noise(30_000)}}}]}}\n"
+    (tmp_path / "c.yaml").write_text(SMALL + own_file)
+    check, apply = (Run(command, "c.yaml", cwd=tmp_path) for command in ("check", "apply"))
+    assert (check.status, apply.status) == (1, 0)
+    assert "error: demo-1: target hetzner: a seed cannot be built" in check.err
+    assert "warning: demo-1: target hetzner: a seed cannot be built" in apply.err
+    assert "remove extra_user_data" in apply.err
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("example", [*RENDERED, "icc-etcd-plain", "networks", "shared-address"])
+def test_every_example_builds_for_every_platform(example, tmp_path):
+    """A plain member can use only the platforms that take its keys in user-data."""
+    targets = [
+        f"--target={name}"
+        for name, target in list_targets().items()
+        if "plain" not in example or target.secrets == "embed"
+        if (example, name) != ("networks", "config-drive")  # it cannot hold `network_config`
+    ]
+    run = Run("build", EXAMPLES / f"{example}.yaml", *targets, "--dry-run", cwd=tmp_path)
+    assert run.status == 0, run.err
