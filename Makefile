@@ -5,8 +5,8 @@ VENV := .venv
 BIN := $(VENV)/bin
 
 .PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
-  test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full fuzz fuzz-short \
-  bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms boot-ubuntu \
+  test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full test-clients \
+  fuzz fuzz-short bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms boot-ubuntu \
   boot-hardened boot-weekly lint audit airgap dist pins clean
 
 help:  ## list the targets
@@ -57,7 +57,7 @@ RETRY = --reruns 1 --max-suite-reruns 5 --rerun-show-tracebacks -rfER
 # One process more than processors, because some tests wait. Each one gets neighbouring tests, which
 # share fixtures and caches.
 test: venv  ## run the unit tests; tests that need a missing program are skipped
-	$(BIN)/pytest -m 'not etcd and not crashes and not kubernetes and not programs' \
+	$(BIN)/pytest -m 'not etcd and not crashes and not kubernetes and not clients and not programs' \
 	  --numprocesses $$(($(PROCESSORS) + 1)) --dist worksteal
 
 test-programs: venv  ## compare with cloud-init, netplan and etcd; needs .ci/tools
@@ -108,6 +108,9 @@ test-etcd-full: venv  ## the same, all tests with all versions; ETCD_VERSIONS=3.
 	$(ETCD) --etcd $(or $(ETCD_VERSIONS),all)
 
 ETCD = $(BIN)/pytest -m etcd $(DOUBLE) --dist loadgroup $(RETRY)
+
+test-clients: venv  ## give the printed commands to the clouds' real clients; needs .ci/clients
+	$(BIN)/pytest -m clients
 
 test-kubernetes: venv  ## change a cluster while Kubernetes runs on it; needs root and .ci/tools
 	$(BIN)/pytest -m 'kubernetes and not full' -rPfE
@@ -220,8 +223,8 @@ lint: venv  ## check format, style and types
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/mypy --strict packer/scripts/seed_overrides.py
-	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/run .ci/test-as-nobody .ci/tools \
-	  examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
+	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/clients .ci/fetch.sh \
+	  .ci/run .ci/test-as-nobody .ci/tools examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
 	  tests/machines/platforms/*.sh; fi
 	if command -v actionlint >/dev/null; then actionlint .github/workflows/*.yml; fi
 

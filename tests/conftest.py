@@ -33,7 +33,7 @@ TEMPLATES = ROOT / "cloud_init_templates"
 NOW = datetime(2026, 12, 1, 12, 0, tzinfo=UTC)
 
 #: The markers of the suites other than `make test` and `make test-programs`.
-_OWN_SUITES = ("crashes", "etcd", "kubernetes")
+_OWN_SUITES = ("clients", "crashes", "etcd", "kubernetes")
 #: Files with fixtures that skip their tests without root.
 ROOT_ONLY_FILES = {ROOT / "tests/first_boot/test_log_directory.py"}
 

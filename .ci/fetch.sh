@@ -1,0 +1,45 @@
+# shellcheck shell=bash
+# Functions that install programs in $dir without changing the system.
+: "${dir:?}"
+
+# The mirror that this machine uses has all releases.
+# shellcheck disable=SC2016  # apt expands these placeholders
+mirror=$(apt-get indextargets --format '$(SITE)|$(RELEASE)' 'Created-By: Packages' |
+  awk -F'|' '$2 !~ /security/ { print $1; exit }')
+keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+
+fetch() { # RELEASE PACKAGE...: download packages of a release, and unpack them in DIR/RELEASE
+  local release=$1 root=$dir/$1 apt stamp
+  shift
+  stamp="$root/.$(printf '%s-' "$@")kept"
+  [ -e "$stamp" ] && return
+  apt=$(mktemp -d)
+  mkdir -p "$apt/lists/partial" "$apt/cache/archives/partial" "$apt/etc" "$root/packages"
+  echo "deb [signed-by=$keyring] $mirror $release main" >"$apt/etc/sources.list"
+  local options=(
+    -o "Dir::State::Lists=$apt/lists" -o "Dir::Cache=$apt/cache" -o Dir::State::Status=/dev/null
+    -o "Dir::Etc::SourceList=$apt/etc/sources.list" -o Dir::Etc::SourceParts=/dev/null
+    -o APT::Sandbox::User=root -o Acquire::Retries=3 -o APT::Architecture=amd64
+  )
+  apt-get "${options[@]}" -qq update
+  (cd "$apt" && apt-get "${options[@]}" -qq download "$@")
+  for package in "$apt"/*.deb; do dpkg-deb -x "$package" "$root"; done
+  mv "$apt"/*.deb "$root/packages"
+  rm -rf "$apt"
+  touch "$stamp"
+}
+
+fetch_conda() { # NAME PACKAGE: install a package from conda-forge in DIR/conda/NAME
+  local prefix=$dir/conda/$1
+  [ -e "$prefix/.done" ] && return
+  rm -rf "$prefix"
+  micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$2"
+  touch "$prefix/.done"
+}
+
+command_for() { # NAME COMMAND...: create DIR/bin/NAME, which runs COMMAND with its arguments
+  local name=$1
+  shift
+  printf '#!/bin/sh\nexec env %s "$@"\n' "$*" >"$dir/bin/$name"
+  chmod 0755 "$dir/bin/$name"
+}

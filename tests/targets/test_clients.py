@@ -1,0 +1,154 @@
+"""Give the printed commands and the Terraform examples to the platforms' real clients."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from imagegen.targets.target import load_target
+from imagegen.targets.terraform import LIFECYCLE_LINES
+from tests.conftest import EXAMPLES, ROOT, require_namespace, require_program
+from tests.helpers.command import Run
+
+pytestmark = pytest.mark.clients
+
+NAMESPACE = ("--map-root-user", "--net")
+ADDRESS = "10.240.0.11"
+SPEC = f"cluster: demo\nmembers: [{{name: demo-1, address: {ADDRESS}}}]\n"
+
+
+def list_printed(folder: Path, target: str, program: str) -> list[str]:
+    """Build a spec with a data disk, and return the printed commands that contain a word."""
+    device = load_target(target).data_disk_device
+    (folder / "cluster.yaml").write_text(f"{SPEC}data_disk: {{device: {device}}}\n")
+    run = Run("build", "cluster.yaml", "--target", target, cwd=folder)
+    assert run.status == 0, run.err
+    return re.findall(rf"(?m)^ {{7}}((?:.* )?{program}\b.*)", run.out)
+
+
+def run_isolated(folder: Path, *command: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    """Run a command in a network namespace of its own."""
+    require_namespace(*NAMESPACE)
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin:/sbin"
+    environment = {"PATH": path, "PYTHONPATH": str(ROOT), "HOME": str(folder), **variables}
+    return subprocess.run(
+        ("unshare", *NAMESPACE, *command), cwd=folder, env=environment,
+        stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=900,
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("target", "program", "data_disk"),
+    [
+        ("azure", "az", '"diskSizeGB": 20'),
+        ("gce", "gcloud", '"deviceName": "etcd-data"'),
+        ("hetzner", "hcloud", '"name": "demo-1-data"'),
+        ("linode", "linode-cli", '"linode_id": 7'),
+        ("oci", "oci", '"device": "/dev/oracleoci/oraclevdb"'),
+    ],
+)
+def test_a_cloud_gets_user_data_address_and_data_disk(target, program, data_disk, tmp_path):
+    require_program(program)
+    script = "\n".join(list_printed(tmp_path, target, program))
+    done = run_isolated(tmp_path, sys.executable, "-m", "tests.targets.cloud_mocks", target, script)
+    assert done.returncode == 0, done.stdout + done.stderr
+    requests = (tmp_path / "requests.json").read_text()
+    assert f'"{ADDRESS}"' in requests
+    assert data_disk in requests
+    [file] = (tmp_path / "out/demo/members/demo-1" / target).iterdir()
+    sent = {
+        "azure": lambda: base64.b64encode(file.read_bytes()).decode(),
+        "oci": lambda: json.loads(file.read_text())["user_data"],
+    }.get(target, file.read_text)()
+    assert json.dumps(sent) in requests
+
+
+def test_incus_accepts_the_arguments_of_every_command(tmp_path):
+    """Each command gets as far as the connection to the server, which does not exist."""
+    incus = require_program("incus")
+    wrapper = tmp_path / "client"
+    wrapper.write_text(
+        f'#!/bin/sh\n{incus} "$@" >>{tmp_path}/log 2>&1\n'
+        'case "$*" in info* | "storage volume show"*) exit 1 ;; esac\n'
+    )
+    wrapper.chmod(0o755)
+    launch, *removal = list_printed(tmp_path, "incus", "(?:incus|IMAGE=)")
+    script = "\n".join((launch, *(line.replace("incus", str(wrapper), 1) for line in removal)))
+    done = run_isolated(tmp_path, "bash", "-euc", script, CLIENT=str(wrapper), INCUS_DIR="/none")
+    assert done.returncode == 0, done.stderr
+    errors = re.findall(r"(?m)^Error: .*", (tmp_path / "log").read_text())
+    assert len(errors) == 8
+    assert all("/none/unix.socket" in error for error in errors), errors
+
+
+def prepare_terraform(folder: Path, name: str, source: str) -> dict[str, str]:
+    """Set up the example with a provider's resource; return the environment that finds it."""
+    provider = Path(require_program(f"terraform-provider-{name}")).resolve()
+    require_program("tofu")
+    version = provider.name.rpartition("_v")[2]
+    mirror = folder / "mirror/registry.opentofu.org" / source / version / provider.parent.name
+    mirror.parent.mkdir(parents=True)
+    mirror.symlink_to(provider.parent)
+    (folder / "tofurc").write_text(
+        f'provider_installation {{\n filesystem_mirror {{\n path = "{folder}/mirror"\n }}\n}}\n'
+    )
+    shutil.copy(EXAMPLES / "terraform/cluster.yaml", folder)
+    shutil.copy(EXAMPLES / f"terraform/providers/{name}.tf", folder)
+    main = (EXAMPLES / "terraform/main.tf").read_text()
+    (folder / "main.tf").write_text(main.partition("# This resource stands for")[0])
+    assert Run("build", "cluster.yaml", cwd=folder).status == 0
+    return {"TF_CLI_CONFIG_FILE": str(folder / "tofurc")}
+
+
+@pytest.mark.parametrize(
+    ("name", "source"),
+    [("aws", "hashicorp/aws"), ("openstack", "terraform-provider-openstack/openstack")],
+)
+def test_an_example_is_valid_for_its_provider(name, source, tmp_path):
+    variables = prepare_terraform(tmp_path, name, source)
+    done = run_isolated(tmp_path, "sh", "-c", "tofu init && tofu validate", **variables)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+#: Creates the machines in a simulated EC2, renews, and fails if the plan then has any change.
+RENEW = """
+    ip link set lo up
+    moto_server --port 5000 >moto.log 2>&1 &
+    trap 'kill $!' EXIT
+    until vpc=$(aws ec2 create-vpc --cidr-block "$RANGE" --query Vpc.VpcId); do :; done
+    TF_VAR_network=$(aws ec2 create-subnet --vpc-id "$vpc" --cidr-block "$RANGE" \\
+        --query Subnet.SubnetId)
+    TF_VAR_security_group=unused
+    TF_VAR_image=$(aws ec2 describe-images --query 'Images[0].ImageId')
+    export TF_VAR_network TF_VAR_security_group TF_VAR_image
+    tofu init
+    tofu apply -auto-approve
+    imagegen certs renew cluster.yaml
+    imagegen build cluster.yaml --force
+    TF_VAR_image=$(aws ec2 describe-images --query 'Images[1].ImageId') tofu plan -detailed-exitcode
+"""
+
+
+def test_aws_plans_no_change_after_a_renewal_with_the_printed_lines(tmp_path):
+    pytest.importorskip("moto.server")
+    variables = prepare_terraform(tmp_path, "aws", "hashicorp/aws")
+    example = tmp_path / "aws.tf"
+    printed = LIFECYCLE_LINES[LIFECYCLE_LINES.index("lifecycle {") :]
+    # The simulated EC2 forgets the security groups of a new instance.
+    resource = re.sub(r".*vpc_security_group_ids.*", "", example.read_text())
+    example.write_text(f"{resource.partition('lifecycle {')[0]}{printed}\n}}\n")
+    address = re.findall(r"address: ([\d.]+)\.\d+", (tmp_path / "cluster.yaml").read_text())[0]
+    variables |= {"AWS_ENDPOINT_URL": "http://127.0.0.1:5000", "AWS_DEFAULT_OUTPUT": "text"}
+    variables |= dict.fromkeys(("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "testing")
+    variables |= {"AWS_DEFAULT_REGION": "eu-central-1", "AWS_EC2_METADATA_DISABLED": "true"}
+    done = run_isolated(tmp_path, "bash", "-euc", RENEW, RANGE=f"{address}.0/24", **variables)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "6 added" in done.stdout
