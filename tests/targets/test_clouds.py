@@ -829,7 +829,9 @@ def test_every_preset_has_a_reader():
 def test_datasources_read_the_presets(name, version, example, secrets):
     """Each datasource's own code returns the member's config."""
     documents = render_example(example, secrets)
-    for data in package_files(name, documents).values():
+    files = package_files(name, documents)
+    files.pop("netplan.yaml", None)  # for Multipass; cloud-init does not read it
+    for data in files.values():
         assert_same_config(run_in(version, READERS[name], data), documents)
 
 

@@ -79,9 +79,10 @@ def test_a_build_for_each_target(name, tmp_path):
             done = subprocess.run([shellcheck, path], capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stdout
     member = sorted((base / "members").iterdir())[0]
-    embeds = load_target(name).secrets == "embed"
-    assert (KEY in (member / "user-data").read_text()) is embeds
-    assert (member / "keys.iso").exists() is not embeds
+    secrets = load_target(name).secrets
+    assert (KEY in (member / "user-data").read_text()) is (secrets == "embed")
+    assert (member / "keys.iso").exists() is (secrets == "split")
+    assert (member / "keys").exists() is (secrets == "external")
     checked = Run("check", "out", cwd=tmp_path)
     assert checked.status == 0, checked.err
 

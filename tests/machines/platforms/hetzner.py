@@ -1,6 +1,6 @@
 """Follow the printed steps on a cloud that cannot attach a disk, with a spec that has backups.
 
-Its programs do not fit into Hetzner's user-data, so they arrive over SSH with the keys.
+With `renewal`, its programs do not fit into Hetzner's user-data, and arrive over SSH with the keys.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ def boot_hetzner(testbed: Testbed, members: int) -> str:
         ssh={"user": "debian"},
         targets=["hetzner"],
         backup={"repository": f"rest:http://{HOST}:8000/", "password_file": "password"},
+        renewal={},
         extra_user_data=VENDOR_COMMANDS,
     )
     (folder / "password").write_text("correct horse\n")
