@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -31,6 +32,16 @@ from imagegen.live.report import StatusReport
 
 #: Variables that would replace the spec's repository or password, or conflict with them.
 _OTHER_SETTINGS = ("RESTIC_REPOSITORY_FILE", "RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND")
+#: The variables of `environment_file` that restic gets on the operator's machine. Others could run
+#: a program, such as RESTIC_PASSWORD_COMMAND, LD_PRELOAD, or AWS_CONFIG_FILE.
+_CREDENTIALS = re.compile(
+    r"RESTIC_(REPOSITORY|PASSWORD|KEY_HINT|CACERT|TLS_CLIENT_CERT|REST_\w+|AWS_ASSUME_ROLE_\w+)"
+    r"|AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION)"
+    r"|AZURE_(ACCOUNT_\w+|CLIENT_\w+|TENANT_ID|ENDPOINT_SUFFIX)"
+    r"|GOOGLE_(PROJECT_ID|ACCESS_TOKEN|APPLICATION_CREDENTIALS)"
+    r"|(B2|OS|ST)_\w+|(?i:(https?|no)_proxy)"
+)
+_RCLONE_WITH_OPTIONS = re.compile("rclone:(:|[^:]*,)")
 CLOCK_TOLERANCE = timedelta(minutes=5)  # the same value as on the members
 #: Seconds that `imagegen status` waits for the repository.
 STATUS_TIMEOUT = 15
@@ -148,6 +159,11 @@ def restore_backup(
         return write_snapshot(pieces, file, source=f"backup {backup.id}")
 
 
+def _select_credentials(environment_file: str) -> dict[str, str]:
+    variables = parse_env(environment_file)
+    return {name: value for name, value in variables.items() if _CREDENTIALS.fullmatch(name)}
+
+
 @contextmanager
 def _run_restic(
     loaded: LoadedSpec,
@@ -174,8 +190,12 @@ def _run_restic(
         "RESTIC_REPOSITORY": section.repository,
         "RESTIC_PASSWORD": loaded.backup_secrets["password_file"].strip(),
         **dict.fromkeys(_OTHER_SETTINGS, ""),
-        **parse_env(loaded.backup_secrets.get("environment_file", "")),
+        **_select_credentials(loaded.backup_secrets.get("environment_file", "")),
     }
+    if _RCLONE_WITH_OPTIONS.match(settings["RESTIC_REPOSITORY"]):
+        message = "has options for rclone, which could run a program on this machine"
+        hint = "define the remote with `rclone config`, and use the address rclone:REMOTE:PATH"
+        raise ImagegenError(message, where="backup.repository", hint=hint)
     with (
         subprocess.Popen(  # noqa: S603 - with values from the spec
             command,

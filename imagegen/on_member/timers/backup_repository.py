@@ -23,7 +23,9 @@ from imagegen.on_member.timers.backup_tools import BackupError, run_tool
 #: Seconds by which the time of a snapshot may be ahead. Later ones are from a wrong clock.
 CLOCK_TOLERANCE = 300
 #: How restic reports that it has reached the storage, and has not found a repository.
-MISSING = re.compile(r"does not exist|no such file|\b404\b")
+MISSING = re.compile(r"does not exist|no such file|\b404 Not Found\b")
+#: How restic reports this HTTP status. Its messages also have host names, times and process IDs.
+FORBIDDEN = re.compile(r"\b403 Forbidden\b")
 
 
 class Saved:
@@ -140,7 +142,7 @@ class Repository:
             self._restic("retention", "forget", "--prune", *ids, timeout=None)
         except BackupError as error:
             # An append-only server rejects this, and removes old backups itself.
-            if "403" not in error.message:
+            if not FORBIDDEN.search(error.message):
                 raise
 
     def _unlock(self) -> None:

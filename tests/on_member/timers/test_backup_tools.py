@@ -56,6 +56,15 @@ def test_only_an_expected_error_of_restic_is_ignored(install, command, use, harm
         use(Repository(CONFIG))
 
 
+def test_the_digits_of_an_http_status_in_a_host_name_are_not_that_status(install):
+    install("restic", fail_with("repository is already locked by PID 403 on db403", "forget"))
+    with pytest.raises(BackupError, match="already locked"):
+        Repository(CONFIG).remove(["id"])
+    install("restic", fail_with("dial tcp: lookup db-404: connection refused"))
+    with pytest.raises(BackupError, match="connection refused"):
+        Repository(CONFIG).read_id()
+
+
 @pytest.fixture
 def prove(install, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[int], int]:
     """Return a function that tests a backup of the revisions 10 to 12, which has this revision."""
