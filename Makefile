@@ -223,7 +223,7 @@ lint: venv  ## check format, style and types
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/mypy --strict packer/scripts/seed_overrides.py
-	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/clients .ci/fetch.sh \
+	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/clients .ci/fetch.sh .ci/signers \
 	  .ci/run .ci/test-as-nobody .ci/tools examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
 	  tests/machines/platforms/*.sh; fi
 	if command -v actionlint >/dev/null; then actionlint .github/workflows/*.yml; fi

@@ -60,6 +60,8 @@ build embed.yaml --reissue --force
 store backup stores.tgz
 store use 1 embed.yaml
 store use 2 locked.yaml --ca-passphrase-file wrong
+store passphrase locked.yaml --remove --ca-passphrase-file wrong
+store passphrase locked.yaml --new-passphrase-file passphrase --ca-passphrase-file passphrase
 packer seed build-seed
 packer export packer
 templates export templates
@@ -88,6 +90,7 @@ render embed.yaml --member b
 store history embed.yaml
 store backup stores.tgz
 store restore stores.tgz
+certs request embed.yaml --key pki/embed/client-ca-key.pem
 certs list embed.yaml
 certs list embed.yaml --json
 certs renew embed.yaml --new-keys --dry-run
@@ -318,7 +321,7 @@ imagegen.cli.entry.main()
 FUNCTIONS_WITH_KEYS = {
     "imagegen.store.store:Store.save": "build embed.yaml --force",
     "imagegen.output.prepare:prepare_with_store": "build embed.yaml --force",
-    "imagegen.output.packaging:render_node": "build embed.yaml --force",
+    "imagegen.output.member_packager:render_node": "build embed.yaml --force",
     "imagegen.output.session:write_artifacts": "build embed.yaml --new-cluster --force",
     "imagegen.output.packaging:build_manifest": "build split.yaml --force",
     "imagegen.pki.issue:Signer": "build changed.yaml --new-cluster --force",

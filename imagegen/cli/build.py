@@ -102,6 +102,7 @@ def build(
     now: parameters.Now = None,
     jobs: parameters.Jobs = 1,
     ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Build a cloud-init seed for every member.
 
@@ -135,6 +136,7 @@ def build(
         new_cluster=new_cluster,
         existing_store=existing_store,
         passphrase=read_passphrase(ca_passphrase_file),
+        ca_signer=ca_signer,
         forget=(*(forget or ()), *([Remembered.ENCODING] if encoding else ())),
     )
     loaded = load_specs(specs, options, jobs=jobs)

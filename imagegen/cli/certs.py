@@ -152,6 +152,7 @@ def renew(
     templates: parameters.Templates = None,
     now: parameters.Now = None,
     ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Renew certificates, and write a script for each member that installs them.
 
@@ -166,7 +167,14 @@ def renew(
             "--publish cannot be combined with --ssh, --new-keys or --directory"
         )
     loaded, options = load_spec_and_options(
-        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates, dry_run=dry_run
+        spec,
+        now,
+        ca_passphrase_file,
+        ca_signer=ca_signer,
+        pki=pki,
+        output=output,
+        templates=templates,
+        dry_run=dry_run,
     )
     request = renewal.RenewalRequest(
         members=tuple(member or ()),
@@ -213,7 +221,9 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
     for name in plan.members:
         keys = " and private keys" if name in plan.with_keys or plan.with_token_key else ""
         print_message(f"write {plan.directory / name / SCRIPT}{keys}")
-    if plan.with_cas:
+    if plan.with_cas and plan.pki.ca.issuers_pem:
+        print_message(f"copy to all clients: {CLIENT}/ca.pem of the next build, if the CA is new")
+    elif plan.with_cas:
         ca = pki / plan.cluster.name / name_certificate_file(plan.pki.ca.name)
         print_message(f"copy to all clients: {ca}, the renewed CA certificate")
     for name in plan.clients:
@@ -298,6 +308,7 @@ def revoke(
     templates: parameters.Templates = None,
     now: parameters.Now = None,
     ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Revoke certificates, and write a script for each member that installs the new CRLs.
 
@@ -319,7 +330,14 @@ def revoke(
             param_hint="--client, --member, --serial, --certificate",
         )
     loaded, options = load_spec_and_options(
-        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates, dry_run=dry_run
+        spec,
+        now,
+        ca_passphrase_file,
+        ca_signer=ca_signer,
+        pki=pki,
+        output=output,
+        templates=templates,
+        dry_run=dry_run,
     )
     plan = revocation.revoke(
         loaded, options, request, directory=directory, announce=_print_revocation, over_ssh=ssh

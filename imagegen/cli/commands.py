@@ -68,6 +68,11 @@ COMMANDS: dict[str, Command | Group] = {
             "rotate-ca": Command(
                 "Replace a CA in three steps.", "cluster.yaml --peer", module="rotate_ca"
             ),
+            "request": Command(
+                "Print the request for an intermediate CA.",
+                "cluster.yaml --key my-ca-key.pem",
+                module="ca_request",
+            ),
         },
     ),
     "store": Group(
@@ -77,6 +82,7 @@ COMMANDS: dict[str, Command | Group] = {
             "use": Command("Go back to an older generation.", "3 cluster.yaml"),
             "backup": Command("Back up the stores of all clusters to one file.", "stores.tgz"),
             "restore": Command("Restore missing stores from a backup.", "stores.tgz"),
+            "passphrase": Command("Set, change or remove the CA keys' passphrase.", "cluster.yaml"),
         },
     ),
     "member": Group(

@@ -34,6 +34,7 @@ def diff(
     ] = False,
     now: parameters.Now = None,
     ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Show what a build would change, and how that affects running members.
 
@@ -43,7 +44,13 @@ def diff(
     from imagegen.output.comparison import compare_cluster
 
     loaded, options = load_spec_and_options(
-        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates
+        spec,
+        now,
+        ca_passphrase_file,
+        ca_signer=ca_signer,
+        pki=pki,
+        output=output,
+        templates=templates,
     )
     options = replace(options, for_running_cluster=True)
     if output.name == loaded.spec.cluster and (output / MANIFEST).exists():

@@ -56,6 +56,7 @@ def load_spec_and_options(
     now: str | None,
     ca_passphrase_file: Path | None = None,
     *,
+    ca_signer: str | None = None,
     output: Path = OUT,
     pki: Path = PKI,
     templates: Path | None = None,
@@ -75,6 +76,7 @@ def load_spec_and_options(
 
     options = Options(
         passphrase=read_passphrase(ca_passphrase_file),
+        ca_signer=ca_signer,
         now=parse_now(now),
         output=output,
         pki=pki,

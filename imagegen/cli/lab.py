@@ -88,6 +88,7 @@ def up(
     templates: parameters.Templates = None,
     now: parameters.Now = None,
     ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Boot a cluster in virtual machines on this machine, from the same seeds as in production.
 
@@ -99,7 +100,7 @@ def up(
 
     seconds = parse_duration(wait)
     loaded, options = load_spec_and_options(
-        spec, now, ca_passphrase_file, pki=pki, templates=templates
+        spec, now, ca_passphrase_file, ca_signer=ca_signer, pki=pki, templates=templates
     )
     progress = sys.stderr if as_json else sys.stdout
     lab_options = LabOptions(

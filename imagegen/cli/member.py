@@ -49,6 +49,7 @@ def replace(
     reissue: parameters.Reissue = False,
     now: parameters.Now = None,
     ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Replace a member whose machine or disk is lost, or an old member after `imagegen adopt`.
 
@@ -64,6 +65,7 @@ def replace(
         spec,
         now,
         ca_passphrase_file,
+        ca_signer=ca_signer,
         output=output,
         pki=pki,
         targets=tuple(target) if target else None,
@@ -102,6 +104,7 @@ def add(
     reissue: parameters.Reissue = False,
     now: parameters.Now = None,
     ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Add a member that is new in the spec.
 
@@ -115,6 +118,7 @@ def add(
         spec,
         now,
         ca_passphrase_file,
+        ca_signer=ca_signer,
         output=output,
         pki=pki,
         targets=tuple(target) if target else None,

@@ -103,6 +103,16 @@ PassphraseFile = Annotated[
         help="File with the passphrase of the CA keys; or set IMAGEGEN_CA_PASSPHRASE.",
     ),
 ]
+CaSigner = Annotated[
+    str | None,
+    typer.Option(
+        "--ca-signer",
+        metavar="PROGRAM",
+        envvar="IMAGEGEN_CA_SIGNER",
+        show_envvar=False,
+        help="Program that signs for imported CAs without a key; or set IMAGEGEN_CA_SIGNER.",
+    ),
+]
 
 User = Annotated[
     str | None,

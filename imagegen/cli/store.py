@@ -1,20 +1,25 @@
 """``imagegen store``: back up, restore and roll back the store of CAs and keys."""
 
 import json
+import sys
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.hints import REBUILD
-from imagegen.cli.inputs import PKI, parse_now, read_passphrase, read_spec
+from imagegen.cli.inputs import PKI, load_spec_and_options, parse_now, read_passphrase, read_spec
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 
 if TYPE_CHECKING:
+    from imagegen.pki.model import Pki
     from imagegen.store.history import Generation
 
-FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="Backup file.")]
+FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="Backup file, or - for a pipe.")]
+PIPE = Path("-")
 COLUMNS = ("GENERATION", "CREATED", "CLUSTER ID", "CHANGES")
 
 
@@ -58,6 +63,7 @@ def use(
     pki: parameters.Pki = PKI,
     now: parameters.Now = None,
     ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Go back to an older generation of a store, such as after a mistaken --new-cluster.
 
@@ -68,10 +74,20 @@ def use(
     from imagegen.store.history import restore_generation
     from imagegen.store.store import Store
 
+    def add_keys(keys: "Pki") -> "Pki":
+        if all(authority.can_sign for authority in keys.authorities):
+            return keys
+        loaded, _ = load_spec_and_options(spec, now, ca_passphrase_file, ca_signer=ca_signer)
+        return loaded.imported.add_keys(keys) if loaded.imported else keys
+
     store = Store(pki, read_spec(spec).cluster)
-    passphrase = read_passphrase(ca_passphrase_file)
     result = restore_generation(
-        store, number, now=parse_now(now), passphrase=passphrase, dry_run=dry_run
+        store,
+        number,
+        now=parse_now(now),
+        passphrase=read_passphrase(ca_passphrase_file),
+        dry_run=dry_run,
+        add_keys=add_keys,
     )
     print_problems(result.warnings)
     cluster_id = format_id(result.record.cluster_id)
@@ -99,21 +115,34 @@ def backup(
             "below the current directory, and beside the directory of the stores.",
         ),
     ] = None,
+    with_ca_keys: Annotated[
+        bool, typer.Option("--with-ca-keys", help="Also include the keys of imported CAs.")
+    ] = False,
 ) -> None:
     """Back up the stores and specs of all clusters to one file, and verify it.
 
     The file also has the files that the specs name, such as imported certificates. It contains
-    private keys, including those of the CAs. You can also unpack it with `tar xzf`.
+    private keys, including those of the CAs that imagegen has created. `tar xzf` unpacks it.
     """
     from imagegen.store.backup import write_backup
 
-    result = write_backup(pki, file, directory=Path(), specs=spec or ())
+    if file == PIPE and sys.stdout.isatty():
+        raise typer.BadParameter("a backup is not written to a terminal", param_hint="FILE")
+    result = write_backup(
+        pki,
+        file,
+        directory=Path(),
+        specs=spec or (),
+        with_ca_keys=with_ca_keys,
+        pipe=sys.stdout.buffer if file == PIPE else None,
+    )
     print_problems(result.warnings)
-    print_message(f"wrote {file}: {result.size:,} bytes, SHA-256 {result.sha256}")
-    print_message(f"clusters: {', '.join(result.clusters)}")
+    say = partial(print_message, file=sys.stderr if file == PIPE else sys.stdout)
+    say(f"wrote {file}: {result.size:,} bytes, SHA-256 {result.sha256}")
+    say(f"clusters: {', '.join(result.clusters)}")
     if result.spec_files:
-        print_message(f"specs and their files: {', '.join(map(str, result.spec_files))}")
-    print_message("The file contains private keys: protect it as you protect the store.")
+        say(f"specs and their files: {', '.join(map(str, result.spec_files))}")
+    say("The file contains private keys: protect it as you protect the store.")
 
 
 def restore(
@@ -130,7 +159,7 @@ def restore(
     """
     from imagegen.store.backup import restore_backup
 
-    result = restore_backup(file, pki, directory=directory)
+    result = restore_backup(Path("/dev/stdin") if file == PIPE else file, pki, directory=directory)
     spec_files = result.spec_files
     for path in (*(pki / cluster for cluster in result.restored), *spec_files.written):
         print_message(f"{path}: restored")
@@ -144,3 +173,42 @@ def restore(
     print_problems((*spec_files.warnings, *result.problems))
     if result.problems:
         raise typer.Exit(1)
+
+
+def passphrase(
+    spec: parameters.Spec,
+    new_passphrase_file: Annotated[
+        Path | None, typer.Option(help="File with the new passphrase. Default: ask for it.")
+    ] = None,
+    remove: Annotated[bool, typer.Option("--remove", help="Decrypt the keys.")] = False,
+    pki: parameters.Pki = PKI,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+) -> None:
+    """Set, change or remove the passphrase of the CA keys, in all generations of a store.
+
+    Pass the present passphrase with --ca-passphrase-file. If the command is interrupted, run it
+    again with the same passphrases. The keys of members and clients are never encrypted.
+    """
+    from imagegen.store.passphrase import change_passphrase
+    from imagegen.store.store import Store
+
+    if remove and new_passphrase_file:
+        raise typer.BadParameter("--remove cannot be combined with --new-passphrase-file")
+    store = Store(pki, read_spec(spec).cluster)
+    old = read_passphrase(ca_passphrase_file)
+    new = None if remove else _read_new_passphrase(new_passphrase_file)
+    change = change_passphrase(store, old=old, new=new)
+    print_problems(change.warnings)
+    keys = format_count(len(change.files), "CA key file")
+    print_message(f"{store.path}: {'decrypted' if remove else 'encrypted'} {keys}")
+    print_message(
+        "Earlier backups keep the old protection. Make a new one: imagegen store backup FILE"
+    )
+
+
+def _read_new_passphrase(file: Path | None) -> bytes | None:
+    if file:
+        return read_passphrase(file)
+    if not sys.stdin.isatty():
+        raise typer.BadParameter("without a terminal, pass --new-passphrase-file or --remove")
+    return str(typer.prompt("New passphrase", hide_input=True, confirmation_prompt=True)).encode()

@@ -84,8 +84,8 @@ def _probe_cluster(
 def _check_crls(report: StatusReport) -> tuple[Problem, ...]:
     """Test the CRL of each member that accepts imagegen's certificate, unless it is adopted."""
     known = report.known
-    urls = {p.name: p.client_url for p in report.view.own_probes if p.name not in known.adopted}
-    return tuple(check_revocation_lists(known.store_path, known.stored.pki, urls, now=report.at))
+    built = [probe for probe in report.view.own_probes if probe.name not in known.adopted]
+    return tuple(check_revocation_lists(known.store_path, known.stored.pki, built, now=report.at))
 
 
 def compare_data(

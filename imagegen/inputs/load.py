@@ -65,7 +65,7 @@ def load_specs(paths: Sequence[Path], options: Options, *, jobs: int = 1) -> lis
     loaded: list[LoadedSpec] = []
     problems: list[Problem] = []
     first: dict[str, LoadedSpec] = {}
-    read = partial(_load_or_return_error, now=options.now, passphrase=options.passphrase)
+    read = partial(_load_or_return_error, options=options)
     for path, item in zip(paths, map_parallel(read, paths, jobs=jobs), strict=True):
         if isinstance(item, ImagegenError):
             problems += item.problems
@@ -87,11 +87,11 @@ def load_specs(paths: Sequence[Path], options: Options, *, jobs: int = 1) -> lis
     return loaded
 
 
-def _load_or_return_error(
-    path: Path, *, now: datetime, passphrase: bytes | None
-) -> LoadedSpec | ImagegenError:
+def _load_or_return_error(path: Path, *, options: Options) -> LoadedSpec | ImagegenError:
     try:
-        return load_spec(path, now=now, passphrase=passphrase)
+        return load_spec(
+            path, now=options.now, passphrase=options.passphrase, ca_signer=options.ca_signer
+        )
     except ImagegenError as error:
         return error
 
@@ -116,14 +116,33 @@ def read_spec_text(path: Path, data: bytes | None = None) -> str:
 
 
 def load_spec(
-    path: Path, data: bytes | None = None, *, now: datetime, passphrase: bytes | None = None
+    path: Path,
+    data: bytes | None = None,
+    *,
+    now: datetime,
+    passphrase: bytes | None = None,
+    ca_signer: str | None = None,
+    checks_ca_keys: bool = False,
 ) -> LoadedSpec:
     """Read and check a spec and the certificates that it imports.
 
-    ``data`` is as for :func:`read_spec_text`.
+    ``data`` is as for :func:`read_spec_text`. The key of an imported CA is read only to sign, or
+    with ``checks_ca_keys``. If the spec does not name one, the program ``ca_signer`` signs.
     """
     spec, reader = read_spec(read_spec_text(path, data), source=str(path))
-    imported, problems = _read_imports(spec, path.parent, now, passphrase)
+    imported: ImportedPki | None = None
+    problems: Sequence[Problem] = ()
+    if spec.pki.imports:  # a spec without that section does not load its modules
+        from imagegen.pki.imported_certificates import read_imports
+
+        imported, problems = read_imports(
+            spec,
+            path.parent,
+            now=now,
+            passphrase=passphrase,
+            signer=ca_signer,
+            checks_ca_keys=checks_ca_keys,
+        )
     backup_secrets, backup_problems = _read_backup_secrets(spec, path.parent)
     # These checks do not depend on the cluster's identity, so they use a placeholder.
     identity = Identity(store_id="", token=spec.token or "token", created=datetime.min)
@@ -148,17 +167,6 @@ def load_spec(
         problems=tuple(reader.problems),
         seed_errors=judge_for_seeds(problem for problem in reader.problems if problem.blocks_seeds),
     )
-
-
-def _read_imports(
-    spec: Spec, folder: Path, now: datetime, passphrase: bytes | None
-) -> tuple[ImportedPki | None, Sequence[Problem]]:
-    """Read `pki.imports`. A spec without that section does not load its modules."""
-    if spec.pki.imports is None:
-        return None, ()
-    from imagegen.pki.imported_certificates import read_imports
-
-    return read_imports(spec, folder, now=now, passphrase=passphrase)
 
 
 def _read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], Sequence[Problem]]:

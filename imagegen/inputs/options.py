@@ -60,6 +60,8 @@ class Options:
     for_running_cluster: bool = False
     start: Start | None = None
     passphrase: bytes | None = field(default=None, repr=False)
+    #: The program that signs for imported CAs without a key. :func:`load_specs` reads this.
+    ca_signer: str | None = None
     #: The choices of the last build that no longer apply: values of the option --forget.
     forget: tuple[str, ...] = ()
 

@@ -59,7 +59,7 @@ def find_problems(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
 
 
 def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
-    loaded = load_spec(path, data, now=now)
+    loaded = load_spec(path, data, now=now, checks_ca_keys=True)
     user_data_problems = _check_extra_user_data(loaded.spec, read_spec_text(path, data), str(path))
     # The store in the default directory, if there is one, has the targets of the last build.
     oversized = find_oversized_seeds(Session(loaded, Options(now=now, dry_run=True)))

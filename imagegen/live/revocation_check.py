@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import datetime
@@ -14,9 +14,10 @@ from imagegen.base.problems import Problem, create_note, create_warning
 from imagegen.base.timestamps import SOON
 from imagegen.live.client import Caller, create_caller
 from imagegen.live.errors import Cause, RefusedError, UnreachableError
+from imagegen.live.probe import MemberProbe
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import name_certificate_file, name_key_file
-from imagegen.store.generation import CRL, PEER_CRL, PROBE
+from imagegen.store.generation import CRL, PEER_CRL, PEER_PROBE, PROBE
 from imagegen.store.links import locate_files
 
 
@@ -43,45 +44,67 @@ def accepts_certificate(caller: Caller, url: str, role: Role, *, attempts: int =
 
 
 def check_revocation_lists(
-    store: Path, pki: Pki, client_urls: Mapping[str, str], *, now: datetime
+    store: Path, pki: Pki, members: Sequence[MemberProbe], *, now: datetime
 ) -> Iterator[Problem]:
     """Report expired CRLs, and members whose CRL is out of date.
 
-    ``client_urls`` has the members that accept imagegen's client certificate: a rejection by any
-    other member proves nothing. The newest CRL revokes a certificate that exists only for this
+    ``members`` are those that accept imagegen's client certificate: a rejection by any other member
+    proves nothing. The newest CRL of each port revokes a certificate that exists only for this
     check. Members log that they rejected it.
     """
-    for name, pem in ((CRL, pki.crl_pem), (PEER_CRL, pki.peer_crl_pem)):
-        expiry = x509.load_pem_x509_crl(pem.encode()).next_update_utc if pem else None
-        if expiry and expiry - now < SOON:
-            tense = "expired" if expiry < now else "expires"
-            message = f"{tense} on {expiry:%Y-%m-%d}; etcd still uses it, other programs may not"
-            hint = "renew it together with its CA: imagegen certs renew SPEC"
-            yield create_warning(str(store / name), message, hint)
-    if pki.crl_pem is None:
-        return
-    if pki.probe is None:
-        message = "cannot be checked on the members: an earlier version of imagegen created it"
-        hint = "Revoke a revoked client again: imagegen certs revoke SPEC --client NAME"
-        yield create_note(str(store / CRL), message, hint)
-        return
-    folder = locate_files(store)
-    certificate, key = folder / name_certificate_file(PROBE), folder / name_key_file(PROBE)
-    revoked_caller = replace(create_caller(store), certificate=certificate, key=key)
+    client_urls = {probe.name: probe.client_url for probe in members}
+    peer_urls = {probe.name: probe.member.peer_url for probe in members if probe.member}
+    for port, name, pem, urls in (
+        (Role.SERVER, CRL, pki.crl_pem, client_urls),
+        (Role.PEER, PEER_CRL, pki.peer_crl_pem, peer_urls),
+    ):
+        if pem is None:
+            continue
+        yield from _check_expiry(store / name, pem, now)
+        if pki.lacks_probe(port):
+            message = "cannot be checked on the members: an earlier version of imagegen created it"
+            hint = "Revoke a revoked client again: imagegen certs revoke SPEC --client NAME"
+            if port is Role.PEER:
+                hint = "Revoke a revoked member again: imagegen certs revoke SPEC --member NAME"
+            yield create_note(str(store / name), message, hint)
+        else:
+            yield from _check_members(_create_revoked_caller(store, pki, port), urls, port)
 
+
+def _check_expiry(path: Path, pem: str, now: datetime) -> Iterator[Problem]:
+    expiry = x509.load_pem_x509_crl(pem.encode()).next_update_utc
+    if expiry and expiry - now < SOON:
+        tense = "expired" if expiry < now else "expires"
+        message = f"{tense} on {expiry:%Y-%m-%d}; etcd still uses it, other programs may not"
+        hint = "renew it together with its CA: imagegen certs renew SPEC"
+        yield create_warning(str(path), message, hint)
+
+
+def _create_revoked_caller(store: Path, pki: Pki, port: Role) -> Caller:
+    folder, pair = locate_files(store), PEER_PROBE if port is Role.PEER else PROBE
+    return replace(
+        create_caller(store),
+        ca=folder / name_certificate_file(pki.get_authority_of(port).name),
+        certificate=folder / name_certificate_file(pair),
+        key=folder / name_key_file(pair),
+    )
+
+
+def _check_members(revoked: Caller, urls: Mapping[str, str], port: Role) -> Iterator[Problem]:
     def check(url: str) -> bool | None:
         try:
-            return accepts_certificate(revoked_caller, url, Role.SERVER)
+            return accepts_certificate(revoked, url, port)
         except UnreachableError:
             return None
 
-    with ThreadPoolExecutor(max(len(client_urls), 1)) as pool:
-        results = dict(zip(client_urls, pool.map(check, client_urls.values()), strict=True))
+    with ThreadPoolExecutor(max(len(urls), 1)) as pool:
+        results = dict(zip(urls, pool.map(check, urls.values()), strict=True))
+    crl = "CRL for peers" if port is Role.PEER else "CRL"
     for member, is_accepted in results.items():
         if is_accepted:
-            message = "accepts revoked certificates: its CRL is out of date"
+            message = f"accepts revoked certificates: its {crl} is out of date"
             hint = "Repeat `imagegen certs revoke`, then run its script on this member."
             yield create_warning(member, message, hint)
         elif is_accepted is None:
-            message = "did not answer the check of its CRL"
+            message = f"did not answer the check of its {crl}"
             yield create_note(member, message, "run `imagegen status SPEC` again")

@@ -37,7 +37,7 @@ def render_client_files(
     cluster: Cluster, pki: Pki, templates: Templates, served: tuple[Software, ...] = ()
 ) -> Iterator[Artifact]:
     """Render every file for clients. Each program in ``served`` has its own folder."""
-    texts = {"ca.pem": pki.ca.certificate_pem}
+    texts = {"ca.pem": pki.ca.chain_pem}
     settings = {
         "ETCDCTL_ENDPOINTS": ",".join(cluster.client_urls),
         "ETCDCTL_CACERT": "ca.pem",
@@ -64,7 +64,7 @@ def render_client_files(
                 hint="provide one in pki.imports.client, or add to the spec: "
                 f"clients: [{{name: {owner}}}]",
             )
-        contents = (pki.ca.certificate_pem, credential.certificate_pem, credential.key_pem)
+        contents = (pki.ca.chain_pem, credential.certificate_pem, credential.key_pem)
         texts |= zip((f"{software}/{name}" for name in _FILES[software]), contents, strict=True)
         variables = _build_variables(cluster, software)
         variables |= {"password": passwords.get(owner), "user": users.get(owner)}

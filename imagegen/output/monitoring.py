@@ -11,7 +11,7 @@ from imagegen.documents.output_names import MONITORING
 from imagegen.documents.templates import Templates
 from imagegen.output.artifacts import Artifact
 from imagegen.output.client_files import PROMETHEUS_CLIENT
-from imagegen.pki.model import DEFAULT_CLIENT, Pki
+from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.pki.pem import KEY_ENDING, parse_certificates
 
 _TEMPLATES = {
@@ -48,10 +48,11 @@ def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Itera
         "has_client": client is not None,
         "format_url_host": format_url_host,
         "client_expiry": client_expiry,
+        "crl_numbers": _list_crl_numbers(cluster, pki),
         "reports": [name for name, is_expected in reports.items() if is_expected],
     }
     texts = {name: templates.render(source, **context) for name, source in _TEMPLATES.items()}
-    texts["ca.pem"] = pki.ca.certificate_pem
+    texts["ca.pem"] = pki.ca.chain_pem
     if client:
         texts |= {"client.pem": client.certificate_pem, "client-key.pem": client.key_pem}
     for name, text in texts.items():
@@ -71,4 +72,14 @@ def _list_client_expiry(cluster: Cluster, pki: Pki) -> dict[str, tuple[int, int]
         for name, credential in pki.client_credentials.items()
         if name in names
         for leaf in parse_certificates(credential.certificate_pem)[:1]
+    }
+
+
+def _list_crl_numbers(cluster: Cluster, pki: Pki) -> dict[str, int]:
+    """Return the number of each CRL in this build, by the name of its file on the members."""
+    paths = {Role.SERVER: cluster.crl_path, Role.PEER: cluster.peer_crl_path}
+    return {
+        PurePosixPath(path).name: len(revoked)
+        for port, path in paths.items()
+        if (revoked := pki.get_revoked_at(port))
     }

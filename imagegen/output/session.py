@@ -16,7 +16,7 @@ from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 
-from imagegen.base.problems import Problem
+from imagegen.base.problems import Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents.contents import Sources
@@ -33,6 +33,7 @@ from imagegen.output.artifacts import (
 from imagegen.output.choices import ChosenTemplates, apply_choices, choose_served, choose_templates
 from imagegen.output.store_guard import check_store_may_be_created
 from imagegen.pki.model import Pki
+from imagegen.pki.pem import is_encrypted
 from imagegen.specification.software import Software
 from imagegen.store.identity import determine_identity
 from imagegen.store.last_build import Choices, LastBuild
@@ -89,7 +90,20 @@ class Session:
     def problems(self) -> tuple[Problem, ...]:
         """Return the warnings and notes about the spec, the store and the templates."""
         warnings = self.existing.warnings if self.existing else ()
-        return (*self.loaded.problems, *warnings, *self._chosen_templates.problems)
+        return (
+            *self.loaded.problems,
+            *warnings,
+            *self._warn_of_unused_passphrase(),
+            *self._chosen_templates.problems,
+        )
+
+    def _warn_of_unused_passphrase(self) -> Iterator[Problem]:
+        authorities = self.existing.pki.authorities if self.existing else ()
+        keys = [authority.key_pem for authority in authorities if authority.key_pem]
+        if self.options.passphrase and not all(map(is_encrypted, keys)):
+            message = "has CA keys that are not encrypted, although you have given a passphrase"
+            hint = "Encrypt them: imagegen store passphrase SPEC"
+            yield create_warning(str(self.store.path), message, hint)
 
     @cached_property
     def _saved_build(self) -> LastBuild:

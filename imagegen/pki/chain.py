@@ -59,6 +59,12 @@ def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> boo
     return True
 
 
+def list_issuers(certificates: Sequence[x509.Certificate]) -> list[x509.Certificate]:
+    """Return the certificates that have signed a CA among them, except the first certificate."""
+    below = [certificate for certificate in certificates if not is_self_issued(certificate)]
+    return [ca for ca in certificates[1:] if any(is_issued_by(child, ca) for child in below)]
+
+
 def build_chain(
     certificate: x509.Certificate,
     intermediates: Iterable[x509.Certificate],

@@ -8,18 +8,18 @@ blocks. The result is plain PEM, with keys as PKCS#8.
 from __future__ import annotations
 
 import os
-import re
 import stat
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from itertools import pairwise
 from pathlib import Path
 from shlex import quote
 
 from cryptography import x509
 
-from imagegen.base.files import detect_encoding
-from imagegen.base.problems import Problem, Severity
+from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
 from imagegen.etcd.variable_combinations import check_cipher_suites
@@ -27,13 +27,23 @@ from imagegen.etcd.versions import Version
 from imagegen.pki import certificate_rules as rules
 from imagegen.pki import pem
 from imagegen.pki.certificate_checks import check_authority, check_leaf
-from imagegen.pki.chain import add_intermediates, build_chain, check_chain, format_ca_name
-from imagegen.pki.file_formats import identify_format
+from imagegen.pki.chain import (
+    add_intermediates,
+    build_chain,
+    check_chain,
+    format_ca_name,
+    is_issued_by,
+    is_self_issued,
+    list_issuers,
+)
+from imagegen.pki.external_key import locate_key, read_key
+from imagegen.pki.import_files import parse_key_file, read_pem_file
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 from imagegen.pki.model import (
     CLIENT_AUTH,
     CertificateAuthority,
     Credential,
+    ExternalKey,
     ImportedPki,
     Leaf,
     MemberCredentials,
@@ -43,26 +53,32 @@ from imagegen.pki.model import (
 from imagegen.pki.pem import PrivateKey
 from imagegen.specification.model import Import, ImportedCa, ImportedCredential, Spec
 
-#: Ten times the size of a certificate with its whole chain.
-MAX_FILE_SIZE = 64 * 1024
-
 #: First release that reads ETCD_PEER_CERT_ALLOWED_CN as a list of names, separated by commas.
 SPLITS_NAMES = Version(3, 5, 15)
 
 
 def read_imports(
-    spec: Spec, folder: Path, *, now: datetime, passphrase: bytes | None = None
+    spec: Spec,
+    folder: Path,
+    *,
+    now: datetime,
+    passphrase: bytes | None = None,
+    signer: str | None = None,
+    checks_ca_keys: bool = True,
 ) -> tuple[ImportedPki | None, tuple[Problem, ...]]:
     """Return the imported certificates, or None if the spec has no imports, and all problems.
 
     File names are relative to ``folder``, the directory of the spec. If there are errors among the
-    problems, the certificates are incomplete.
+    problems, the certificates are incomplete. ``signer`` is the program that signs for CAs without
+    a key. Without ``checks_ca_keys``, the keys of CAs are not read.
     """
     if spec.pki.imports is None:
         return None, ()
     # Only names in certificates are needed, so use a placeholder for the cluster's identity.
     cluster = Cluster(spec=spec, identity=Identity(store_id="", token="", created=now))
-    reader = _ImportReader(cluster, spec.pki.imports, folder, now, passphrase)
+    reader = _ImportReader(
+        cluster, spec.pki.imports, folder, now, passphrase, signer, checks_ca_keys
+    )
     return reader.read(), tuple(reader.problems)
 
 
@@ -75,6 +91,8 @@ class _ImportReader:
     folder: Path
     now: datetime
     passphrase: bytes | None
+    signer: str | None
+    checks_ca_keys: bool
     problems: list[Problem] = field(default_factory=list)
     #: The CA certificates by file name, and those of them that signed another certificate.
     trusted: dict[str, tuple[x509.Certificate, ...]] = field(default_factory=dict)
@@ -95,6 +113,7 @@ class _ImportReader:
             default, *_ = plan_client_leaves(self.cluster)
             client = self.read_credential("client", imports.client, default, ca)
         members = self.read_members(ca, peer_ca)
+        ca, peer_ca = (ca and self.separate_issuers(ca), peer_ca and self.separate_issuers(peer_ca))
         self.check_unused_authorities()
         imported = ImportedPki(ca=ca, peer_ca=peer_ca, members=members, client=client)
         self.check_peer_port(imported)
@@ -151,13 +170,13 @@ class _ImportReader:
         certificate: str | None,
         leaves: Sequence[Leaf],
     ) -> CertificateAuthority | None:
-        """Read a CA, with its key if imagegen signs certificates with it."""
-        key_text = key = None
+        """Read a CA, and note where its key is if imagegen signs certificates with it."""
+        external = key = None
         if files is not None:
             certificate = files.certificate
             where = f"pki.imports.{setting}.certificate ({certificate})"
-            # Without a passphrase, an encrypted key is checked only when it has to sign.
-            key_text, key = self.read_key(setting, files.key, self.passphrase)
+            external = locate_key(self.cluster.spec, self.folder, setting, self.signer)
+            key = self.check_ca_key(setting, files.key)
         elif certificate is not None:
             where = f"pki.imports.{setting}_certificate ({certificate})"
         else:
@@ -165,12 +184,54 @@ class _ImportReader:
         chain = self.read_certificates(certificate, where, key)
         if chain is None:
             return None
-        if files is not None:
+        if external:
+            chain = chain if key else self.put_signer_first(chain, external)
             self.problems += check_authority(chain, leaves, key=key, now=self.now, where=where)
             self.used.add(chain[0])
         self.trusted[where] = chain
-        certificate_pem = pem.encode_certificates(chain)
-        return CertificateAuthority(name=setting, certificate_pem=certificate_pem, key_pem=key_text)
+        text = pem.encode_certificates(chain)
+        return CertificateAuthority(name=setting, certificate_pem=text, external_key=external)
+
+    def check_ca_key(self, setting: str, name: str | None) -> PrivateKey | None:
+        """Check the key of a CA on request, and return it. It may be away between renewals."""
+        if not (name and self.checks_ca_keys):
+            return None
+        if not os.path.lexists(self.folder / name):
+            where, message = f"pki.imports.{setting}.key ({name})", "does not exist"
+            hint = f"it is needed only to sign; paths are relative to {self.folder}"
+            self.report(where, message, hint, Severity.WARNING)
+            return None
+        # Without a passphrase, an encrypted key is checked only when it has to sign.
+        return self.read_key(setting, name, self.passphrase)[1]
+
+    def put_signer_first(
+        self, chain: tuple[x509.Certificate, ...], external: ExternalKey
+    ) -> tuple[x509.Certificate, ...]:
+        """Sort the file of a CA. Only if it is not a chain in order, try the key to find the CA."""
+        if all(is_issued_by(child, issuer) for child, issuer in pairwise(chain)):
+            return chain
+        if external.file:
+            with suppress(ImagegenError):
+                public_key = read_key(external, external.file, self.passphrase).public_key()
+                return tuple(sorted(chain, key=lambda ca: ca.public_key() != public_key))
+        issuers = {ca.issuer for ca in chain if not is_self_issued(ca)}
+        return tuple(sorted(chain, key=lambda ca: ca.subject in issuers))
+
+    def separate_issuers(self, ca: CertificateAuthority) -> CertificateAuthority:
+        """Take the issuers of a signing CA out of what members trust, unless they need them."""
+        if not ca.external_key:
+            return ca
+        certificates = pem.parse_certificates(ca.certificate_pem)
+        issuers = [issuer for issuer in list_issuers(certificates) if issuer not in self.used]
+        trusted = tuple(certificate for certificate in certificates if certificate not in issuers)
+        for where, all_in_file in self.trusted.items():
+            if all_in_file == certificates:
+                self.trusted[where] = trusted
+        return replace(
+            ca,
+            certificate_pem=pem.encode_certificates(trusted),
+            issuers_pem=pem.encode_certificates(issuers),
+        )
 
     def check_unused_authorities(self) -> None:
         """Check the CAs that did not sign any of the certificates: etcd trusts them too."""
@@ -208,7 +269,7 @@ class _ImportReader:
         chains = [credential.certificate_pem for credential in credentials if credential]
         # If imagegen signs with the client CA, no client certificate exists yet: check the CA
         # instead.
-        chains = [ca.certificate_pem] if ca.key_pem else chains
+        chains = [ca.certificate_pem] if ca.can_sign else chains
         trusted = pem.parse_certificates(peer_ca.certificate_pem)
         for first, *issuers in map(pem.parse_certificates, chains):
             faults = check_chain(first, issuers, trusted, usages=[CLIENT_AUTH], now=self.now)
@@ -299,37 +360,17 @@ class _ImportReader:
             message = f"other users can read this private key (mode {mode:04o})"
             self.report(where, message, f"run: chmod 600 {quote(name)}", Severity.WARNING)
         try:
-            return text, pem.parse_private_key(text, passphrase)
-        except ValueError as error:
-            self.report(where, str(error), "provide a private key as PEM: PKCS#8, SEC1 or PKCS#1")
+            return text, parse_key_file(text, where, passphrase)
+        except ImagegenError as error:
+            self.problems += error.problems
             return text, None
 
     def read_text(self, name: str, where: str) -> str | None:
-        """Read a file. Replace undecodable bytes with characters that are invalid in PEM blocks."""
-
-        def open_without_waiting(path: str, flags: int) -> int:
-            return os.open(path, flags | os.O_NONBLOCK)  # opening a FIFO would wait for a writer
-
         try:
-            with open(self.folder / name, "rb", opener=open_without_waiting) as file:
-                is_regular = stat.S_ISREG(os.fstat(file.fileno()).st_mode)
-                data = file.read(MAX_FILE_SIZE + 1) if is_regular else b""
-        except OSError as error:
-            hint = f"paths are relative to {self.folder}"
-            self.report(where, f"cannot be read: {error.strerror}", hint)
+            return read_pem_file(self.folder, name, where)
+        except ImagegenError as error:
+            self.problems += error.problems
             return None
-        if not is_regular or len(data) > MAX_FILE_SIZE:
-            limit = f"is larger than {MAX_FILE_SIZE // 1024} KiB"
-            self.report(where, limit if data else "is not a regular file", "specify a PEM file")
-            return None
-        text = data.decode(detect_encoding(data), errors="replace")
-        is_ca = "ca" in re.split(r"\W|_", where.partition(" ")[0])
-        content = data if data[:1] == b"\x30" or "\ufffd" in text else text.encode()
-        if other := identify_format(content, name, is_key=".key " in where, is_ca=is_ca):
-            hint = f"convert it: {other.command}"
-            self.report(where, f"is {other.name}, not PEM", hint)
-            return None
-        return text
 
     def report(self, where: str, what: str, hint: str, severity: Severity = Severity.ERROR) -> None:
         self.problems.append(Problem(where=where, what=what, hint=hint, severity=severity))

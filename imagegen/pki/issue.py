@@ -35,6 +35,7 @@ from imagegen.pki.model import (
 )
 from imagegen.pki.pem import PrivateKey
 from imagegen.pki.sign import Signer, create_authority
+from imagegen.pki.trust import is_same_ca, keep_trust, warn_of_trusted_issuers
 from imagegen.specification.model import PkiSpec
 
 
@@ -194,24 +195,25 @@ class _Issuer:
         self, imported: CertificateAuthority, stored: CertificateAuthority | None
     ) -> Signer:
         """Use the operator's CA. Its key signs, but is not copied to the store."""
-        signer = Signer(imported, self.passphrase)
-        signer.stored_authority = replace(imported, key_pem=None)
-        ca, previous = signer.certificate, Signer(stored, None).certificate if stored else None
-        if stored is None or previous is None:
+        authority, stored_key = imported, None
+        if stored is None:
             self.notes.append(f"{imported.name}: your CA, from pki.imports")
-        elif (ca.subject, ca.public_key()) == (previous.subject, previous.public_key()):
-            # A renewed CA keeps its name and key.
-            signer.stored_authority = replace(imported, key_pem=stored.key_pem)
-            signer.authority = replace(imported, key_pem=imported.key_pem or stored.key_pem)
-        elif not self.reissue:
-            self.report(
-                "pki.imports",
-                f"{imported.name} is not the CA that signed the stored certificates",
-                "import the CA that members already trust, or reissue the certificates of all "
-                "members at once: imagegen build SPEC --reissue",
-            )
-        if stored is not None and stored.certificate_pem != imported.certificate_pem:
-            self.notes.append(f"{imported.name}: replaced by your CA, from pki.imports")
+        else:
+            authority = keep_trust(imported, stored)
+            self.problems += warn_of_trusted_issuers(authority, imported)
+            if is_same_ca(Signer(imported, None).certificate, Signer(stored, None).certificate):
+                stored_key = stored.key_pem
+            elif not self.reissue:
+                self.report(
+                    "pki.imports",
+                    f"{imported.name} is not the CA that signed the stored certificates",
+                    "import the CA that members already trust, or reissue the certificates of all "
+                    "members at once: imagegen build SPEC --reissue",
+                )
+            if stored.certificate_pem != authority.certificate_pem:
+                self.notes.append(f"{imported.name}: replaced by your CA, from pki.imports")
+        signer = Signer(replace(authority, key_pem=imported.key_pem or stored_key), self.passphrase)
+        signer.stored_authority = replace(authority, key_pem=stored_key, external_key=None)
         return signer
 
     def create_slots(self, ca: Signer, peer_ca: Signer) -> Iterator[_Slot]:
@@ -229,7 +231,7 @@ class _Issuer:
         for leaf in plan_client_leaves(self.cluster):
             is_default = leaf.owner == DEFAULT_CLIENT
             slot = _Slot(leaf, ca, clients.get(leaf.owner), imported.client if is_default else None)
-            if slot.stored or slot.imported or ca.authority.key_pem or not is_default:
+            if slot.stored or slot.imported or ca.authority.can_sign or not is_default:
                 yield slot
             else:
                 message = "there is no client certificate, and no CA key to sign one with"

@@ -6,12 +6,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
+from pathlib import Path
 
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from imagegen.base.values import frozen, renamed
-from imagegen.pki.pem import San, get_common_name, parse_revoked_serials
+from imagegen.pki.pem import San, get_common_name, parse_certificates, parse_revoked_serials
 
 #: Certificates are valid this long before they are signed, in case a machine's clock is behind.
 BACKDATED = timedelta(hours=1)
@@ -75,18 +76,49 @@ class Credential:
 
 
 @frozen
+class ExternalKey:
+    """The key of an imported CA: in a file that is read only to sign, or in a program."""
+
+    cluster: str
+    #: ``ca`` or ``peer_ca``, as in ``pki.imports``.
+    setting: str
+    #: The directory of the spec, and the file as the spec names it.
+    folder: Path
+    file: str | None
+    program: str | None
+
+    @property
+    def where(self) -> str:
+        """Return the CA's place in the spec, for messages."""
+        return f"pki.imports.{self.setting}"
+
+
+@frozen
 class CertificateAuthority:
     """A CA. Its files have the same name: ``ca``, ``client-ca`` or ``peer-ca``.
 
-    The first certificate signs. Members also trust any certificates that follow.
+    The first certificate signs. Members also trust any certificates that follow. ``issuers_pem``
+    has the CAs above an intermediate: members do not trust them, but some clients need them.
 
     ``key_pem`` may be encrypted with a passphrase. It is None for a CA that the operator provides,
-    because imagegen does not store that key.
+    because imagegen does not store that key: see ``external_key``.
     """
 
     name: str
     certificate_pem: str
     key_pem: str | None = field(default=None, repr=False)
+    issuers_pem: str = ""
+    external_key: ExternalKey | None = None
+
+    @property
+    def chain_pem(self) -> str:
+        """Return the certificates that clients get."""
+        return self.certificate_pem + self.issuers_pem
+
+    @property
+    def can_sign(self) -> bool:
+        """Tell whether the key is in the store, or the spec says where it is."""
+        return bool(self.key_pem or self.external_key)
 
 
 @frozen
@@ -130,8 +162,8 @@ class Pki:
     peer port by ``peer_common_name``.
 
     ``crl_pem`` is the CRL for client ports, ``peer_crl_pem`` the CRL for peer ports. Entries are
-    never removed. ``probe`` is a revoked certificate: a member that accepts it does not use the
-    CRL.
+    never removed. ``probe`` and ``peer_probe`` are revoked certificates: a member that accepts one
+    does not use the CRL of that port.
 
     ``token_key`` and ``passwords`` are for etcd's authentication: the key with which all members
     sign tokens, and the passwords by the names of their users.
@@ -146,6 +178,7 @@ class Pki:
     crl_pem: str | None = None
     peer_crl_pem: str | None = None
     probe: Credential | None = None
+    peer_probe: Credential | None = None
     rotation: Rotation | None = None
     token_key: str | None = field(default=None, repr=False)
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)
@@ -175,6 +208,11 @@ class Pki:
     def get_revoked_at(self, port: Role) -> Mapping[int, datetime]:
         """Return the serial numbers revoked for ``SERVER`` or ``PEER`` ports, with their dates."""
         return parse_revoked_serials(self.peer_crl_pem if port is Role.PEER else self.crl_pem)
+
+    def lacks_probe(self, port: Role) -> bool:
+        """Tell whether the CRL of a port is from a version that did not create a probe for it."""
+        probe = self.peer_probe if port is Role.PEER else self.probe
+        return probe is None and bool(self.get_revoked_at(port))
 
     @property
     def revoked(self) -> Mapping[int, datetime]:
@@ -216,6 +254,20 @@ class ImportedPki:
     peer_ca: CertificateAuthority | None = None
     members: Mapping[str, MemberCredentials] = field(default_factory=dict)
     client: Credential | None = None
+
+    def find_authority(self, stored: CertificateAuthority) -> CertificateAuthority | None:
+        """Return the imported CA that has the same signing certificate as a CA of the store."""
+        signer = parse_certificates(stored.certificate_pem)[0]
+        authorities = filter(None, (self.ca, self.peer_ca))
+        same = (ca for ca in authorities if parse_certificates(ca.certificate_pem)[0] == signer)
+        return next(same, None)
+
+    def add_keys(self, pki: Pki) -> Pki:
+        """Return a store's PKI with the keys of imported CAs, which the store does not keep."""
+        for stored in pki.authorities:
+            if imported := self.find_authority(stored):
+                pki = pki.replace_authority(replace(stored, external_key=imported.external_key))
+        return pki
 
 
 def find_members_common_name(

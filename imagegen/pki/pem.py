@@ -15,7 +15,6 @@ from typing import TypeAlias, TypeVar
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import (
-    BestAvailableEncryption,
     Encoding,
     NoEncryption,
     PrivateFormat,
@@ -60,6 +59,8 @@ warnings.filterwarnings("ignore", "Attribute's length must be|Parsed a serial nu
 
 #: End of the file names of private keys.
 KEY_ENDING = "-key.pem"
+#: What to do about a key that cannot be decrypted.
+UNLOCK_HINT = "pass the correct passphrase with --ca-passphrase-file or IMAGEGEN_CA_PASSPHRASE"
 
 
 def name_certificate_file(pair: str) -> str:
@@ -206,8 +207,12 @@ def convert_crl_to_der(crl_pem: str) -> bytes:
 
 def encode_private_key(key: PrivateKey, passphrase: bytes | None = None) -> str:
     """Encode a private key as PKCS#8 in PEM."""
-    protection = BestAvailableEncryption(passphrase) if passphrase else NoEncryption()
-    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, protection).decode()
+    if passphrase:
+        from imagegen.pki.key_encryption import encrypt_key
+
+        plain = key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+        return encrypt_key(plain, passphrase)
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
 
 
 @frozen

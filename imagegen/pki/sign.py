@@ -44,7 +44,7 @@ class Signer:
         self.stored_authority = authority
         self._passphrase = passphrase
         try:
-            self.certificate, *self.issuers = pem.parse_certificates(authority.certificate_pem)
+            self.certificate, *self.issuers = pem.parse_certificates(authority.chain_pem)
         except ValueError as error:
             message = f"{pem.name_certificate_file(authority.name)} {error}"
             hint = "restore the store from a backup: imagegen store restore FILE"
@@ -55,6 +55,10 @@ class Signer:
         """Return the private key."""
         name, text = self.authority.name, self.authority.key_pem
         file = pem.name_key_file(name)
+        if text is None and (external := self.authority.external_key):
+            from imagegen.pki.external_key import open_key
+
+            return open_key(external, self.certificate.public_key(), self._passphrase)
         if text is None:
             message = f"cannot sign with {name}: its key is missing"
             hint = f"copy {file} to the store, or provide it with pki.imports"
@@ -62,8 +66,7 @@ class Signer:
         try:
             key = pem.parse_private_key(text, self._passphrase)
         except ValueError as error:
-            hint = "pass the correct passphrase with --ca-passphrase-file or IMAGEGEN_CA_PASSPHRASE"
-            hint = hint if pem.is_encrypted(text) else "restore it from a backup"
+            hint = pem.UNLOCK_HINT if pem.is_encrypted(text) else "restore it from a backup"
             raise ImagegenError(f"{file} {error}", where="pki", hint=hint) from None
         if key.public_key() != self.certificate.public_key():
             message = f"{file} does not belong to {pem.name_certificate_file(name)}"
@@ -130,13 +133,28 @@ def create_authority(
     ``number`` distinguishes successive CAs of a cluster.
     """
     key = pem.KEY_MAKERS[algorithm]()
-    purpose = {ONE_CA: "etcd CA", CLIENT_CA: "etcd client CA", PEER_CA: "etcd peer CA"}[name]
-    if number > 1:
-        purpose += f" {number}"
-    certificate = _create_ca_certificate(_create_name(purpose, cluster), key, days, now)
+    certificate = _create_ca_certificate(create_ca_name(name, cluster, number), key, days, now)
     certificate_pem = pem.encode_certificates([certificate])
     key_pem = pem.encode_private_key(key, passphrase)
     return CertificateAuthority(name=name, certificate_pem=certificate_pem, key_pem=key_pem)
+
+
+def create_ca_name(name: str, cluster: str, number: int = 1) -> x509.Name:
+    """Return the subject for a new CA of a cluster."""
+    purpose = {ONE_CA: "etcd CA", CLIENT_CA: "etcd client CA", PEER_CA: "etcd peer CA"}[name]
+    return _create_name(f"{purpose} {number}" if number > 1 else purpose, cluster)
+
+
+def sign_request(subject: x509.Name, key: PrivateKey) -> str:
+    """Return the request for an intermediate CA that can sign leaves but no CAs, as PEM text."""
+    request = (
+        x509.CertificateSigningRequestBuilder()
+        .subject_name(subject)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(_create_key_usage(key_cert_sign=True, crl_sign=True), critical=True)
+        .sign(key, choose_digest(key))
+    )
+    return request.public_bytes(Encoding.PEM).decode()
 
 
 def renew_authority(
@@ -149,7 +167,7 @@ def renew_authority(
     """
     signer = Signer(authority, passphrase)
     certificate = _create_ca_certificate(signer.certificate.subject, signer.key, days, now)
-    certificates = [certificate, *signer.issuers]
+    certificates = [certificate, *pem.parse_certificates(authority.certificate_pem)[1:]]
     return replace(authority, certificate_pem=pem.encode_certificates(certificates))
 
 
@@ -170,14 +188,17 @@ def sign_crl(
     revoked: Mapping[int, datetime],
     *,
     now: datetime,
+    name: str,
     passphrase: bytes | None = None,
 ) -> str:
     """Sign a CRL and return it as PEM text. It expires with the CA.
 
-    The number of entries is the CRL number, because entries are never removed.
+    The number of entries is the CRL number, because entries are never removed. By ``name``, members
+    recognize the CRL of another port or cluster with the same CA.
     """
     signer = Signer(authority, passphrase)
     start = max(now, signer.certificate.not_valid_before_utc)
+    uri = x509.UniformResourceIdentifier(f"urn:imagegen:{name}")
     builder = (
         x509.CertificateRevocationListBuilder()
         .issuer_name(signer.certificate.subject)
@@ -185,6 +206,7 @@ def sign_crl(
         .next_update(signer.certificate.not_valid_after_utc)
         .add_extension(x509.CRLNumber(len(revoked)), critical=False)
         .add_extension(signer.authority_key_identifier, critical=False)
+        .add_extension(x509.IssuerAlternativeName([uri]), critical=False)
     )
     for serial, since in revoked.items():
         entry = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(since)
@@ -234,40 +256,63 @@ def choose_digest(key: PrivateKey) -> hashes.SHA256 | hashes.SHA384 | None:
 PROBE = "imagegen-probe"
 
 
-def update_crl(
+def update_crls(
     pki: Pki,
-    port: Role,
-    revoked: Mapping[int, datetime],
+    revoked: Mapping[Role, Mapping[int, datetime]],
     *,
+    cluster: str,
     now: datetime,
     passphrase: bytes | None = None,
 ) -> Pki:
-    """Return the PKI with a new CRL for a port. The CA of that port signs it.
+    """Return the PKI with a new CRL for each port in ``revoked``. The CA of that port signs it.
 
-    etcd compares only the serial number of a client certificate with the CRL. Each CRL for client
-    ports therefore includes a special certificate, the probe: a member that accepts it does not use
-    the current CRL.
+    etcd compares only the serial number of a client certificate with the CRL. Each CRL therefore
+    includes a special certificate, the probe: a member that accepts it has an outdated CRL.
     """
-    if port is Role.PEER:
-        crl = sign_crl(pki.peer_ca, revoked, now=now, passphrase=passphrase)
-        return replace(pki, peer_crl_pem=crl)
-    signer = Signer(pki.ca, passphrase)
+
+    def sign(port: Role, name: str, entries: Mapping[int, datetime]) -> tuple[str, Credential]:
+        authority = pki.get_authority_of(port)
+        common_name = pki.peer_common_name if port is Role.PEER else None
+        probe = _create_probe(Signer(authority, passphrase), common_name or PROBE, now)
+        entries = {**entries, _read_serial(probe): now}
+        name = f"{cluster}:{name}"
+        return sign_crl(authority, entries, name=name, now=now, passphrase=passphrase), probe
+
+    for_clients = revoked.get(Role.SERVER)
+    if Role.PEER in revoked:
+        crl, probe = sign(Role.PEER, "peer-crl", revoked[Role.PEER])
+        pki = replace(pki, peer_crl_pem=crl, peer_probe=probe)
+        if pki.has_one_ca:  # the client ports trust this probe too
+            for_clients = {
+                **(for_clients or pki.get_revoked_at(Role.SERVER)),
+                _read_serial(probe): now,
+            }
+    if for_clients is not None:
+        crl, probe = sign(Role.SERVER, "client-crl", for_clients)
+        pki = replace(pki, crl_pem=crl, probe=probe)
+    return pki
+
+
+def _read_serial(credential: Credential) -> int:
+    return pem.describe_certificate(credential.certificate_pem).serial
+
+
+def _create_probe(signer: Signer, common_name: str, now: datetime) -> Credential:
+    """Create a probe. It has no SANs, because a peer port would compare them with its address."""
     # The probe is valid as long as the CRL: both expire with the CA.
     days = (signer.certificate.not_valid_after_utc - now) // timedelta(days=1) + 1
-    leaf = Leaf(owner=PROBE, role=Role.CLIENT, common_name=PROBE, days=days)
+    leaf = Leaf(owner=PROBE, role=Role.CLIENT, common_name=common_name, days=days)
     # Use the algorithm of the CA's key if possible, because members are known to support it.
     algorithm = pem.get_key_algorithm(signer.certificate.public_key())
     key = pem.KEY_MAKERS.get(algorithm, pem.KEY_MAKERS["ecdsa-p256"])()
     certificate_pem = signer.sign(leaf, key, now)
-    probe = Credential(certificate_pem=certificate_pem, key_pem=pem.encode_private_key(key))
-    serial = pem.parse_certificates(certificate_pem)[0].serial_number
-    crl = sign_crl(pki.ca, {**revoked, serial: now}, now=now, passphrase=passphrase)
-    return replace(pki, crl_pem=crl, probe=probe)
+    return Credential(certificate_pem=certificate_pem, key_pem=pem.encode_private_key(key))
 
 
-def resign_crls(pki: Pki, name: str, *, now: datetime, passphrase: bytes | None = None) -> Pki:
+def resign_crls(
+    pki: Pki, name: str, *, cluster: str, now: datetime, passphrase: bytes | None = None
+) -> Pki:
     """Sign the CRLs of this CA again after the CA has changed, and return the new PKI."""
-    for port, authority in ((Role.SERVER, pki.ca), (Role.PEER, pki.peer_ca)):
-        if authority.name == name and (revoked := pki.get_revoked_at(port)):
-            pki = update_crl(pki, port, revoked, now=now, passphrase=passphrase)
-    return pki
+    ports = [port for port in (Role.SERVER, Role.PEER) if pki.get_authority_of(port).name == name]
+    revoked = {port: entries for port in ports if (entries := pki.get_revoked_at(port))}
+    return update_crls(pki, revoked, cluster=cluster, now=now, passphrase=passphrase)

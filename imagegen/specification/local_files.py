@@ -21,6 +21,13 @@ def list_local_files(spec: Spec, folder: Path) -> list[str]:
     return list(dict.fromkeys(filter(None, names)))
 
 
+def list_ca_keys(spec: Spec) -> list[str]:
+    """Return the files that have the keys of imported CAs."""
+    imports = spec.pki.imports
+    authorities = (imports.ca, imports.peer_ca) if imports else ()
+    return list(dict.fromkeys(ca.key for ca in authorities if ca and ca.key))
+
+
 def _list_texts(value: object) -> Iterator[str]:
     """Yield the text of every setting in a section and its subsections."""
     if isinstance(value, str):

@@ -644,10 +644,10 @@ class ImportedCa:
         kinds.LOCAL_FILE,
         "PEM file of the CA certificate, relative to the spec. It may include the chain.",
     )
-    key: str = declare_required(
+    key: str | None = declare_setting(
         kinds.LOCAL_FILE,
-        "PEM file of the CA's private key. Without the key, supply certificates that the CA has "
-        "signed, and write `ca_certificate` instead of `ca`.",
+        "PEM file of the CA's private key, which is needed only to sign. Without this setting, the "
+        "program in `--ca-signer` signs.",
     )
 
 

@@ -108,11 +108,14 @@ def write_archive(file: IO[bytes], entries: Iterable[Entry]) -> dict[str, str]:
     return digests
 
 
-def read_digests(file: Path) -> dict[str, str]:
-    """Return the SHA-256 digest of everything that :func:`unpack` would write, by name."""
+def read_digests(file: Path, content: IO[bytes] | None = None) -> dict[str, str]:
+    """Return the SHA-256 digest of everything that :func:`unpack` would write, by name.
+
+    Pass ``content`` for a backup that is not on the disk.
+    """
     with _explain_damage(file):
-        entries = _read_files(file)
-        return {info.name: hashlib.sha256(content.read()).hexdigest() for info, content in entries}
+        entries = _read_files(file, content)
+        return {info.name: hashlib.sha256(data.read()).hexdigest() for info, data in entries}
 
 
 def unpack(file: Path, folder: Path) -> None:
@@ -137,9 +140,11 @@ def _is_current_link(info: tarfile.TarInfo) -> bool:
     return info.issym() and bool(_CURRENT_LINK.fullmatch(info.name))
 
 
-def _read_files(file: Path) -> Iterator[tuple[tarfile.TarInfo, IO[bytes]]]:
+def _read_files(
+    file: Path, source: IO[bytes] | None = None
+) -> Iterator[tuple[tarfile.TarInfo, IO[bytes]]]:
     """Yield each file in a backup with its content. For ``current``, the content is its target."""
-    with gzip.open(file) as saved:
+    with gzip.open(source or file) as saved:
         with tarfile.open(fileobj=saved, mode="r|") as archive:
             for info in archive:
                 is_store_file = _STORE_FILE.fullmatch(info.name) and info.size <= LARGEST_FILE

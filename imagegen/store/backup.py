@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import errno
 import hashlib
+import io
 import shlex
 import shutil
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
+from typing import IO
 
 from imagegen.base import files
 from imagegen.base.problems import (
@@ -73,11 +75,19 @@ class RestoredStores:
 
 
 def write_backup(
-    root: Path, file: Path, *, directory: Path | None = None, specs: Sequence[Path] = ()
+    root: Path,
+    file: Path,
+    *,
+    directory: Path | None = None,
+    specs: Sequence[Path] = (),
+    with_ca_keys: bool = False,
+    pipe: IO[bytes] | None = None,
 ) -> StoreBackup:
     """Save every store below ``root`` to a file, which appears only after it was verified.
 
-    With ``directory``, also save ``specs``, the specs that are found there, and their files.
+    With ``directory``, also save ``specs``, the specs that are found there, and their files. The
+    keys of imported CAs are among them only ``with_ca_keys``. With ``pipe``, the backup is written
+    there instead, and never to a disk.
     """
     stores, problems = _load_stores(root)
     raise_errors(problems)
@@ -87,7 +97,7 @@ def write_backup(
         raise ImagegenError("contains no store", where=str(root), hint=hint)
     spec_files: dict[str, Path] = {}
     if directory is not None:
-        spec_files, warnings = _collect_spec_files(stores, directory, specs)
+        spec_files, warnings = _collect_spec_files(stores, directory, specs, with_ca_keys)
         problems += warnings
     with ExitStack() as closing:
         entries: list[archive.Entry] = []
@@ -96,7 +106,7 @@ def write_backup(
             with explain_store_errors(store.path):
                 entries += archive.list_store_entries(links.read_layout(store.path))
         entries += archive.list_spec_entries(spec_files)
-        size, sha256 = _write_file(file, entries)
+        size, sha256 = _write_pipe(file, pipe, entries) if pipe else _write_file(file, entries)
     return StoreBackup(
         clusters=tuple(store.cluster for store in stores),
         spec_files=tuple(map(decode_path, spec_files)),
@@ -107,12 +117,12 @@ def write_backup(
 
 
 def _collect_spec_files(
-    stores: Sequence[Store], directory: Path, given: Sequence[Path]
+    stores: Sequence[Store], directory: Path, given: Sequence[Path], with_ca_keys: bool
 ) -> tuple[dict[str, Path], list[Problem]]:
     """Return the specs of these stores with their files, and warnings about missing ones."""
     records = {store.cluster: store.load_existing().record for store in stores}
     specs = find_specs(records, stores[0].path.parent, directory, given)
-    paths, warnings = collect_files(specs)
+    paths, warnings = collect_files(specs, with_ca_keys=with_ca_keys)
     if without_spec := sorted(records.keys() - {spec.cluster for spec in specs}):
         message = "no spec found in or below this directory, so the backup has only the store"
         hint = "To include the spec, make another backup with --spec FILE"
@@ -140,6 +150,19 @@ def _write_file(file: Path, entries: Sequence[archive.Entry]) -> tuple[int, str]
         message = f"cannot write the backup: {error.strerror}"
         hint = _WRITE_HINTS.get(error.errno or 0, "Choose another file")
         raise ImagegenError(message, where=str(file), hint=hint) from None
+
+
+def _write_pipe(name: Path, pipe: IO[bytes], entries: Sequence[archive.Entry]) -> tuple[int, str]:
+    """Verify a backup in memory, then write it. Return its size and its SHA-256 digest."""
+    memory = io.BytesIO()
+    with explain_os_errors(name, "cannot write the backup"):
+        digests = archive.write_archive(memory, entries)
+        data = memory.getvalue()
+        if archive.read_digests(name, io.BytesIO(data)) != digests:
+            raise ImagegenError("was not written correctly", where=str(name))
+        pipe.write(data)
+        pipe.flush()
+    return len(data), hashlib.sha256(data).hexdigest()
 
 
 def _load_stores(root: Path) -> tuple[list[Store], list[Problem]]:
@@ -202,7 +225,8 @@ def restore_backup(file: Path, root: Path, *, directory: Path | None = None) -> 
                     problems.append(_explain_difference(existing))
             spec_files = RestoredFiles()
             if directory is not None:
-                spec_files = restore_files(folder / archive.SPECS, directory)
+                clusters = {store.cluster for store in stores}
+                spec_files = restore_files(folder / archive.SPECS, directory, clusters, root)
     return RestoredStores(
         restored=tuple(restored),
         unchanged=tuple(unchanged),

@@ -9,7 +9,7 @@ from cryptography import x509
 
 from imagegen.base.values import frozen
 from imagegen.pki.model import CertificateAuthority, Pki
-from imagegen.pki.pem import name_certificate_file
+from imagegen.pki.pem import encode_certificates, name_certificate_file, parse_certificates
 from imagegen.pki.sign import CA_BACKDATED
 from imagegen.store.store import Store, parse_stored_certificate
 
@@ -49,6 +49,15 @@ def list_earlier_authorities(
         if old.public_key() == current.public_key() and old != current
     }
     return sorted(earlier, key=lambda old: old.not_valid_after_utc)
+
+
+def has_trusted_issuers(store: Store, authority: CertificateAuthority) -> bool:
+    """Tell whether members once got an issuer of this CA that they should no longer trust."""
+    if not authority.issuers_pem:
+        return False
+    texts = store.read_file_history(name_certificate_file(authority.name))
+    issuers = parse_certificates(authority.issuers_pem)
+    return any(encode_certificates([issuer]) in text for issuer in issuers for text in texts)
 
 
 def list_renewed_authorities(store: Store, pki: Pki) -> Iterator[RenewedAuthority]:

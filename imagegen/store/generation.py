@@ -37,6 +37,7 @@ CRL = "client-crl.pem"
 PEER_CRL = "peer-crl.pem"
 #: A revoked test certificate and its key. A member that accepts it does not use the latest CRL.
 PROBE = "client-crl-probe"
+PEER_PROBE = "peer-crl-probe"
 ROTATION = "rotation.json"
 #: The CA that does not sign during a rotation, with its key.
 ROTATION_CA = "rotation-ca"
@@ -106,6 +107,7 @@ def list_generation_files(record: ClusterRecord, pki: Pki) -> dict[str, str]:
     for authority in authorities:
         files[name_certificate_file(authority.name)] = authority.certificate_pem
         files[name_key_file(authority.name)] = authority.key_pem
+        files[_name_issuers_file(authority.name)] = authority.issuers_pem or None
     credentials = {name_client_pair(name): item for name, item in pki.client_credentials.items()}
     credentials |= {
         name_member_pair(name, role): member.get_credential(role)
@@ -114,6 +116,8 @@ def list_generation_files(record: ClusterRecord, pki: Pki) -> dict[str, str]:
     }
     if pki.probe:
         credentials[PROBE] = pki.probe
+    if pki.peer_probe:
+        credentials[PEER_PROBE] = pki.peer_probe
     for pair, credential in credentials.items():
         files[name_certificate_file(pair)] = credential.certificate_pem
         files[name_key_file(pair)] = credential.key_pem
@@ -141,7 +145,6 @@ def read_generation(directory: Path, cluster: str) -> tuple[ClusterRecord, Pki]:
         for path in client_files
         if not path.name.endswith(KEY_ENDING)
     }
-    has_probe = (directory / name_key_file(PROBE)).exists()
     pki = Pki(
         ca=ca,
         peer_ca=ca if one_ca else _read_authority(directory, PEER_CA),
@@ -151,7 +154,8 @@ def read_generation(directory: Path, cluster: str) -> tuple[ClusterRecord, Pki]:
         clients=clients,
         crl_pem=read_crl(directory / CRL),
         peer_crl_pem=read_crl(directory / PEER_CRL),
-        probe=_read_credential(directory, PROBE) if has_probe else None,
+        probe=_read_probe(directory, PROBE),
+        peer_probe=_read_probe(directory, PEER_PROBE),
         rotation=_read_rotation(directory),
         token_key=_read_optional(directory / TOKEN_KEY),
         passwords=_read_passwords(directory / PASSWORDS),
@@ -180,7 +184,12 @@ def _read_authority(base: Path, name: str) -> CertificateAuthority:
         certificate_pem=read_pem_text(base / name_certificate_file(name)),
         # Only signing needs the key. The operator may have supplied the CA or moved its key away.
         key_pem=_read_optional(base / name_key_file(name)),
+        issuers_pem=_read_optional(base / _name_issuers_file(name)) or "",
     )
+
+
+def _name_issuers_file(authority: str) -> str:
+    return name_certificate_file(f"{authority}-issuers")
 
 
 def read_crl(path: Path) -> str | None:
@@ -223,6 +232,10 @@ def _read_credential(base: Path, pair: str) -> Credential:
         certificate_pem=read_pem_text(base / name_certificate_file(pair)),
         key_pem=read_pem_text(base / name_key_file(pair)),
     )
+
+
+def _read_probe(base: Path, pair: str) -> Credential | None:
+    return _read_credential(base, pair) if (base / name_key_file(pair)).exists() else None
 
 
 def _read_optional(path: Path) -> str | None:

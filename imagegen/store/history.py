@@ -7,7 +7,7 @@ itself, and which certificates are revoked.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -18,9 +18,9 @@ from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.base.timestamps import format_timestamp
 from imagegen.base.values import frozen
 from imagegen.etcd.ids import format_id
-from imagegen.pki.model import Role
+from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import KEY_ENDING, parse_revoked_serials
-from imagegen.pki.sign import update_crl
+from imagegen.pki.sign import update_crls
 from imagegen.store import generation
 from imagegen.store.generation import CLIENTS, CRL, MEMBERS, PEER_CRL, RECORD, ROTATION
 from imagegen.store.record import ClusterRecord
@@ -137,8 +137,12 @@ def restore_generation(
     now: datetime,
     passphrase: bytes | None = None,
     dry_run: bool = False,
+    add_keys: Callable[[Pki], Pki] = lambda pki: pki,
 ) -> ReturnToGeneration:
-    """Make a copy of an older generation current, even if the store is damaged."""
+    """Make a copy of an older generation current, even if the store is damaged.
+
+    ``add_keys`` adds the keys of imported CAs. It is called only if a CRL has to be signed.
+    """
     if store.is_empty:
         store.load_existing()
     with store.lock(), generation.explain_store_errors(store.path):
@@ -162,9 +166,16 @@ def restore_generation(
             for port, file in ((Role.SERVER, CRL), (Role.PEER, PEER_CRL)):
                 with _collect_warnings(warnings, other_number):
                     revoked[port] |= parse_revoked_serials(generation.read_crl(other_folder / file))
-        for port, all_revoked in revoked.items():
-            if all_revoked.keys() != pki.get_revoked_at(port).keys():
-                pki = update_crl(pki, port, all_revoked, now=now, passphrase=passphrase)
+        outdated = {
+            port: entries
+            for port, entries in revoked.items()
+            if entries.keys() != pki.get_revoked_at(port).keys()
+        }
+        if outdated:
+            signed = update_crls(
+                add_keys(pki), outdated, cluster=store.cluster, now=now, passphrase=passphrase
+            )
+            pki = replace(signed, ca=pki.ca, peer_ca=pki.peer_ca)
         current_contents = None
         with suppress(ImagegenError, KeyError):  # the current generation may be damaged
             current_contents = generation.read_generation(folders[previous_number], store.cluster)

@@ -22,7 +22,7 @@ from pathlib import Path, PurePosixPath
 from imagegen.base import files
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
-from imagegen.specification.local_files import list_local_files
+from imagegen.specification.local_files import list_ca_keys, list_local_files
 from imagegen.specification.model import Spec
 from imagegen.specification.read import parse_spec
 from imagegen.store.record import ClusterRecord
@@ -138,7 +138,9 @@ def _may_describe(file: SpecFile, record: ClusterRecord) -> bool:
     return file.spec is None or any(m.name in record.current_members for m in file.spec.members)
 
 
-def collect_files(specs: Sequence[SpecFile]) -> tuple[dict[str, Path], list[Problem]]:
+def collect_files(
+    specs: Sequence[SpecFile], *, with_ca_keys: bool
+) -> tuple[dict[str, Path], list[Problem]]:
     """Return the specs and the files that they name by their paths in a backup, and warnings."""
     paths: dict[str, Path] = {}
     warnings = []
@@ -152,7 +154,12 @@ def collect_files(specs: Sequence[SpecFile]) -> tuple[dict[str, Path], list[Prob
             warnings.append(create_warning(str(file.path), message, hint))
         else:
             folder = file.path.parent
-            sources |= {name.parent / n: folder / n for n in list_local_files(file.spec, folder)}
+            left_out = [] if with_ca_keys else list_ca_keys(file.spec)
+            named = (n for n in list_local_files(file.spec, folder) if n not in left_out)
+            sources |= {name.parent / n: folder / n for n in named}
+            message = "is not in the backup, because it is the key of your own CA"
+            hint = "Keep a copy of it elsewhere, or pass --with-ca-keys"
+            warnings += (create_warning(str(folder / key), message, hint) for key in left_out)
         for relative, source in sources.items():
             if not os.access(source, os.R_OK) or not source.is_file():
                 reason = "it is not a readable file"
@@ -191,27 +198,63 @@ class RestoredFiles:
     warnings: list[Problem] = field(default_factory=list)
 
 
-def restore_files(unpacked: Path, directory: Path) -> RestoredFiles:
-    """Copy the unpacked files of a backup to ``directory``. Existing files do not change."""
+def restore_files(unpacked: Path, directory: Path, clusters: set[str], root: Path) -> RestoredFiles:
+    """Copy the specs of these clusters, and the files that they name, to ``directory``.
+
+    Existing files do not change. Someone may have changed the backup, so no file gets a hidden
+    name, which could be that of a shell's settings, or a place among the stores in ``root``.
+    """
     result = RestoredFiles()
-    for source in sorted(filter(Path.is_file, unpacked.rglob("*"))):
+    sources = sorted(filter(Path.is_file, unpacked.rglob("*")))
+    specs = [spec for source in sources if (spec := _read_spec(source, unpacked, clusters))]
+    # With `--pki .`, the specs are beside the stores.
+    is_shared = directory.resolve().is_relative_to(root.resolve())
+    stores = [root / cluster for cluster in clusters] if is_shared else [root]
+    for source in sources:
         name = source.relative_to(unpacked).as_posix()
+        if not any(_is_file_of(spec, name) for spec in specs):
+            message = "was not restored, because no valid spec in the backup names it"
+            hint = "If you need it, unpack the backup in an empty directory with `tar xzf`"
+            result.warnings.append(create_warning(name, message, hint))
+            continue
         expected = directory / decode_path(name)
         if _is_same(source, expected):
             result.unchanged.append(expected)
             continue
-        target = directory / name
-        if not _can_create_in(target.parent, directory):
-            target = directory / OUTSIDE / target.name
-        if not _can_create_in(target.parent, directory):
-            message = f"is not a directory in {directory.absolute()}, so {name} was not restored"
-            hint = "Move it away, or choose another --directory"
-            raise ImagegenError(message, where=str(target.parent), hint=hint)
-        target = _copy_to_free_name(source, target)
+        target = _copy_to_free_name(source, _choose_target(name, directory, stores))
         result.written.append(target)
         if target != expected:
             result.warnings.append(_explain_other_place(expected, target))
     return result
+
+
+def _choose_target(name: str, directory: Path, stores: Sequence[Path]) -> Path:
+    """Return where a file of a backup can be written safely."""
+    target = directory / name
+    is_hidden = any(part.startswith(".") for part in name.split("/"))
+    is_in_store = any(target.resolve().is_relative_to(store.resolve()) for store in stores)
+    if (is_hidden or is_in_store) and not name.startswith(f"{OUTSIDE}/"):
+        target = directory / OUTSIDE / name
+    if not _can_create_in(target.parent, directory):
+        target = directory / OUTSIDE / target.name
+    if not _can_create_in(target.parent, directory):
+        message = f"is not a directory in {directory.absolute()}, so {name} was not restored"
+        hint = "Move it away, or choose another --directory"
+        raise ImagegenError(message, where=str(target.parent), hint=hint)
+    return target
+
+
+def _is_file_of(file: SpecFile, name: str) -> bool:
+    """Tell whether a path in a backup is that of this spec, or of a file that it names."""
+    path = file.path.relative_to(file.base)
+    if name == path.as_posix():
+        return True
+    if file.spec is None:
+        return False
+    named = list_local_files(file.spec, file.path.parent)
+    if file.spec.templates:  # outside of the directory, the unpacked folder has another path
+        named.append(f"{file.spec.templates}/{PurePosixPath(name).name}")
+    return any(name == _encode_path(path.parent / other) for other in named)
 
 
 def _is_same(source: Path, path: Path) -> bool:
@@ -246,7 +289,9 @@ def _explain_other_place(expected: Path, actual: Path) -> Problem:
         paths = shlex.join(map(str, (actual, expected)))
         hint = f"Compare them with `diff {paths}`. To use the backup's file, run `mv -i {paths}`"
     else:
-        message = f"is not a path in the destination, so the file was restored as {actual}"
+        message = (
+            f"is hidden, in the stores or outside the destination, so it was restored as {actual}"
+        )
         mkdir = shlex.join(["mkdir", "-p", str(expected.parent)])
         move = shlex.join(["mv", str(actual), str(expected)])
         hint = f"Change its path in the spec, or move it: {mkdir} && {move}"

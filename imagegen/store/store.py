@@ -7,6 +7,7 @@
         members/NAME/server.pem, server-key.pem, peer.pem, peer-key.pem
         clients/client.pem, client-key.pem, NAME.pem, NAME-key.pem
 
+``client-ca-issuers.pem`` has the CAs above an imported intermediate, which only clients get.
 ``client-crl.pem`` is the CRL for clients. During a CA rotation, ``rotation.json`` has its current
 step, and ``rotation-ca.pem`` and ``rotation-ca-key.pem`` contain the CA that does not sign.
 
@@ -135,7 +136,7 @@ class Store:
                 links.check_link_support(self.path)
                 layout.check_conflicts()
 
-    def _restore_links(self) -> None:
+    def restore_links(self) -> None:
         """Check that the store can be written, and restore the links that a copy has lost."""
         self.check_writable()
         with explain_store_errors(self.path):
@@ -265,11 +266,12 @@ class Store:
                 crl_pem=pki.crl_pem or old.crl_pem,
                 peer_crl_pem=pki.peer_crl_pem or old.peer_crl_pem,
                 probe=pki.probe or old.probe,
+                peer_probe=pki.peer_probe or old.peer_probe,
             )
             saved = generation.list_generation_files(stored.record, old)
             if generation.list_generation_files(record, pki) == saved:
                 with suppress(ImagegenError):  # a store that cannot be written can still be used
-                    self._restore_links()
+                    self.restore_links()
                 return False
         self.replace(record, pki)
         return True
@@ -278,10 +280,19 @@ class Store:
         """Save exactly these contents as the current generation, even if the store is damaged."""
         if not self._held:
             raise RuntimeError("call Store.replace only while Store.lock is held")
-        self._restore_links()
+        self.restore_links()
         with explain_store_errors(self.path):
             self._write(generation.list_generation_files(record, pki))
             self._delete_old_keys()
+
+    def rewrite_keys(self, texts: Mapping[Path, str]) -> None:
+        """Replace key files of any generation with other encodings of the same keys."""
+        if not self._held:
+            raise RuntimeError("call Store.rewrite_keys only while Store.lock is held")
+        hint = "Some keys may have the new passphrase. Fix this error, then run the command again"
+        with explain_store_errors(self.path, hint=hint):
+            for path, text in texts.items():
+                files.replace_file(path, text.encode("ascii"), keep_owner=True)
 
     def record_event(self, event: Event) -> None:
         """Append an event to the record, unless it contains nothing new.
@@ -303,7 +314,7 @@ class Store:
             except ValueError as error:
                 message = f"cannot save {event.KIND}: the store record is unreadable ({error})"
                 raise ImagegenError(message, where=str(base / RECORD)) from None
-            self._restore_links()
+            self.restore_links()
             files.replace_file(self.path / CURRENT / RECORD, text.encode("ascii"), keep_owner=True)
 
     def save_state(self, name: str, content: object) -> None:

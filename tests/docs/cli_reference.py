@@ -25,6 +25,7 @@ _INTRODUCTION = """\
 | variable | instead of |
 |---|---|
 | `IMAGEGEN_CA_PASSPHRASE` | `--ca-passphrase-file` |
+| `IMAGEGEN_CA_SIGNER` | `--ca-signer` |
 | `IMAGEGEN_ETCD_PASSWORD` | `--password-file` |
 
 This page is generated: `make docs` writes it.

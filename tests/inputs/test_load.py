@@ -79,7 +79,7 @@ def test_a_missing_file_that_a_setting_names_is_reported(tmp_path, settings, exp
 def test_a_crl_must_have_a_format_that_etcd_reads(tmp_path):
     """etcd 3.6 and later do not accept PEM."""
     authority = issue_pki(make_cluster(PLAIN), stored=None, now=NOW).pki.ca
-    pem = sign_crl(authority, {}, now=NOW)
+    pem = sign_crl(authority, {}, name="c:client-crl", now=NOW)
     der = base64.b64encode(convert_crl_to_der(pem)).decode()
     spec = PLAIN + CRL.replace("/etc/etcd/peer-crl.der", "/etc/crl")
     for content, valid in ((json.dumps(pem), False), (f"{der}, encoding: b64", True)):

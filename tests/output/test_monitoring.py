@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 import yaml
+from cryptography import x509
 
 from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.helpers.command import Run
@@ -22,6 +23,8 @@ UP = 'up{job="etcd",cluster="small",instance="%s"}'
 NODE = 'up{job="node",cluster="small",instance="%s"}'
 CLIENT = 'imagegen_client_not_after_timestamp_seconds{cluster="small",client="client"}'
 ELECTIONS = 'etcd_server_leader_changes_seen_total{cluster="small",instance="a"}'
+CRL = 'imagegen_crl_number{cluster="small",instance="%s",file="peer-crl.der"}'
+BUILT_CRL = 'imagegen_built_crl_number{cluster="small",file="peer-crl.der"}'
 DISK = 'node_filesystem_%s_bytes{cluster="small",instance="a",fstype="%s"}'
 
 #: For each case: the metrics with their values every 5 minutes, and the alerts after 24 hours.
@@ -84,6 +87,15 @@ CASES: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         {"EtcdCertificateExpires"},
     ),
+    "a CRL that one member lacks": (
+        {CRL % "a": "2x300", CRL % "b": "4x300"},
+        {"EtcdRevocationMissing"},
+    ),
+    "a CRL that all members lack": (
+        {CRL % "a": "2x300", BUILT_CRL: "4x300"},
+        {"EtcdRevocationMissing"},
+    ),
+    "a CRL that is newer than the build": ({CRL % "a": "4x300", BUILT_CRL: "2x300"}, set()),
     "a short lifetime": (
         {CERTIFICATE.format("before"): "0x300", CERTIFICATE.format("after"): f"{14 * DAY}x300"},
         set(),
@@ -141,6 +153,20 @@ def test_the_folder_comes_and_goes_with_the_settings(tmp_path):
     assert node["static_configs"][0]["targets"] == ["192.0.2.11:9100"]
     build(tmp_path, "")
     assert not (tmp_path / FOLDER).exists()
+
+
+def test_a_build_records_the_number_of_the_crl(tmp_path):
+    build(tmp_path, "renewal: {}\n")
+    assert Run("certs", "revoke", "cluster.yaml", "--client", "client", cwd=tmp_path).status == 0
+    build(tmp_path, "renewal: {}\n")
+    crl = x509.load_pem_x509_crl((tmp_path / "pki/small/client-crl.pem").read_bytes())
+    number = crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number
+    [group] = yaml.safe_load((tmp_path / FOLDER / "clients.yaml").read_text())["groups"]
+    assert group["rules"][-1] == {
+        "record": "imagegen_built_crl_number",
+        "expr": f"vector({number})",
+        "labels": {"cluster": "small", "file": "client-crl.der"},
+    }
 
 
 @pytest.fixture(scope="module")
@@ -203,6 +229,8 @@ def test_each_metric_of_an_alert_has_an_alert_for_its_absence(monitoring):
         "imagegen_backup_proof_due_since_timestamp_seconds",
         "imagegen_backup_proven_timestamp_seconds",
         "imagegen_built_client_not_before_timestamp_seconds",
+        "imagegen_built_crl_number",
+        "imagegen_crl_number",
         "imagegen_renewal_failed",
         # A single member has no round trips, and node exporter may have other labels.
         "etcd_network_peer_round_trip_time_seconds_bucket",

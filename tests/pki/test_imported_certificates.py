@@ -586,21 +586,23 @@ def test_the_key_of_a_ca_must_match(make, tmp_path):
     assert "private key" in error
 
 
-def test_a_ca_file_with_its_issuer_causes_a_warning(make, tmp_path):
-    """etcd trusts every CA in the file, so it accepts all certificates below the root."""
+def test_the_issuer_in_a_ca_file_is_not_trusted(make, tmp_path):
+    """etcd would accept all certificates below the root."""
     root = parse_certificates((tmp_path / "ca.pem").read_text())[0]
     issuing = make.certificate("issuing", signer="ca", ca=True, pathlen=0, days=2000)
     key = (tmp_path / "issuing-key.pem").read_bytes()
     make.write("ca", [issuing, root], key)
-    imported, [warning] = read(OWN_CA, tmp_path)
-    assert warning.severity is Severity.WARNING
-    assert "CN=ca" in warning.what
+    imported, [] = read(OWN_CA, tmp_path)
     issued = issue_pki(make_cluster(OWN_CA), stored=None, imported=imported, now=NOW)
     leaf = parse_certificates(issued.pki.members["icc-etcd-1"].server.certificate_pem)[0]
     leaf.verify_directly_issued_by(issuing)
-    assert parse_certificates(issued.pki.ca.certificate_pem) == (issuing, root)
+    assert parse_certificates(issued.pki.ca.certificate_pem) == (issuing,)
+    assert parse_certificates(issued.pki.ca.chain_pem) == (issuing, root)
     make.write("ca", [root, issuing], key)
-    assert read(OWN_CA, tmp_path) == (imported, (warning,))
+    assert read(OWN_CA, tmp_path) == (imported, ())
+    make.write("ca", [issuing, make.certificate("other", ca=True)], key)
+    _, [warning] = read(OWN_CA, tmp_path)
+    assert "CN=other is also trusted" in warning.what
 
 
 @pytest.mark.parametrize("with_root", [False, True])

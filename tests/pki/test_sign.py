@@ -151,7 +151,7 @@ def test_a_crl_lists_revoked_certificates_and_expires_with_the_ca(algorithm):
     revoked: dict[int, datetime] = {}
     for number, serial in enumerate((7, 2**150), 1):
         revoked[serial] = NOW - timedelta(days=number)
-        text = sign_crl(ca, revoked, now=NOW)
+        text = sign_crl(ca, revoked, name="c:client-crl", now=NOW)
         crl = x509.load_pem_x509_crl(text.encode())
         certificate = parse(ca.certificate_pem)
         assert crl.is_signature_valid(certificate.public_key())
@@ -166,11 +166,13 @@ def test_a_crl_is_not_older_than_its_ca():
     """If the clock is behind, the CRL must still be valid."""
     ca = issue_once("lab", "ed25519")[1].ca
     begin = parse(ca.certificate_pem).not_valid_before_utc
-    crl = x509.load_pem_x509_crl(sign_crl(ca, {}, now=begin - timedelta(days=1)).encode())
+    crl = x509.load_pem_x509_crl(
+        sign_crl(ca, {}, name="c:client-crl", now=begin - timedelta(days=1)).encode()
+    )
     assert crl.last_update_utc == begin
 
 
 def test_a_crl_needs_the_key_of_the_ca():
     ca = replace(issue_once("lab", "ed25519")[1].ca, key_pem=None)
     with pytest.raises(ImagegenError, match="ca: its key is missing"):
-        sign_crl(ca, {}, now=NOW)
+        sign_crl(ca, {}, name="c:client-crl", now=NOW)

@@ -15,10 +15,13 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from tests.conftest import require_program
-from tests.harness.namespaces.sshd import create_key
+from tests.docs.pages import list_shell_lines, read, split_sections
+from tests.harness.namespaces.sshd import Ssh, create_key
 from tests.harness.waiting import eventually
+from tests.helpers.command import edit
 from tests.real_etcd.backups import BACKUP, SERVER, back_up, imagegen, make_due, running
 from tests.real_etcd.snapshots import KEYS, held_by, new_cluster
+from tests.real_etcd.typist import Typist
 
 pytestmark = pytest.mark.etcd
 
@@ -233,3 +236,38 @@ def test_running_members_get_and_lose_backups(tmp_path: Path) -> None:
         assert first.run("systemctl", "is-enabled", "imagegen-backup.timer").returncode != 0
         assert not list((first.folder / "etc/imagegen").glob("backup*"))
         assert first.etcd == process
+
+
+def test_no_secret_of_a_stolen_seed_works_after_the_steps_of_the_page(tmp_path: Path) -> None:
+    section = split_sections(read(Path("docs/certificates.md")))["A stolen machine or seed"]
+    keys, backups = section.replace("NAME", "small-1").split("### The secrets for backups")
+    backup = BACKUP.replace("REPOSITORY", SERVER)
+    with running(f"clients: [{{name: backup}}]\n{backup}  client: backup\n", tmp_path) as cluster:
+        Ssh(cluster, tmp_path / "ssh")
+        typist, thief = Typist(cluster, tmp_path, {"restic": "restic-0.18"}), tmp_path / "thief"
+        assert back_up(cluster.members[0])["reason"] == ""
+        for folder in ("etc/etcd", "etc/imagegen"):
+            shutil.copytree(cluster.members[0].folder / folder, thief, dirs_exist_ok=True)
+
+        def list_successes(repository: str) -> list[bool]:
+            restic = ("restic-0.18", "-r", repository, "-p", f"{thief}/backup-password")
+            reading = (require_program(restic[0]), *restic[1:], "--no-cache", "snapshots")
+            results = [
+                cluster.try_etcdctl(
+                    *("put", "a", "b", "--command-timeout=3s"),
+                    CERT=f"{thief}/{pair}.pem",
+                    KEY=f"{thief}/{pair}-key.pem",
+                )
+                for pair in ("server", "peer", "backup-client")
+            ]
+            return [not done.returncode for done in (*results, cluster.operator.run(*reading))]
+
+        assert list_successes(SERVER) == [True, False, True, True]
+        renew, revoke, build = list_shell_lines(keys)
+        warnings = typist.type(f"{renew} --ssh", f"{revoke} --ssh", build)
+        assert "backup.client" in warnings
+        assert "master key" in warnings
+        edit(tmp_path / "cluster.yaml", SERVER, f"{SERVER}new/")
+        assert "saved a backup" in typist.follow(backups)
+        assert list_successes(f"{SERVER}new/") == [False] * 4
+        assert "small-" in typist.type("imagegen backup list cluster.yaml")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import ssl
 import time
@@ -328,3 +329,34 @@ def test_members_that_were_off_renew_expired_certificates(tmp_path):
         assert member.run("systemctl", "restart", "etcd", timeout=120).returncode == 0
         assert member.run("systemctl", "is-active", "imagegen-renewal").stdout == "activating\n"
         cluster.wait_until_healthy()
+
+
+@pytest.mark.parametrize("layout", ["separate", "lab"])
+def test_a_withheld_crl_for_peers_shows_in_status_and_metrics(etcd, layout, tmp_path):
+    def revoke(serial: str) -> None:
+        cluster.imagegen("certs", "revoke", "cluster.yaml", "--serial", serial)
+
+    def read_number() -> float:
+        text = (first.folder / guest.METRICS.lstrip("/") / "imagegen_renewal.prom").read_text()
+        return float(re.findall(r'crl_number\{.*file="peer-crl.der".*\} (.*)', text)[0])
+
+    with running(tmp_path, etcd, f"{{layout: {layout}}}") as cluster, serve(cluster, tmp_path):
+        first, published = cluster.members[0], tmp_path / "www/small/peer-crl.der"
+        revoke("0a")
+        cluster.run_scripts("revoke")
+        publish(cluster)
+        earlier = published.read_bytes()
+        revoke("0b")
+        publish(cluster)
+        published.write_bytes(earlier)
+        for member in cluster.members:
+            assert fetch(member) == {}
+        withheld = read_number()
+        status = cluster.try_imagegen("status", "cluster.yaml")
+        assert (status.stdout + status.stderr).count("its CRL for peers is out of date") == 3
+        publish(cluster)
+        for member in cluster.members:
+            assert fetch(member) == {}
+        assert read_number() > withheld
+        status = cluster.try_imagegen("status", "cluster.yaml")
+        assert "CRL" not in status.stdout + status.stderr

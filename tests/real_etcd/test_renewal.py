@@ -359,26 +359,10 @@ def test_a_new_machine_gets_the_crl_with_its_seed(etcd, tmp_path):
         assert cluster.accepts(str(revoked / "reader"))
 
 
-LISTS = """
-import sys
-from datetime import UTC, datetime
-from pathlib import Path
-from imagegen.live.revocation_check import check_revocation_lists
-from imagegen.store.store import Store
-store = Store(Path("pki"), "small")
-urls = dict(argument.split("=") for argument in sys.argv[1:])
-pki = store.load_existing().pki
-for problem in check_revocation_lists(store.path, pki, urls, now=datetime.now(UTC)):
-    print(problem)
-"""
-
-
 def old_lists(cluster: NamespaceCluster) -> str:
-    """Return the problems of members with an outdated CRL."""
-    urls = [f"{member.name}={member.client_url}" for member in cluster.members]
-    done = cluster.try_imagegen(*urls, script=LISTS)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    """Return what `status` reports about CRLs."""
+    report = json.loads(cluster.try_imagegen("status", "cluster.yaml", "--json").stdout)
+    return "".join(f"{p['where']}: {p['what']}\n" for p in report["problems"] if "CRL" in p["what"])
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)

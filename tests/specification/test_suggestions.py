@@ -91,7 +91,6 @@ ADDED = [
     ("data_disk: {device: vdb}", "write /dev/vdb"),
     ("data_disk: {device: LABEL=etcd}", "such as /dev/disk/by-id/"),
     ("pki: {ca_key: ca-key.pem}", "write imports: {ca: "),
-    ("pki: {imports: {ca: {certificate: ca.pem}}}", "`ca_certificate` instead"),
     (
         "pki: {imports: {members: {a: {server: {certificate: c, key: k}, key: k}}}}",
         "to pki.imports.members.a.server",

@@ -15,7 +15,7 @@ from imagegen.pki.chain import is_issued_by
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Role
 from imagegen.pki.pem import parse_certificates, parse_revoked_serials
-from imagegen.pki.sign import create_authority, sign_crl, update_crl
+from imagegen.pki.sign import create_authority, sign_crl, update_crls
 from imagegen.store import store as store_module
 from imagegen.store.history import list_generations, restore_generation
 from imagegen.store.identity import build_record
@@ -50,7 +50,7 @@ def test_history_describes_each_generation(store):
     save(store, record, pki)
     other = issue_pki(make_cluster(TWO), stored=None, now=NOW).pki
     save(store, record, replace(pki, members=pki.members | {"b": other.members["b"]}))
-    crl = sign_crl(pki.ca, {5: NOW}, now=NOW)
+    crl = sign_crl(pki.ca, {5: NOW}, name="c:client-crl", now=NOW)
     save(store, record, replace(load(store).pki, crl_pem=crl))
     new_record = build_record(make_cluster(TWO, token="another"))
     save(store, replace(new_record, store_id="1" * 32), load(store).pki)
@@ -101,14 +101,14 @@ def test_revoked_certificates_stay_revoked(store, rotated):
     save(store, record, pki)
     new = create_authority("client-ca", cluster="c", algorithm="ecdsa-p256", days=9, now=NOW)
     later = replace(pki, ca=new) if rotated else pki
-    for port, serials in ((Role.SERVER, {5: NOW, 6: LATER}), (Role.PEER, {7: LATER})):
-        later = update_crl(later, port, serials, now=NOW)
+    revoked = {Role.SERVER: {5: NOW, 6: LATER}, Role.PEER: {7: LATER}}
+    later = update_crls(later, revoked, cluster="c", now=NOW)
     save(store, record, later)
     restore_generation(store, 1, now=LATER)
     stored = load(store).pki
     assert stored.ca.certificate_pem == pki.ca.certificate_pem
     assert {5: NOW, 6: LATER}.items() <= parse_revoked_serials(stored.crl_pem).items()
-    assert parse_revoked_serials(stored.peer_crl_pem) == {7: LATER}
+    assert {7: LATER}.items() <= parse_revoked_serials(stored.peer_crl_pem).items()
     assert stored.probe
     probe = parse_certificates(stored.probe.certificate_pem)[0]
     assert probe.serial_number in parse_revoked_serials(stored.crl_pem)
@@ -122,7 +122,11 @@ def test_return_from_a_damaged_generation(store):
     """This works without the `current` link too. Lost revocations get a warning."""
     record, pki = make_contents()
     save(store, record, pki)
-    save(store, record, replace(pki, crl_pem=sign_crl(pki.ca, {5: NOW}, now=NOW)))
+    save(
+        store,
+        record,
+        replace(pki, crl_pem=sign_crl(pki.ca, {5: NOW}, name="c:client-crl", now=NOW)),
+    )
     (store.path / "generations/2/cluster.json").write_text("")
     (store.path / "generations/2/client-crl.pem").write_text("")
     with pytest.raises(ImagegenError, match=r"cluster\.json") as caught:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import io
 import shutil
 import stat
+import tarfile
 from dataclasses import fields, is_dataclass
 from pathlib import Path
 
@@ -21,13 +23,13 @@ from tests.store.contents import make_contents
 WITH_FILES = (
     SPEC
     + """\
-backup: {repository: "s3:https://s3.example.org/b", password_file: secrets/.password}
+backup: {repository: "s3:https://s3.example.org/b", password_file: secrets/password}
 pki:
   layout: lab
   imports: {ca: {certificate: ca.pem, key: secrets/ca-key.pem}}
 """
 )
-NAMES = ("cluster.yaml", "ca.pem", "secrets/ca-key.pem", "secrets/.password")
+NAMES = ("cluster.yaml", "ca.pem", "secrets/ca-key.pem", "secrets/password")
 
 
 @pytest.fixture(scope="module")
@@ -58,7 +60,7 @@ def file(tmp_path) -> Path:
 
 
 def test_a_backup_is_enough_to_build_the_same_seeds(old, new, file):
-    saved = old.succeed(f"store backup {file}")
+    saved = old.succeed(f"store backup --with-ca-keys {file}")
     restored = new.succeed(f"store restore {file}")
     assert not saved.err + restored.err
     for name in NAMES:
@@ -79,14 +81,14 @@ def test_the_spec_is_found_in_a_subdirectory(old, new, file):
     (old.directory / "other.yaml").write_text(spec_of("d").replace("cluster: d", "cluster: c"))
     shutil.copytree(old.directory / "pki", old.directory / "test/pki", symlinks=True)
     (old.directory / "test/cluster.yaml").write_text(SPEC)
-    old.succeed(f"store backup {file}")
+    old.succeed(f"store backup --with-ca-keys {file}")
     new.succeed(f"store restore {file}")
     assert {path.name for path in new.directory.iterdir()} == {"clusters", "pki"}
     new.succeed("build clusters/prod/cluster.yaml")
 
 
 def test_the_spec_is_found_beside_the_stores(old, new, file):
-    new.succeed(f"store backup {file} --pki {old.directory}/pki")
+    new.succeed(f"store backup --with-ca-keys {file} --pki {old.directory}/pki")
     new.succeed(f"store restore {file} --pki there/pki --directory there")
     Project(new.directory / "there").succeed("build cluster.yaml")
 
@@ -94,8 +96,12 @@ def test_the_spec_is_found_beside_the_stores(old, new, file):
 def test_a_spec_elsewhere_is_reported_and_can_be_passed(old, new, file):
     (old.directory / "pki").rename(new.directory / "pki")
     assert "--spec FILE" in new.succeed("store backup without.tgz").err
-    assert "not a readable spec" in new.refuse(f"store backup {file} --spec nothing.yaml")
-    assert not new.succeed(f"store backup {file} --spec {old.directory}/cluster.yaml").err
+    assert "not a readable spec" in new.refuse(
+        f"store backup --with-ca-keys {file} --spec nothing.yaml"
+    )
+    assert not new.succeed(
+        f"store backup --with-ca-keys {file} --spec {old.directory}/cluster.yaml"
+    ).err
     new.succeed(f"store restore {file}")
     new.succeed("build cluster.yaml")
 
@@ -104,13 +110,13 @@ def test_a_missing_file_or_an_invalid_spec_does_not_stop_the_backup(old, new, fi
     (old.directory / "secrets/ca-key.pem").unlink()
     assert "ca-key.pem: is not in the backup" in old.succeed("store backup first.tgz").err
     edit(old.directory / "cluster.yaml", "layout:", "layuot:")
-    assert "has errors" in old.succeed(f"store backup {file}").err
+    assert "has errors" in old.succeed(f"store backup --with-ca-keys {file}").err
     new.succeed(f"store restore {file}")
     assert "layuot" in (new.directory / "cluster.yaml").read_text()
 
 
 def test_a_different_file_is_not_overwritten(old, new, file):
-    old.succeed(f"store backup {file}")
+    old.succeed(f"store backup --with-ca-keys {file}")
     mine = {"cluster.yaml": spec_of("c"), "cluster.yaml.restored-1": "also mine"}
     for name, text in mine.items():
         (new.directory / name).write_text(text)
@@ -121,7 +127,7 @@ def test_a_different_file_is_not_overwritten(old, new, file):
 
 
 def test_links_do_not_lead_a_restore_out_of_its_destination(old, new, file, tmp_path):
-    old.succeed(f"store backup {file}")
+    old.succeed(f"store backup --with-ca-keys {file}")
     (tmp_path / "elsewhere").mkdir()
     (new.directory / "secrets").symlink_to(tmp_path / "elsewhere")
     (new.directory / "ca.pem").symlink_to(tmp_path / "elsewhere/ca.pem")
@@ -132,10 +138,10 @@ def test_links_do_not_lead_a_restore_out_of_its_destination(old, new, file, tmp_
 @pytest.mark.parametrize("path", ["../shared/password", "TMP/shared/password"])
 def test_a_file_outside_is_restored_inside(path, old, new, file, tmp_path):
     path = path.replace("TMP", str(tmp_path))
-    edit(old.directory / "cluster.yaml", "secrets/.password", path)
+    edit(old.directory / "cluster.yaml", "secrets/password", path)
     (old.directory / path).parent.mkdir()
     (old.directory / path).write_text("password\n")
-    old.succeed(f"store backup {file}")
+    old.succeed(f"store backup --with-ca-keys {file}")
     assert not old.succeed(f"store restore {file}").err
     shutil.rmtree((old.directory / path).parent)
     warning = new.succeed(f"store restore {file}").err
@@ -189,3 +195,42 @@ pki:
     client: {{certificate: g, key: h}}
 """
     assert set(list_local_files(parse_spec(text, source="")[0], Path())) == {*"abcdefgh", package}
+
+
+def test_the_key_of_an_imported_ca_is_left_out(old, new, file):
+    warnings = old.succeed(f"store backup {file}").err
+    assert "secrets/ca-key.pem: is not in the backup" in warnings
+    new.succeed(f"store restore {file}")
+    assert not (new.directory / "secrets/ca-key.pem").exists()
+    new.succeed("build cluster.yaml")
+
+
+def test_a_backup_goes_through_a_pipe(old, new, file):
+    before = tree(old.directory)
+    run = old.succeed("store backup -")
+    assert "clusters: c" in run.err
+    assert tree(old.directory) == before
+    file.write_bytes(run.data)
+    new.succeed(f"store restore {file}")
+    assert new.store.load().pki == old.store.load().pki
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+@pytest.mark.parametrize("name", [".ssh/authorized_keys", "pki/c/generations/1/clients/x.pem"])
+def test_a_changed_backup_writes_neither_hidden_files_nor_into_stores(
+    old, new, file, name, is_named
+):
+    old.succeed(f"store backup {file}")
+    spec = WITH_FILES.replace("secrets/password", name) if is_named else WITH_FILES
+    changed = file.with_name("changed.tgz")
+    with tarfile.open(file) as original, tarfile.open(changed, "w:gz") as archive:
+        for info in original:
+            if not info.name.startswith("_specs/"):
+                archive.addfile(info, original.extractfile(info) if info.isreg() else None)
+        for path, text in ((name, "hostile"), ("cluster.yaml", spec)):
+            info = tarfile.TarInfo(f"_specs/{path}")
+            info.size = len(text)
+            archive.addfile(info, io.BytesIO(text.encode()))
+    assert f"warning: {name}: " in new.succeed(f"store restore {changed}").err
+    assert not (new.directory / name).exists()
+    assert (new.directory / "_outside" / name).exists() is is_named

@@ -15,6 +15,7 @@ from imagegen.base.files import write_new_file
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
+    ProblemsError,
     Severity,
     create_warning,
     raise_errors,
@@ -94,13 +95,18 @@ def _name_option(where: str) -> str:
 def _prepare_for_store(
     authority: CertificateAuthority, name: str, passphrase: bytes | None
 ) -> CertificateAuthority:
-    """Return the CA with its key as the store keeps it: encrypted if there is a passphrase."""
+    """Return the CA with its key as the store keeps it: encrypted if there is a passphrase.
+
+    New members trust the whole file, like the old ones.
+    """
     try:
-        key = pem.parse_private_key(authority.key_pem or "", passphrase)
-    except ValueError as error:
-        hint = "Pass its passphrase with --ca-passphrase-file or IMAGEGEN_CA_PASSPHRASE"
-        raise ImagegenError(str(error), where=f"the key of {name}", hint=hint) from None
-    return replace(authority, name=name, key_pem=pem.encode_private_key(key, passphrase))
+        key = Signer(authority, passphrase).key
+    except ImagegenError as error:
+        raise ProblemsError(
+            [replace(problem, where=_name_option(problem.where)) for problem in error.problems]
+        ) from None
+    key_pem = pem.encode_private_key(key, passphrase)
+    return CertificateAuthority(name=name, certificate_pem=authority.chain_pem, key_pem=key_pem)
 
 
 @contextmanager

@@ -43,7 +43,7 @@ from imagegen.pki.model import (
 )
 from imagegen.pki.pem import parse_certificates
 from imagegen.pki.sign import renew_authority, resign_crls
-from imagegen.store.earlier import list_earlier_authorities
+from imagegen.store.earlier import has_trusted_issuers, list_earlier_authorities
 from imagegen.store.runs import Run, Task, repeat_option
 
 
@@ -208,7 +208,10 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
         pki=pki,
         signed=(*authorities, *issued.notes, *token_lines),
         # After a renewal, every later run includes the CAs for members that do not have them yet.
-        with_cas=any(list_earlier_authorities(session.store, ca) for ca in pki.authorities),
+        with_cas=any(
+            list_earlier_authorities(session.store, ca) or has_trusted_issuers(session.store, ca)
+            for ca in pki.authorities
+        ),
         with_token_key=any(FileKind.TOKEN_KEY in kinds for kinds in outdated.values()),
         ended=any(_get_signer(ca).not_valid_after_utc < now for ca in stored.authorities),
         problems=(
@@ -231,13 +234,10 @@ def _renew_authorities(
 ) -> tuple[Pki, list[str]]:
     """Renew each CA that expires within ``threshold``. Return the PKI and a line for each."""
     now, passphrase = options.now.replace(microsecond=0), options.passphrase
-    imported = loaded.imported
-    imported_authorities = (imported.ca, imported.peer_ca) if imported else ()
-    imported_texts = {authority.certificate_pem for authority in imported_authorities if authority}
     lines, problems = [], []
     for authority in pki.authorities:
         expiry, hint = _get_signer(authority).not_valid_after_utc, ""
-        if authority.certificate_pem in imported_texts:
+        if loaded.imported and loaded.imported.find_authority(authority):
             hint = "Set a new CA in pki.imports, then run `imagegen build SPEC --reissue --force`"
         elif request.members or request.clients:
             hint = "Renew all certificates together: run `imagegen certs renew SPEC`"
@@ -250,7 +250,9 @@ def _renew_authorities(
             new_expiry = _get_signer(renewed).not_valid_after_utc
             lines.append(f"{renewed.name}: same key, valid until {new_expiry:%Y-%m-%d}")
             pki = pki.replace_authority(renewed)
-            pki = resign_crls(pki, renewed.name, now=now, passphrase=passphrase)
+            pki = resign_crls(
+                pki, renewed.name, cluster=loaded.spec.cluster, now=now, passphrase=passphrase
+            )
     raise_errors(problems)
     return pki, lines
 

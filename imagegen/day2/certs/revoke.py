@@ -43,7 +43,7 @@ from imagegen.output.session import Session, open_session
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Credential, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, encode_private_key, parse_certificates
-from imagegen.pki.sign import Signer, update_crl
+from imagegen.pki.sign import Signer, update_crls
 from imagegen.specification.model import Spec
 from imagegen.store.runs import Task, repeat_option
 
@@ -130,7 +130,7 @@ def _make_plan(
 ) -> RevocationPlan:
     loaded, options, spec = session.loaded, session.options, session.spec
     cluster, stored = session.cluster, session.stored
-    pki = _add_signing_keys(stored.pki, loaded)
+    pki = loaded.imported.add_keys(stored.pki) if loaded.imported else stored.pki
     raise_errors(
         Problem(
             where="etcd.settings",
@@ -152,8 +152,8 @@ def _make_plan(
         for entry in entries
         if any(entry.serial not in pki.get_revoked_at(port) for port in entry.ports)
     )
-    if added or pki.probe is None:
-        pki = _update_crls(pki, added, options)
+    if added or pki.lacks_probe(Role.PEER) or pki.probe is None:
+        pki = _update_crls(pki, added, cluster.name, options)
     pki = replace(pki, ca=stored.pki.ca, peer_ca=stored.pki.peer_ca, client=own or pki.client)
     return RevocationPlan(
         cluster=cluster,
@@ -165,6 +165,7 @@ def _make_plan(
             *session.problems,
             *unconfirmed,
             *_find_ignored_crl(spec),
+            *(_list_shared_secrets(spec) if request.members else ()),
             *warn_of_missing_crl(cluster),
         ),
         directory=directory or session.directory / REVOKE,
@@ -228,27 +229,38 @@ def _find_users(cluster: Cluster, entries: Iterable[RevocationEntry]) -> Iterato
         )
 
 
-def _add_signing_keys(pki: Pki, loaded: LoadedSpec) -> Pki:
-    """Add the keys of imported CAs, which the store does not keep."""
-    imported = (loaded.imported.ca, loaded.imported.peer_ca) if loaded.imported else ()
-    keys = {authority.certificate_pem: authority.key_pem for authority in imported if authority}
-    for authority in pki.authorities:
-        if key := keys.get(authority.certificate_pem):
-            pki = pki.replace_authority(replace(authority, key_pem=key))
-    return pki
-
-
-def _update_crls(pki: Pki, added: Iterable[RevocationEntry], options: Options) -> Pki:
+def _update_crls(pki: Pki, added: Iterable[RevocationEntry], cluster: str, options: Options) -> Pki:
     now = options.now.replace(microsecond=0)
+    revoked = {}
     for port in CRL_SETTINGS:
         before = pki.get_revoked_at(port)
         new = [e.serial for e in added if port in e.ports and e.serial not in before]
-        # Each CRL of the client ports revokes a new test certificate, which shows whether a member
-        # uses the latest CRL.
-        if new or port is Role.SERVER:
-            revoked = {**before, **dict.fromkeys(new, now)}
-            pki = update_crl(pki, port, revoked, now=now, passphrase=options.passphrase)
-    return pki
+        # Each new CRL revokes a new probe, which shows whether a member uses that CRL.
+        if new or port is Role.SERVER or pki.lacks_probe(port):
+            revoked[port] = {**before, **dict.fromkeys(new, now)}
+    return update_crls(pki, revoked, cluster=cluster, now=now, passphrase=options.passphrase)
+
+
+def _list_shared_secrets(spec: Spec) -> Iterator[Problem]:
+    """Name the secrets that a stolen member still has after its certificates are revoked."""
+
+    def warn(where: str, secret: str, remedy: str) -> Problem:
+        hint = f"If the member's keys were stolen, {remedy}"
+        return create_warning(where, f"all members share {secret}", hint)
+
+    if spec.authentication:
+        remedy = "run `imagegen certs renew SPEC --new-keys`, unless you already have"
+        yield warn("authentication", "the key that signs tokens for any user", remedy)
+    if spec.backup and (client := spec.backup.client):
+        remedy = f"run `imagegen certs revoke SPEC --client {client}`, then build and apply"
+        yield warn("backup.client", f"the key of client {client}, which can write to etcd", remedy)
+    if spec.backup:
+        remedy = (
+            "use a new repository with a new password and new credentials, and cancel the old "
+            "credentials. A new password alone keeps restic's master key. The steps are in "
+            "`imagegen docs certificates`"
+        )
+        yield warn("backup", "the repository's password and credentials", remedy)
 
 
 def _find_ignored_crl(spec: Spec) -> Iterator[Problem]:

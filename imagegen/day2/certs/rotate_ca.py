@@ -268,7 +268,9 @@ def _advance_rotation(cluster: Cluster, pki: Pki, options: Options) -> Pki:
     new = replace(rotation.other, name=rotation.name, certificate_pem=combined)
     pki = replace(pki.replace_authority(new), rotation=replace(rotation, step=2, other=signer))
     now = options.now.replace(microsecond=0)
-    pki = resign_crls(pki, rotation.name, now=now, passphrase=options.passphrase)
+    pki = resign_crls(
+        pki, rotation.name, cluster=cluster.name, now=now, passphrase=options.passphrase
+    )
     return _reissue_leaves(cluster, pki, rotation.name, now, options)
 
 

@@ -28,7 +28,7 @@ from imagegen.output.session import Session
 from imagegen.pki.pem import parse_certificates, parse_private_key
 from imagegen.store.received import compute_digest
 
-#: Succeeds if cloud-init will not write any more files.
+#: Succeeds if cloud-init has written all its files.
 _CLOUD_INIT_HAS_ENDED = "[ -e /run/cloud-init/result.json ] || [ ! -d /etc/cloud ]"
 #: Installs standard input as the file $1, if all of its $2 bytes have arrived.
 _INSTALL = """\

@@ -193,7 +193,11 @@ def _find_fetch_deadline(context: FindingContext, port: _Port) -> datetime | Non
         return None
     present, new = port.presented[0], port.stored[0]
     expiry = present.not_valid_after_utc
-    if expiry >= new.not_valid_after_utc or present.public_key() != new.public_key():
+    is_renewed = (present.not_valid_before_utc, expiry) < (
+        new.not_valid_before_utc,
+        new.not_valid_after_utc,
+    )
+    if not is_renewed or present.public_key() != new.public_key():
         return None
     if any(expiry == ca.earlier_expiry for ca in context.known.renewed_authorities):
         return None  # the member needs the renewed CA first

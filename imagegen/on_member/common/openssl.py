@@ -55,6 +55,13 @@ def read_revoked_serials(crl: bytes) -> set[str]:
     return set(re.findall(r"Serial Number: *(\w+)", text))
 
 
+def read_crl_name(crl: bytes) -> str:
+    """Return the name by which imagegen tells its CRLs apart. Those of 0.3.0 have none."""
+    text = openssl(crl, "crl", "-inform", "DER", "-noout", "-text")
+    name = re.search(r"URI:urn:imagegen:(\S+)", text)
+    return name[1] if name else ""
+
+
 def is_exact(kind: str, der: bytes) -> bool:
     """Tell whether the bytes are one certificate (x509) or CRL (crl), and nothing else.
 

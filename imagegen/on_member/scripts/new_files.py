@@ -10,14 +10,17 @@ from pathlib import Path
 from imagegen.on_member.common.certificates import read_file, read_key
 from imagegen.on_member.common.contract import ApplyConfig, FileEntry
 from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.going_back import (
+    is_issued_earlier,
+    is_revoked,
+    list_lost_revocations,
+    read_start,
+)
 from imagegen.on_member.common.openssl import (
     is_key_of,
     is_signed_crl,
     is_trusted,
     list_certificates,
-    parse_date,
-    read_field,
-    read_revoked_serials,
 )
 from imagegen.on_member.scripts.questions import is_accepted_by_another
 from imagegen.on_member.scripts.script import is_forced
@@ -110,8 +113,11 @@ def check_new_certificate(file: NewFile, staged: dict[str, str], member: str) ->
             "if it was replaced, create a new key: "
             f"imagegen certs renew SPEC --member {member} --new-keys",
         )
-    if read_start(new) < read_start(installed):
+    if is_issued_earlier(new, installed):
         message = f"{file.path} is newer than the certificate in this script"
+        raise FailedError(message, "use the newest script")
+    if is_revoked(new, file.path.parent.glob("*-crl.der")):
+        message = f"the new certificate for {file.path} is revoked"
         raise FailedError(message, "use the newest script")
 
 
@@ -143,15 +149,10 @@ def check_new_crl(file: NewFile) -> None:
     new, ca = file.content or b"", file.entry["ca"]
     if not is_signed_crl(new, ca):
         raise FailedError(f"the CRL is not signed by the CA in {ca}")
-    if missing := read_revoked_serials(read_file(file.path)) - read_revoked_serials(new):
-        options = " ".join(f"--serial {serial}" for serial in sorted(missing))
+    if missing := list_lost_revocations(new, read_file(file.path)):
+        options = " ".join(f"--serial {serial}" for serial in missing)
         raise FailedError(
             f"this script's CRL lacks certificates that {file.path} revokes",
             "use the newest script. If this is the newest one, the store is an older copy; revoke "
             f"them there too: imagegen certs revoke SPEC {options}",
         )
-
-
-def read_start(certificate: bytes) -> float:
-    """Return the time from which a certificate is valid."""
-    return parse_date(read_field(certificate, "-startdate"))

@@ -6,9 +6,18 @@ The web server is not trusted, and etcd may not be running: these checks must be
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
+from itertools import pairwise
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 from imagegen.on_member.common.certificates import is_combined, read_file
+from imagegen.on_member.common.going_back import (
+    is_issued_earlier,
+    is_revoked,
+    list_lost_revocations,
+    read_start,
+)
 from imagegen.on_member.common.openssl import (
     is_exact,
     is_intact_certificate,
@@ -18,6 +27,7 @@ from imagegen.on_member.common.openssl import (
     list_certificates,
     parse_date,
     read_crl_field,
+    read_crl_name,
     read_field,
     read_names,
 )
@@ -30,14 +40,41 @@ class RejectedError(Exception):
     """A published file cannot be used. The message becomes the metric label `reason`."""
 
 
-def is_newer_certificate(new: bytes, present: Files) -> bool:
-    """Check that a certificate fits this member; tell whether it is newer, or repairs the file."""
+def choose_certificate(published: bytes, present: Files, crls: Iterable[str]) -> bytes | None:
+    """Return what to install from a published file. None means that the member is up to date."""
     path, key_path = Path(present["path"]), Path(present["key"])
     if is_combined(path, key_path):
         raise RejectedError("key")  # a script is replacing the key, or was interrupted
-    if not is_intact_certificate(new):
+    if not is_intact_certificate(published):
         raise RejectedError("file")
-    if not is_key_of(new, read_file(key_path)):
+    new, old = remove_extra_certificates(published, present["ca"]), read_file(path)
+    check_usable(new, present, crls)
+    if not is_intact_certificate(old):
+        return new
+    if read_field(new, "-serial") != read_field(old, "-serial"):
+        return new if is_newer_certificate(new, old, present["ca"]) else None
+    # The certificate is the same, but the installed file may have too many CAs, or too few.
+    count, needed = len(list_certificates(old)), len(list_certificates(new))
+    has_extra = count > len(list_certificates(remove_extra_certificates(old, present["ca"])))
+    return new if published != old and (has_extra or count < needed) else None
+
+
+def remove_extra_certificates(text: bytes, ca: str) -> bytes:
+    """Return the first certificate of a file, with the CAs that lead from it to the member's CA.
+
+    etcd rejects a connection if any certificate that it receives is revoked, even an unrelated one.
+    """
+    certificates = list_certificates(text)
+    for length, (child, parent) in enumerate(pairwise(certificates), start=1):
+        is_next = read_field(child, "-issuer") == read_field(parent, "-subject")
+        if is_root(child) or not is_next or not is_trusted(b"".join(certificates[length:]), ca):
+            return b"".join(certificates[:length])
+    return b"".join(certificates)
+
+
+def check_usable(new: bytes, present: Files, crls: Iterable[str]) -> None:
+    """Check that this member can present a certificate, and that the others would accept it."""
+    if not is_key_of(new, read_file(present["key"])):
         raise RejectedError("key")
     if read_expiry(new) < time.time():
         raise RejectedError("expired")
@@ -45,35 +82,59 @@ def is_newer_certificate(new: bytes, present: Files) -> bool:
         is_trusted(new, present["ca"], "-purpose", use) for use in ("sslserver", "sslclient")
     ):
         raise RejectedError("ca")
-    old = read_file(path)
-    if not is_intact_certificate(old):
-        return True
+    if is_revoked(new, crls):
+        raise RejectedError("revoked")
+
+
+def is_newer_certificate(new: bytes, old: bytes, ca: str) -> bool:
+    """Check that a certificate can follow the installed one, and tell whether it is newer."""
     if not read_names(old) <= read_names(new):
         raise RejectedError("names")
+    if is_issued_earlier(new, old):
+        raise RejectedError("older")
     # After the renewal of a CA, the new certificate would only hide that this member's CA expires.
-    ca_expiry = max(map(read_expiry, list_certificates(read_file(present["ca"]))), default=0)
+    ca_expiry = max(map(read_expiry, list_certificates(read_file(ca))), default=0)
     if ca_expiry <= read_expiry(old) < read_expiry(new):
         raise RejectedError("ca-expires")
-    return is_newer(read_expiry(old), read_expiry(new))
+    if read_start(new) > read_start(old):
+        return True
+    # Certificates of a new CA can start at the same time, because none is valid before its CA.
+    if read_expiry(new) < read_expiry(old):
+        raise RejectedError("older")
+    return read_expiry(new) > read_expiry(old)
 
 
-def is_newer_crl(new: bytes, present: Files) -> bool:
-    """Check that a CRL is from this member's CA; tell whether it is newer, or repairs the file."""
+def is_newer_crl(new: bytes, present: Files, cluster: str) -> bool:
+    """Check that a CRL is for this member; tell whether it is newer, or repairs the file."""
     if not is_exact("crl", new):
         raise RejectedError("file")
-    if not is_signed_crl(new, present["ca"]):
+    if not is_from_signing_ca(new, present["ca"]):
         raise RejectedError("ca")
-    old = read_file(present["path"])
-    if not is_exact("crl", old) or not is_signed_crl(old, present["ca"]):
-        return True
-    return is_newer(read_crl_number(old), read_crl_number(new))
-
-
-def is_newer(old: float, new: float) -> bool:
-    """Compare two versions of a file. Raise RejectedError if the new version is older."""
-    if new < old:
+    path = Path(present["path"])
+    old = read_file(path)
+    # One CA can sign for both ports, and for several clusters.
+    if read_crl_name(new) not in ("", f"{cluster}:{path.stem}"):
+        raise RejectedError("other-crl")
+    if not is_from_signing_ca(old, present["ca"]):
+        return True  # it is damaged, or an earlier version has installed that of another CA
+    if list_lost_revocations(new, old) or (read_crl_name(old) and not read_crl_name(new)):
         raise RejectedError("older")
-    return new > old
+    return bool(list_lost_revocations(old, new)) or not is_exact("crl", old)
+
+
+def is_from_signing_ca(crl: bytes, ca: str) -> bool:
+    """Tell whether a CA in a file has signed a CRL. The issuers of an intermediate do not count."""
+    cas = list_certificates(read_file(ca))
+    issuers = {read_field(c, "-issuer") for c in cas if not is_root(c)}
+    signers = [*cas[:1], *(c for c in cas[1:] if read_field(c, "-subject") not in issuers)]
+    with NamedTemporaryFile() as file:
+        Path(file.name).write_bytes(b"".join(signers))
+        return is_signed_crl(crl, file.name)
+
+
+def is_root(certificate: bytes) -> bool:
+    """Tell whether a certificate is its own issuer."""
+    return read_field(certificate, "-subject") == read_field(certificate, "-issuer")
 
 
 def read_expiry(certificate: bytes) -> float:

@@ -30,8 +30,9 @@ from imagegen.on_member.timers.metrics import Sample, write_metrics
 from imagegen.on_member.timers.published import (
     Files,
     RejectedError,
-    is_newer_certificate,
+    choose_certificate,
     is_newer_crl,
+    read_crl_number,
     read_expiry,
 )
 
@@ -56,6 +57,7 @@ def renew(config: RenewalConfig, state: Path) -> None:
             samples.append(("renewal_failed", labels, int(bool(reason))))
     labels = {"cluster": config["cluster"], "member": config["member"]}
     samples += list_lifetimes(config)
+    samples += list_crl_numbers(config)
     write_metrics(Path(config["metrics"], "imagegen_renewal.prom"), labels, samples)
     # While etcd does not answer, the file keeps the last result.
     with suppress(FailedError, NotYetError):
@@ -66,11 +68,11 @@ def renew(config: RenewalConfig, state: Path) -> None:
 def try_update(config: RenewalConfig, state: Path, name: str, present: Files) -> str:
     """Install the published version of a file if it is valid and newer; return why it is not."""
     try:
-        new = fetch_published(f"{config['url']}/{name}")
+        published = fetch_published(f"{config['url']}/{name}")
         if "key" not in present:
-            if is_newer_crl(new, present):
-                install_and_test(config, present, new)
-        elif is_newer_certificate(new, present):
+            if is_newer_crl(published, present, config["cluster"]):
+                install_and_test(config, present, published)
+        elif new := choose_certificate(published, present, list_crls(config)):
             expiry = read_expiry(read_file(present["path"]))
             if is_time(state / "schedule.json", name, new, expiry):
                 install_and_test(config, present, new)
@@ -83,7 +85,7 @@ def try_update(config: RenewalConfig, state: Path, name: str, present: Files) ->
 
 
 def fetch_published(url: str) -> bytes:
-    """Download a file. Its content is public and signed, so the server need not be trusted."""
+    """Download a file. Its content is public and signed, so the server is not authenticated."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname = False
     tls.verify_mode = ssl.CERT_NONE
@@ -190,16 +192,26 @@ def list_alarms(url: str, files: Files) -> list[Sample]:
 def list_lifetimes(config: RenewalConfig) -> Iterator[Sample]:
     """Yield metrics for the lifetimes of the installed certificates and CRLs."""
     certificates = {f[part] for f in config["certificates"].values() for part in ("path", "ca")}
-    crls = {files["path"] for files in config["crls"].values()}
     for metric, paths, read, option in (
         ("certificate_not_before", certificates, read_field, "-startdate"),
         ("certificate_not_after", certificates, read_field, "-enddate"),
-        ("crl_next_update", crls, read_crl_field, "-nextupdate"),
+        ("crl_next_update", list_crls(config), read_crl_field, "-nextupdate"),
     ):
         for path in map(Path, sorted(paths)):
             with suppress(FailedError):
                 if seconds := parse_date(read(read_file(path), option)):
                     yield f"{metric}_timestamp_seconds", {"file": path.name}, seconds
+
+
+def list_crl_numbers(config: RenewalConfig) -> Iterator[Sample]:
+    """Yield the number of each CRL, or 0 without one. It shows that a revocation was withheld."""
+    for path in map(Path, sorted(list_crls(config))):
+        yield "crl_number", {"file": path.name}, read_crl_number(read_file(path))
+
+
+def list_crls(config: RenewalConfig) -> set[str]:
+    """Return the paths of the CRLs. They exist only after a revocation."""
+    return {files["path"] for files in config["crls"].values()}
 
 
 if __name__ == "__main__":

@@ -20,6 +20,8 @@ from imagegen.output.prepare import prepare
 from imagegen.pki.model import Leaf, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, parse_certificates, parse_revoked_serials
 from imagegen.pki.sign import Signer, create_authority
+from imagegen.store.generation import PEER_PROBE, PROBE
+from imagegen.store.store import Store
 from tests.conftest import NOW
 from tests.day2.certificate_store import LAB, BuiltStore
 from tests.day2.servers import serving
@@ -42,13 +44,20 @@ def serial(pem: str) -> int:
     return parse_certificates(pem)[0].serial_number
 
 
-def lists(place: BuiltStore) -> tuple[dict[int, datetime], dict[int, datetime]]:
-    """Return the entries of both CRLs, without the test certificate."""
-    pki = place.pki
-    clients = dict(parse_revoked_serials(pki.crl_pem))
-    assert pki.probe
-    del clients[serial(pki.probe.certificate_pem)]
-    return clients, dict(parse_revoked_serials(pki.peer_crl_pem))
+def lists(place: BuiltStore) -> tuple[dict[int, datetime], ...]:
+    """Return the entries of both CRLs, without the probes."""
+    pki, store = place.pki, Store(place.options(NOW).pki, "small")
+    probes = {
+        serial(text) for n in (PROBE, PEER_PROBE) for text in store.read_file_history(f"{n}.pem")
+    }
+    return tuple(
+        {
+            number: date
+            for number, date in parse_revoked_serials(crl).items()
+            if number not in probes
+        }
+        for crl in (pki.crl_pem, pki.peer_crl_pem)
+    )
 
 
 def signed_elsewhere(place: BuiltStore, authority: str = "ca") -> str:

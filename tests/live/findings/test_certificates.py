@@ -129,7 +129,7 @@ def test_a_revoked_client_certificate_explains_why_members_reject_it() -> None:
     pki = cluster.stored.pki
     assert pki.client
     [certificate, *_] = parse_certificates(pki.client.certificate_pem)
-    crl = sign_crl(pki.ca, {certificate.serial_number: NOW}, now=NOW, passphrase=None)
+    crl = sign_crl(pki.ca, {certificate.serial_number: NOW}, name="c:client-crl", now=NOW)
     stored = replace(cluster.stored, pki=replace(pki, crl_pem=crl))
     probes = [silent(name, Cause.DISCONNECTED) for name in "abc"]
     report = build_report(*probes, cluster=replace(cluster, stored=stored))

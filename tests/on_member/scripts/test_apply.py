@@ -184,6 +184,16 @@ def test_key_and_certificate_match_wherever_the_script_is_killed(simulated, tmp_
     assert steps > 8
 
 
+def test_a_revoked_certificate_is_refused(simulated):
+    simulated.imagegen("certs", "renew", "cluster.yaml")
+    certificate = simulated.pki / "made/members/b/peer.pem"
+    revoked = shutil.copy(certificate, simulated.pki.parent / "revoked.pem")
+    simulated.imagegen("certs", "renew", "cluster.yaml", "--directory", "later")
+    simulated.imagegen("certs", "revoke", "cluster.yaml", "--certificate", str(revoked))
+    simulated.run_scripts("revoke")
+    check_refused(simulated, "b", "renew", "/etc/etcd/peer.pem is revoked")
+
+
 def test_a_certificate_for_another_key_is_refused(simulated):
     simulated.imagegen("certs", "renew", "cluster.yaml", "--new-keys")
     simulated.get_script("b", "renew").with_name("peer-key.pem").unlink()

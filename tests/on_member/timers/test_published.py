@@ -12,7 +12,7 @@ from imagegen.on_member.timers import renewal
 from imagegen.on_member.timers.published import (
     Files,
     RejectedError,
-    is_newer_certificate,
+    choose_certificate,
     is_newer_crl,
 )
 from imagegen.store.generation import CRL
@@ -36,8 +36,8 @@ def present(simulated: SimulatedCluster) -> Files:
 
 def test_only_a_certificate_that_lasts_longer_is_installed(store, present):
     installed = Path(present["path"])
-    assert is_newer_certificate(sign_again(installed, store), present)
-    assert not is_newer_certificate(installed.read_bytes(), present)
+    assert choose_certificate(sign_again(installed, store), present, ())
+    assert not choose_certificate(installed.read_bytes(), present, ())
 
 
 @pytest.mark.parametrize(
@@ -51,19 +51,19 @@ def test_only_a_certificate_that_lasts_longer_is_installed(store, present):
 )
 def test_a_certificate_that_would_harm_the_member_is_rejected(store, present, changes, reason):
     with pytest.raises(RejectedError, match=f"^{reason}$"):
-        is_newer_certificate(sign_again(Path(present["path"]), store, **changes), present)
+        choose_certificate(sign_again(Path(present["path"]), store, **changes), present, ())
 
 
 def test_the_certificate_of_another_member_is_rejected(store, present):
     with pytest.raises(RejectedError, match=r"^key$"):
-        is_newer_certificate((store / "members/b/server.pem").read_bytes(), present)
+        choose_certificate((store / "members/b/server.pem").read_bytes(), present, ())
 
 
 def test_a_new_certificate_does_not_hide_that_the_ca_expires(store, present):
     installed = Path(present["path"])
     installed.write_bytes(sign_again(installed, store, days=5000))
     with pytest.raises(RejectedError, match="ca-expires"):
-        is_newer_certificate(sign_again(installed, store, days=6000), present)
+        choose_certificate(sign_again(installed, store, days=6000), present, ())
 
 
 def test_another_name_needs_a_member_that_can_test_it(store, present, monkeypatch):
@@ -81,14 +81,14 @@ def test_only_a_newer_crl_of_the_same_ca_is_installed(simulated, store, present,
         return crl.public_bytes(Encoding.DER)
 
     older, installed, newer = map(revoke, ("01", "02", "03"))
-    (tmp_path / "crl.der").write_bytes(installed)
-    files = {"path": str(tmp_path / "crl.der"), "ca": present["ca"]}
-    assert is_newer_crl(newer, files)
-    assert not is_newer_crl(installed, files)
+    (tmp_path / "client-crl.der").write_bytes(installed)
+    files = {"path": str(tmp_path / "client-crl.der"), "ca": present["ca"]}
+    assert is_newer_crl(newer, files, "made")
+    assert not is_newer_crl(installed, files, "made")
     for crl, ca, reason in (
         (older, present["ca"], "older"),
         (newer + b"\0", present["ca"], "file"),
         (newer, str(store / "peer-ca.pem"), "ca"),
     ):
         with pytest.raises(RejectedError, match=f"^{reason}$"):
-            is_newer_crl(crl, files | {"ca": ca})
+            is_newer_crl(crl, files | {"ca": ca}, "made")

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from imagegen.on_member.timers import renewal
-from imagegen.on_member.timers.published import RejectedError, is_newer_certificate
+from imagegen.on_member.timers.published import RejectedError, choose_certificate
 from imagegen.pki.issue import issue_pki
 from tests.conftest import NOW, make_cluster, require_program
 
@@ -49,14 +49,14 @@ def test_renewal_keeps_a_file_with_the_only_copy_of_the_key(credential, files) -
     Path(files["path"]).write_text(credential.certificate_pem + credential.key_pem)
     Path(files["key"]).symlink_to(Path(files["path"]).name)
     with pytest.raises(RejectedError, match="key"):
-        is_newer_certificate(credential.certificate_pem.encode(), files)
+        choose_certificate(credential.certificate_pem.encode(), files, ())
 
 
 def test_renewal_rejects_a_certificate_that_etcd_cannot_read(credential, files) -> None:
     Path(files["path"]).write_text(credential.certificate_pem)
     Path(files["key"]).write_text(credential.key_pem)
     with pytest.raises(RejectedError, match="file"):
-        is_newer_certificate(ssl.PEM_cert_to_DER_cert(credential.certificate_pem), files)
+        choose_certificate(ssl.PEM_cert_to_DER_cert(credential.certificate_pem), files, ())
 
 
 @pytest.mark.parametrize("content", [b"new", b"from a script"])
@@ -85,7 +85,7 @@ def test_renewal_reports_a_full_disk(config, files, tmp_path: Path, monkeypatch)
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(renewal, "fetch_published", lambda _: b"new")
-    monkeypatch.setattr(renewal, "is_newer_certificate", lambda *_: True)
+    monkeypatch.setattr(renewal, "choose_certificate", lambda *_: b"new")
     monkeypatch.setattr(renewal, "is_time", is_time)
     renewal.renew(config, tmp_path)
     assert 'reason="disk"} 1' in (tmp_path / "imagegen_renewal.prom").read_text()

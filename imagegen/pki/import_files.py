@@ -1,0 +1,52 @@
+"""Read the PEM files that the operator provides."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from pathlib import Path
+
+from imagegen.base.files import detect_encoding
+from imagegen.base.problems import ImagegenError
+from imagegen.pki import pem
+from imagegen.pki.file_formats import identify_format
+from imagegen.pki.pem import PrivateKey
+
+#: Ten times the size of a certificate with its whole chain.
+MAX_FILE_SIZE = 64 * 1024
+
+
+def read_pem_file(folder: Path, name: str, where: str) -> str:
+    """Read a file. Replace undecodable bytes with characters that are invalid in PEM blocks."""
+
+    def open_without_waiting(path: str, flags: int) -> int:
+        return os.open(path, flags | os.O_NONBLOCK)  # opening a FIFO would wait for a writer
+
+    try:
+        with open(folder / name, "rb", opener=open_without_waiting) as file:
+            is_regular = stat.S_ISREG(os.fstat(file.fileno()).st_mode)
+            data = file.read(MAX_FILE_SIZE + 1) if is_regular else b""
+    except OSError as error:
+        hint = f"paths are relative to {folder}"
+        raise ImagegenError(f"cannot be read: {error.strerror}", where=where, hint=hint) from None
+    if not is_regular or len(data) > MAX_FILE_SIZE:
+        fault = f"is larger than {MAX_FILE_SIZE // 1024} KiB" if data else "is not a regular file"
+        raise ImagegenError(fault, where=where, hint="specify a PEM file")
+    text = data.decode(detect_encoding(data), errors="replace")
+    is_ca = "ca" in re.split(r"\W|_", where.partition(" ")[0])
+    content = data if data[:1] == b"\x30" or "\ufffd" in text else text.encode()
+    if other := identify_format(content, name, is_key=".key " in where, is_ca=is_ca):
+        hint = f"convert it: {other.command}"
+        raise ImagegenError(f"is {other.name}, not PEM", where=where, hint=hint)
+    return text
+
+
+def parse_key_file(text: str, where: str, passphrase: bytes | None) -> PrivateKey:
+    """Parse the private key in the text of a file."""
+    try:
+        return pem.parse_private_key(text, passphrase)
+    except ValueError as error:
+        hint = "provide a private key as PEM: PKCS#8, SEC1 or PKCS#1"
+        hint = pem.UNLOCK_HINT if pem.is_encrypted(text) else hint
+        raise ImagegenError(str(error), where=where, hint=hint) from None
