@@ -483,7 +483,8 @@ def test_a_peer_port_that_accepts_clients_causes_a_warning(case, imported, make,
     if imported == "CAs":
         pairs = (f"{{certificate: {name}.pem, key: {name}-key.pem}}" for name in ("ca", "peer-ca"))
         spec = MEMBERS + "pki: {{imports: {{ca: {}, peer_ca: {}}}}}\n".format(*pairs)
-    _, problems = read(spec, tmp_path)
+        is_open = is_open and "root" not in for_peers[1:]  # members do not get a signer's issuers
+    result, problems = read(spec, tmp_path)
     assert errors(problems) == []
     warnings = [problem.where for problem in problems if "the peer port" in problem.what]
     setting = "peer_ca" if imported == "CAs" else "peer_ca_certificate"
@@ -492,7 +493,7 @@ def test_a_peer_port_that_accepts_clients_causes_a_warning(case, imported, make,
     def text(*names: str) -> str:
         return "".join((tmp_path / f"{name}.pem").read_text() for name in names)
 
-    member = Side(text("p1"), text("p1-key"), text("peer-ca"))
+    member = Side(text("p1"), text("p1-key"), result.peer_ca.certificate_pem)
     client = Side(text("admin", "clients"), text("admin-key"), text("peer-ca"))
     [refusal] = find_go_refusals([(member, client, ADDRESSES[0])])
     assert (refusal == "") is is_open
