@@ -318,7 +318,7 @@ class _Issuer:
         action = "reissued with the same key" if slot.key else "new key and certificate"
         action = action if slot.stored else "new"
         key = slot.key or pem.KEY_MAKERS[self.settings.algorithm]()
-        certificate_pem = slot.authority.sign(leaf, key, self.now)
+        certificate_pem = slot.authority.sign(leaf, key, self.now, _parse_leaf(slot.stored))
         expiry = slot.authority.compute_expiry(leaf, self.now)
         reasons = "; ".join(slot.reasons) or f"until {expiry:%Y-%m-%d}"
         self.notes.append(f"{leaf}: {action}: {reasons}")
@@ -383,3 +383,11 @@ def create_token_key() -> str:
 def create_password() -> str:
     """Return a random password for an etcd user."""
     return token_urlsafe(24)
+
+
+def _parse_leaf(credential: Credential | None) -> x509.Certificate | None:
+    """Return the certificate of a credential; None if it is missing or damaged."""
+    try:
+        return pem.parse_certificates(credential.certificate_pem)[0] if credential else None
+    except ValueError:
+        return None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -90,10 +91,18 @@ class Signer:
         """Return when a leaf signed now expires: with its CA at the latest."""
         return min(now + timedelta(days=leaf.days), self.certificate.not_valid_after_utc)
 
-    def sign(self, leaf: Leaf, key: PrivateKey, now: datetime) -> str:
-        """Sign a certificate for the key. Return it with all intermediates, as PEM text."""
+    def sign(
+        self, leaf: Leaf, key: PrivateKey, now: datetime, replaced: x509.Certificate | None = None
+    ) -> str:
+        """Sign a certificate for the key. Return it with all intermediates, as PEM text.
+
+        It does not start before the certificate that it replaces: members would take it for an
+        older one, and refuse it.
+        """
         name, expiry = _create_name(leaf.common_name), self.compute_expiry(leaf, now)
         start = max(now - BACKDATED, self.certificate.not_valid_before_utc)
+        if replaced and replaced.not_valid_before_utc <= now:
+            start = max(start, replaced.not_valid_before_utc)
         # TLS 1.2 can encrypt with RSA keys; others only sign.
         is_rsa = isinstance(key, rsa.RSAPrivateKey)
         usage = _create_key_usage(digital_signature=True, key_encipherment=is_rsa)
@@ -143,6 +152,12 @@ def create_ca_name(name: str, cluster: str, number: int = 1) -> x509.Name:
     """Return the subject for a new CA of a cluster."""
     purpose = {ONE_CA: "etcd CA", CLIENT_CA: "etcd client CA", PEER_CA: "etcd peer CA"}[name]
     return _create_name(f"{purpose} {number}" if number > 1 else purpose, cluster)
+
+
+def is_ca_name_of(subject: x509.Name, cluster: str) -> bool:
+    """Tell whether :func:`create_ca_name` has made this subject for a CA of clients."""
+    number = re.search(r"CA (\d+)", subject.rfc4514_string())
+    return subject == create_ca_name(CLIENT_CA, cluster, int(number[1]) if number else 1)
 
 
 def sign_request(subject: x509.Name, key: PrivateKey) -> str:

@@ -11,14 +11,15 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from imagegen.base.problems import ImagegenError
-from imagegen.pki.model import Credential
+from imagegen.pki import pem
+from imagegen.pki.model import CLIENT_CA, Credential, Leaf, Role
 from imagegen.pki.pem import (
     describe_certificate,
     get_key_algorithm,
     parse_private_key,
     parse_revoked_serials,
 )
-from imagegen.pki.sign import sign_crl
+from imagegen.pki.sign import CA_BACKDATED, Signer, create_authority, sign_crl
 from tests.conftest import NOW, require_program
 from tests.pki.clusters import (
     ALGORITHMS,
@@ -176,3 +177,13 @@ def test_a_crl_needs_the_key_of_the_ca():
     ca = replace(issue_once("lab", "ed25519")[1].ca, key_pem=None)
     with pytest.raises(ImagegenError, match="ca: its key is missing"):
         sign_crl(ca, {}, name="c:client-crl", now=NOW)
+
+
+def test_a_certificate_does_not_start_before_the_one_that_it_replaces():
+    """The earlier one starts with its CA, which was only a minute old."""
+    leaf = Leaf(owner="a", role=Role.CLIENT, common_name="a", days=1)
+    key, certificate = pem.KEY_MAKERS["ecdsa-p256"](), None
+    for created in (NOW + CA_BACKDATED - timedelta(minutes=1), NOW):
+        ca = create_authority(CLIENT_CA, cluster="c", algorithm="ecdsa-p256", days=9, now=created)
+        [certificate] = pem.parse_certificates(Signer(ca, None).sign(leaf, key, NOW, certificate))
+        assert certificate.not_valid_before_utc == NOW - timedelta(minutes=1)
