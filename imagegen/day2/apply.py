@@ -20,6 +20,7 @@ from imagegen.cluster.adopted import note_skipped_members
 from imagegen.day2.certs.revoke import CRL_SETTINGS
 from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.day2.rollout.scripts import commit_scripts
+from imagegen.documents.backup_files import note_missing_creator
 from imagegen.documents.contents import render_settings
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.member_files import FileKind
@@ -92,6 +93,7 @@ def apply_settings(
             *note_unchangeable(differences),
             *note_unknown_settings(received),
             *note_skipped_members(cluster),
+            *note_missing_creator(cluster),
         ),
     )
 

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import fields
 from pathlib import PurePosixPath
 from shlex import quote
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from imagegen.cluster.cluster import format_url_host
+from imagegen.base.problems import Problem, create_note
+from imagegen.cluster.cluster import Cluster, format_url_host
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources
 from imagegen.documents.readback import parse_unit
@@ -73,7 +74,6 @@ def render_config(sources: Sources) -> str:
     """Return the configuration of the backup program."""
     cluster, member, backup = sources.cluster, sources.member, _get_backup(sources)
     keep = {setting.name: getattr(backup.keep, setting.name) for setting in fields(backup.keep)}
-    is_local, is_first = bool(_get_directory(backup)), member.name == cluster.members[0].name
     config: BackupConfig = {
         "cluster": cluster.name,
         "cluster_id": format_id(cluster.cluster_id),
@@ -81,14 +81,32 @@ def render_config(sources: Sources) -> str:
         "every": backup.interval,
         "keep": [f"--keep-{name}={count}" for name, count in keep.items() if count],
         # Members do not create a repository in a local directory: its share may not be mounted.
-        "is_local": is_local,
-        # Two members would create two keys. A replacement does not know whether there was one.
-        "creates_repository": not is_local and is_first and not cluster.joined(member),
+        "is_local": bool(backup.directory),
+        "creates_repository": member.name == _find_creator(cluster, backup),
         "ca_file": "$CREDENTIALS_DIRECTORY/repository-ca" if backup.ca_file else "",
         "sftp_command": compose_sftp_command(backup, "$CREDENTIALS_DIRECTORY/ssh-key"),
         "metrics": guest.METRICS,
     }
     return json.dumps(config, indent=1) + "\n"
+
+
+def _find_creator(cluster: Cluster, backup: BackupSpec) -> str | None:
+    """Return the member that creates a missing repository without a request, if there is one.
+
+    Two members would create two keys. A member that has joined later cannot tell a new repository
+    from a lost one.
+    """
+    first = cluster.members[0]
+    return None if backup.directory or cluster.joined(first) else first.name
+
+
+def note_missing_creator(cluster: Cluster) -> Iterator[Problem]:
+    """Yield a note if backups start only after the user has created their repository."""
+    backup = cluster.spec.backup
+    if backup and cluster.members and not _find_creator(cluster, backup):
+        command = "restic init" if backup.directory else "imagegen backup now SPEC --ssh"
+        message = "the members do not create it by themselves"
+        yield create_note("backup.repository", message, f"If it is new, create it: {command}")
 
 
 def render_service(sources: Sources) -> str:
@@ -121,7 +139,7 @@ def _render_unit(sources: Sources, template: str, required: Mapping[str, str]) -
         guest=guest,
         endpoint=f"https://{format_url_host(member.own_addresses[-1])}:{member.client_port}",
         credentials=credentials,
-        directory=_get_directory(backup),
+        directory=backup.directory,
         hidden=[cluster.data_directory, cluster.spec.etcd.wal_directory],
         minutes=max(1, min(30, backup.interval // 120)),
     )
@@ -131,9 +149,3 @@ def _get_backup(sources: Sources) -> BackupSpec:
     backup = sources.cluster.spec.backup
     assert backup  # tells mypy that these files are rendered only if the spec has backups
     return backup
-
-
-def _get_directory(backup: BackupSpec) -> str:
-    """Return the path of a repository in a local directory; empty for other repositories."""
-    directory = backup.repository.removeprefix("local:")
-    return directory if directory.startswith("/") else ""

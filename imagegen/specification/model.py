@@ -911,6 +911,12 @@ class BackupSpec:
         """Return the time between two backups in seconds."""
         return int(self.every[:-1]) * {"m": 60, "h": 3600, "d": 86400}[self.every[-1]]
 
+    @property
+    def directory(self) -> str:
+        """Return the path of a repository in a local directory; empty for other repositories."""
+        path = self.repository.removeprefix("local:")
+        return path if path.startswith("/") else ""
+
 
 @frozen
 class Renewal:
@@ -918,8 +924,8 @@ class Renewal:
 
     url: str | None = declare_setting(
         kinds.DIRECTORY_URL,
-        "Address of the directory that `imagegen certs renew SPEC --publish DIR` writes. Without "
-        "it, the members only report when their certificates expire.",
+        "URL from which the members fetch new certificates. `imagegen certs renew SPEC --publish "
+        "DIR` writes its files. Without it, the members only report when certificates expire.",
     )
 
 

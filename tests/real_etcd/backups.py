@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from tests.conftest import require_program
+from tests.docs.pages import read, split_sections
 from tests.harness.namespaces.cluster import NamespaceCluster, booted
 from tests.harness.namespaces.machine import Member
 from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.systemd import Packaged
 from tests.real_etcd.specs import spec_of_debian
+from tests.real_etcd.typist import Typist
 
 METRICS = "var/lib/prometheus/node-exporter"
 
@@ -32,17 +34,35 @@ SERVER = "rest:http://192.0.2.1:8000/"
 def running(backup: str, folder: Path) -> Iterator[NamespaceCluster]:
     """Form a cluster with the packages of Debian 12, next to a REST server that only appends."""
     (folder / "restic-password").write_text("correct horse\n")
-    served = folder / "served"
-    served.mkdir()
+    spec = spec_of_debian(12) + backup
+    with booted(spec, "3.4", folder, offer_packages(folder), Packaged) as cluster:
+        for member in cluster.members:
+            (member.folder / METRICS).mkdir(parents=True)
+        with serving_backups(cluster, folder):
+            yield cluster
+
+
+def offer_packages(folder: Path) -> Path:
+    """Return a new directory for a web server, with etcd and restic of Debian 12."""
+    (served := folder / "served").mkdir()
     programs = Path(require_program("restic-0.14")).resolve().parents[2]
     [restic] = programs.glob("packages/restic_*.deb")
     offer(served, package("3.4"), package("3.4", "etcd-client"), restic)
+    return served
+
+
+def serving_backups(cluster: NamespaceCluster, folder: Path) -> AbstractContextManager[None]:
+    """Run the REST server on the operator's machine while the context is open."""
     options = ("--no-auth", "--append-only", "--listen=192.0.2.1:8000", f"--path={folder}/rest")
-    with booted(spec_of_debian(12) + backup, "3.4", folder, served, Packaged) as cluster:
-        for member in cluster.members:
-            (member.folder / METRICS).mkdir(parents=True)
-        with cluster.operator.while_running(require_program("rest-server"), *options):
-            yield cluster
+    return cluster.operator.while_running(require_program("rest-server"), *options)
+
+
+def follow_set_up(cluster: NamespaceCluster, folder: Path) -> str:
+    """Follow "Set up" of docs/backups.md with the REST server, and return the output."""
+    section = split_sections(read(Path("docs/backups.md")))["Set up"]
+    section = re.sub("repository: s3:.*", f"repository: {SERVER}", section)
+    section = re.sub(" *(environment_file|keep): .*\n", "", section)  # the server only appends
+    return Typist(cluster, folder, {"restic": "restic-0.18"}).follow(section)
 
 
 def back_up(member: Member) -> dict[str, str]:

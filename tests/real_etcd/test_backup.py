@@ -19,7 +19,16 @@ from tests.docs.pages import list_shell_lines, read, split_sections
 from tests.harness.namespaces.sshd import Ssh, create_key
 from tests.harness.waiting import eventually
 from tests.helpers.command import edit
-from tests.real_etcd.backups import BACKUP, SERVER, back_up, imagegen, make_due, running
+from tests.real_etcd.backups import (
+    BACKUP,
+    SERVER,
+    back_up,
+    follow_set_up,
+    imagegen,
+    make_due,
+    running,
+)
+from tests.real_etcd.recovery import Recovery
 from tests.real_etcd.snapshots import KEYS, held_by, new_cluster
 from tests.real_etcd.typist import Typist
 
@@ -60,6 +69,16 @@ def test_a_new_cluster_from_a_proven_backup(tmp_path: Path) -> None:
             member.start()
         cluster.wait_until_healthy()
         assert held_by(cluster, url=cluster.members[0].client_url) == KEYS
+
+
+def test_the_first_backup_after_the_first_member_was_replaced(tmp_path: Path) -> None:
+    with running("", tmp_path) as cluster:
+        lost = f"--id {cluster.members[0].member_id:x} --wait 5m"
+        operator = Recovery(cluster, tmp_path, "3.4")
+        operator.replace(f"imagegen member replace cluster.yaml small-1 {lost}", "small-1")
+        Ssh(cluster, tmp_path / "ssh")
+        assert "saved a backup" in follow_set_up(cluster, tmp_path)
+        assert imagegen(cluster, "backup", "list", "cluster.yaml").count("small-") == 1
 
 
 def test_backups_with_authentication(tmp_path: Path) -> None:

@@ -42,6 +42,8 @@ _CREDENTIALS = re.compile(
     r"|(B2|OS|ST)_\w+|(?i:(https?|no)_proxy)"
 )
 _RCLONE_WITH_OPTIONS = re.compile("rclone:(:|[^:]*,)")
+#: How restic reports that it has reached the storage, and has not found a repository.
+_MISSING = re.compile(r"unable to open config file.*(does not exist|\b404 Not Found\b)")
 CLOCK_TOLERANCE = timedelta(minutes=5)  # the same value as on the members
 #: Seconds that `imagegen status` waits for the repository.
 STATUS_TIMEOUT = 15
@@ -101,12 +103,16 @@ def add_backup_ages(
     report: StatusReport, spec: Path, environment: Mapping[str, str]
 ) -> StatusReport:
     """Return a status report with the ages of the newest backups, or why they are unknown."""
-    if not report.known.cluster.spec.backup:
+    section = report.known.cluster.spec.backup
+    if not section:
         return report
     try:
         backups = list_backups(load_spec(spec, now=report.at), environment, timeout=STATUS_TIMEOUT)
     except ImagegenError as error:
-        return replace(report, backups=BackupAges(unknown=" ".join(error.problems[0].what.split())))
+        reason = " ".join(error.problems[0].what.split())
+        # This machine need not have the directory that the members use.
+        is_missing = not section.directory and _MISSING.search(reason)
+        return replace(report, backups=BackupAges(unknown="" if is_missing else reason))
     cluster_id = format_id(report.known.record.cluster_id)
     own = _sort_past([backup for backup in backups if backup.cluster_id == cluster_id], report.at)
     proven = [backup for backup in own if backup.keys is not None]

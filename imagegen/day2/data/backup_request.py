@@ -14,12 +14,15 @@ grep -qs start-over {guest.BACKUP_PROGRAM} && exec {guest.BACKUP_PROGRAM} REQUES
 echo "this member lacks the present backup program; to install it, run: imagegen apply SPEC --ssh"
 exit 1
 """
+#: How the result of a member begins if it finds no repository, and has never seen one.
+_NEVER_SEEN = "repository: it does not exist yet"
 
 
 def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
     """Ask one member after another, the leader last, until one has made a backup.
 
     With ``start_over`` all members are asked, because each of them remembers the lost backups.
+    If no member has ever seen the repository, one of them creates it.
     """
     cluster = rollout.expected.cluster
     if not cluster.spec.backup:
@@ -34,6 +37,9 @@ def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
             problems.append(problem)
         elif not start_over:
             return
+    if not start_over and all(problem.what.startswith(_NEVER_SEEN) for problem in problems):
+        problem = _ask_member(rollout, problems[0].where, "start-over")
+        problems = [problem] if problem else []
     if problems:
         raise ProblemsError(problems)
 

@@ -73,7 +73,10 @@ class BackupRun:
             raise describe_loss(self.memory["loss"])
         if not found:
             if not may_create:
-                raise BackupError("repository", "it does not exist yet")
+                step = "imagegen backup now SPEC --ssh"
+                if self.config["is_local"]:
+                    step = "restic init"
+                raise BackupError("repository", f"it does not exist yet; to create it, run: {step}")
             self.repository.create()
             found = self.repository.read_id()
         listing = self.repository.read_listing()

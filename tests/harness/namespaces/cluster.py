@@ -56,7 +56,8 @@ class NamespaceCluster(BaseCluster):
         own: tuple[str, ...] = (),
         machine: type[Member] = Member,
     ) -> None:
-        self._machine_kind = machine
+        #: The class of the machines that are created from now on.
+        self.machine_kind = machine
         self._folder, self._closing, self._own = folder, closing, own
         self.use_output(built)
         self.manifest = json.loads((built / "manifest.json").read_text())
@@ -122,7 +123,7 @@ class NamespaceCluster(BaseCluster):
         number = next(self._machines)
         user_data = (self.output / "members" / entry["name"] / "user-data").read_text()
         folder = self._folder / f"{entry['name']}-{number}"
-        member = self._machine_kind(folder, entry, user_data, self._etcd, self._own)
+        member = self.machine_kind(folder, entry, user_data, self._etcd, self._own)
         self._closing.callback(member.close)
         self.connect(member, member.addresses, str(number))
         return member

@@ -104,6 +104,10 @@ class Booted(Member):
         done = self.run("systemctl", "start", "--no-block", unit)
         assert done.returncode == 0, done.stderr
 
+    def boot(self) -> None:
+        """Start first boot, which runs the start check itself."""
+        self.start()
+
     @property
     def started(self) -> bool:
         return (self.folder / guest.GATE.lstrip("/")).exists()
