@@ -62,7 +62,7 @@ def adopt(
         typer.Option(
             metavar="FILE",
             help="Copy etcd's settings from a member's file: kubeadm's etcd.yaml, /etc/etcd.env, "
-            "/etc/default/etcd or etcd.conf.yml.",
+            "/etc/default/etcd, etcd.conf.yml or a systemd unit.",
         ),
     ] = None,
     dry_run: parameters.DryRun = False,
@@ -72,11 +72,11 @@ def adopt(
     pki: parameters.Pki = PKI,
     ca_passphrase_file: parameters.PassphraseFile = None,
 ) -> None:
-    """Take over a running cluster, to move it to new machines without downtime.
+    """Take over a running cluster, to move it to new machines one member at a time.
 
-    This asks the cluster for its IDs, members, version and quota, and tests that its members
-    accept new certificates. It writes a spec, and a store with the keys of the CAs. It does not
-    change the cluster, and no command changes a file on its old members.
+    This tests that the members accept new certificates, and lists what will change for clients.
+    It writes a spec, and a store with the keys of the CAs. It does not change the cluster, and no
+    command changes a file on its old members.
 
     Afterwards, `imagegen status` shows the next step. See `imagegen docs adopt`.
     """
@@ -120,7 +120,10 @@ def _create_caller(
     from imagegen.live.client import Caller, PasswordLogin
 
     if not (ca and cert and key):
-        raise typer.BadParameter("--ca, --cert and --key are required")
+        raise typer.BadParameter(
+            "--ca, --cert and --key are required. For a cluster without a CA, see `imagegen docs "
+            "adopt`"
+        )
     if password_file and not user:
         raise typer.BadParameter("--password-file requires --user")
     # Without a password, the user is the common name of the certificate.
@@ -159,7 +162,8 @@ def _print_next_steps(
     print_message(f"""
 Next:
   1. Describe the new machines in {spec}: their network, and your SSH key.
-  2. Save the cluster's data:
+  2. Prepare the clients as the warnings and notes above describe.
+  3. Save the cluster's data:
        {format_command("snapshot", "save", spec, "before-move.db", *login, pki=pki)}
-  3. Move one member at a time. This shows the next command:
+  4. Move one member at a time. This shows the next command:
        {format_command("status", spec, *login, pki=pki)}""")

@@ -57,13 +57,8 @@ def apply(
 
     def announce(made: "AccessPlan") -> None:
         _print_plan(made)
-        if yes or made.is_enabled or not made.without_access:
-            return
-        message = f"these users would lose access to all keys: {', '.join(made.without_access)}"
-        if not sys.stdin.isatty():
-            hint = "add `grants` to these clients in the spec. If they need no keys, pass --yes"
-            raise ImagegenError(message, hint=hint)
-        typer.confirm(f"{message}. Continue?", abort=True, err=True)
+        if not (yes or made.is_enabled):
+            _confirm_loss_of_access(made)
 
     apply_authentication(
         loaded.spec,
@@ -117,6 +112,19 @@ def rotate(
     )
     for path in rotate_password(loaded, options, name, who=choose_caller(user, password_file)):
         print_message(f"wrote {path}")
+
+
+def _confirm_loss_of_access(made: "AccessPlan") -> None:
+    clients = list(made.without_access)
+    if made.may_lock_out_old_clients:
+        clients.append("every client from before `imagegen adopt` that is not in the spec")
+    if not clients:
+        return
+    message = f"these users would lose access to all keys: {', '.join(clients)}"
+    if not sys.stdin.isatty():
+        hint = "List these clients in the spec, with `grants`. If they need no keys, pass --yes"
+        raise ImagegenError(message, hint=hint)
+    typer.confirm(f"{message}. Continue?", abort=True, err=True)
 
 
 def _print_plan(made: "AccessPlan") -> None:

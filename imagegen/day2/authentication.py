@@ -40,7 +40,9 @@ from imagegen.output.session import OutputFiles, open_session
 from imagegen.pki.issue import create_password
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import get_common_name, parse_certificates
+from imagegen.pki.sign import is_ca_name_of
 from imagegen.specification.model import Spec
+from imagegen.store.record import ClientAdopted
 from imagegen.store.store import Store
 
 #: etcd's name for its superuser, and for the role that permits everything.
@@ -106,6 +108,8 @@ class AccessPlan(ResultWithProblems):
     unknown_users: tuple[str, ...]
     #: The etcdctl commands that delete these users, and the roles that only they have.
     removal_commands: tuple[str, ...] = ()
+    #: Whether the plan would lock out clients from before `imagegen adopt` that the spec lacks.
+    may_lock_out_old_clients: bool = False
 
 
 def plan_authentication(
@@ -136,6 +140,7 @@ def plan_authentication(
     problems += _check_operator(caller.user, users, state)
     if not state.is_enabled:
         problems += _find_locked_out(store, expected.stored.pki, spec, users, now)
+        problems += _warn_of_unknown_clients(expected, users)
     raise_errors(problems)
     unknown_users = tuple(sorted(state.users.keys() - users.keys()))
     return AccessPlan(
@@ -148,6 +153,7 @@ def plan_authentication(
             format_etcdctl(store.path, view, arguments)
             for arguments in _list_removals(unknown_users, state)
         ),
+        may_lock_out_old_clients=not state.is_enabled and _trusts_adopted_ca(expected),
         problems=tuple(problems),
     )
 
@@ -333,6 +339,36 @@ def _find_locked_out(
             message = f"has a valid certificate, but {reason}: it would be locked out"
             hint = ("" if owner in clients else add) + revoke
             yield Problem(where=f"client {owner}", what=message, hint=hint)
+
+
+def _trusts_adopted_ca(expected: ExpectedCluster) -> bool:
+    """Tell whether the cluster is adopted, and no rotation has replaced its CA of clients."""
+    cluster, ca = expected.cluster, expected.stored.pki.ca
+    return expected.record.is_adopted and not all(
+        is_ca_name_of(item.subject, cluster.name) for item in parse_certificates(ca.certificate_pem)
+    )
+
+
+def _warn_of_unknown_clients(
+    expected: ExpectedCluster, users: Mapping[str, EtcdUser]
+) -> Iterator[Problem]:
+    """Warn if the CA of clients was in use before imagegen got it."""
+    imports = expected.cluster.spec.pki.imports
+    if not (_trusts_adopted_ca(expected) or (imports and imports.ca)):
+        return
+    add = "Add each client that is still in use to `clients`, such as `{{name: NAME, common_name: "
+    add += "{}, access: root}}`. Then run `imagegen build SPEC --force`"
+    yield create_warning(
+        "clients",
+        "the CA may have signed certificates that the store does not have. etcd will deny each "
+        "one whose common name is not a user",
+        add.format("COMMON_NAME"),
+    )
+    for event in expected.record.events:
+        if isinstance(event, ClientAdopted) and event.common_name not in users:
+            name = format_yaml_word(event.common_name)
+            message = "was passed to `imagegen adopt`, and is not in the spec"
+            yield create_warning(f"certificate {name}", message, add.format(name))
 
 
 def apply_authentication(

@@ -17,6 +17,7 @@ from imagegen.live.hash_check import HASHED_SIZE, hash_members
 from imagegen.live.link_check import check_links
 from imagegen.live.probe import LOOK_AGAIN, probe_members
 from imagegen.live.report import StatusReport, create_report
+from imagegen.live.returned_members import list_return_events
 from imagegen.live.revocation_check import check_revocation_lists
 from imagegen.specification.model import Spec
 from imagegen.store.renamed import check_not_renamed
@@ -62,6 +63,9 @@ def check_status(
     """
     caller = who(expected.store_path)
     report = _probe_cluster(expected, clock, who)
+    if events := tuple(list_return_events(expected, report.view, report.at)):
+        expected = expected.with_events(events)
+        report = replace(_probe_cluster(expected, clock, who), unsaved_events=events)
     crl_problems = _check_crls(report)
     view = check_links(report.view, expected, caller)
     probed_urls = {probe.client_url for probe in view.probes}

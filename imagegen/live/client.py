@@ -26,6 +26,7 @@ from imagegen.base.values import frozen
 from imagegen.live import messages
 from imagegen.live.errors import (
     Cause,
+    HttpStatusError,
     RefusedError,
     UnreachableError,
     classify_connection_error,
@@ -129,6 +130,8 @@ class Caller:
     login: PasswordLogin | None = None
     clock: SystemClock = field(default_factory=SystemClock, repr=False)
     dial: Dialer = field(default=socket.create_connection, repr=False)
+    #: False to find out whether a server requires a client certificate.
+    sends_certificate: bool = True
 
     def create_tls_context(self) -> ssl.SSLContext:
         """Create a context that trusts only this CA and presents the client certificate."""
@@ -141,7 +144,8 @@ class Caller:
         context.set_ciphers("DEFAULT:@SECLEVEL=0")
         try:
             context.load_verify_locations(self.ca)
-            context.load_cert_chain(self.certificate, self.key, password="")
+            if self.sends_certificate:
+                context.load_cert_chain(self.certificate, self.key, password="")
         except OSError as error:
             raise ImagegenError(
                 f"cannot load these credentials: {error.strerror or error}",
@@ -175,7 +179,7 @@ class Caller:
             connection.request("GET", path)
             response = connection.getresponse()
             if response.status != 200:
-                raise RefusedError(f"HTTP status {response.status}", where=url)
+                raise HttpStatusError(response.status, where=url)
             date = response.headers.get("Date")
             return HttpResponse(
                 url=url,

@@ -67,6 +67,14 @@ class RefusedError(ImagegenError):
         return self.code in (4, 8, 14)  # DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNAVAILABLE
 
 
+class HttpStatusError(RefusedError):
+    """etcd answered an HTTP request with another status than 200."""
+
+    def __init__(self, status: int, *, where: str) -> None:
+        super().__init__(f"HTTP status {status}", where=where)
+        self.status = status
+
+
 class DeniedError(RefusedError):
     """etcd's authentication is enabled, and the user does not exist or lacks a permission."""
 

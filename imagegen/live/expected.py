@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import socket
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
-from functools import cached_property
+from functools import cached_property, reduce
 from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -28,7 +28,7 @@ from imagegen.store.earlier import RenewedAuthority, list_renewed_authorities
 from imagegen.store.generation import name_member_pair
 from imagegen.store.links import locate_files
 from imagegen.store.received import ReceivedByMembers
-from imagegen.store.record import ClusterRecord, DataLost, MemberAdded, ObservedStatus
+from imagegen.store.record import ClusterRecord, DataLost, Event, MemberAdded, ObservedStatus
 from imagegen.store.renamed import check_not_renamed
 from imagegen.store.state_files import RECEIVED, read_state
 from imagegen.store.store import Store, StoreContents, parse_stored_certificate
@@ -65,6 +65,11 @@ class ExpectedCluster:
             adopted=record.adopted_members,
         )
         return cls(cluster=Cluster(spec=spec, identity=identity), stored=stored, store_path=store)
+
+    def with_events(self, events: Iterable[Event]) -> ExpectedCluster:
+        """Return the expected state as it will be when the store has recorded these events."""
+        stored = replace(self.stored, record=reduce(ClusterRecord.add_event, events, self.record))
+        return self.from_stored(self.cluster.spec, stored, self.store_path)
 
     @property
     def record(self) -> ClusterRecord:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from datetime import datetime
-from functools import cached_property
+from functools import cached_property, reduce
 from pathlib import Path
 from typing import Any
 
@@ -35,7 +35,7 @@ from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.handshake import Chain
 from imagegen.live.messages import Status
 from imagegen.live.probe import MemberProbe
-from imagegen.store.record import DataLost, ObservedStatus
+from imagegen.store.record import ClusterRecord, DataLost, Event, ObservedStatus
 from imagegen.store.runs import read_runs
 from imagegen.store.state_files import RUNS
 from imagegen.store.store import Store
@@ -65,6 +65,8 @@ class StatusReport(FindingContext):
     backups: BackupAges | None = None
     #: Clients that may still use an earlier certificate. Finding them requires the build's output.
     clients: tuple[Problem, ...] = ()
+    #: Events that this check has found. ``known`` has them already, but the store does not.
+    unsaved_events: tuple[Event, ...] = ()
 
     @cached_property
     def _all_findings(self) -> tuple[Finding, ...]:
@@ -255,10 +257,13 @@ def save_observation(report: StatusReport, root: Path) -> None:
     store = Store(root, report.known.cluster.name)
     # Do not wait long for the store's lock: the next status check saves the same values.
     with store.lock(wait=1.0):
-        stored = store.load()
+        if (stored := store.load()) is None:
+            return
+        record = reduce(ClusterRecord.add_event, report.unsaved_events, stored.record)
         # If another command has changed the cluster since the check, the report is out of date.
-        if stored is not None and stored.record.changes == report.known.record.changes:
-            store.record_event(observation)
+        if record.changes == report.known.record.changes:
+            for event in (*report.unsaved_events, observation):
+                store.record_event(event)
             _record_restored_members(store, report)
 
 

@@ -57,6 +57,7 @@ class VerbatimText(Text):
 
 
 LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
+DNS_NAME_PATTERN = rf"(?=.{{1,253}}$)(\*\.)?{LABEL}(\.{LABEL})*"
 
 
 def _reject_zone_index(text: str) -> str:
@@ -228,7 +229,7 @@ CLIENT_NAME = Text(
 )
 DNS_NAME = Text(
     description="a DNS name",
-    pattern=rf"(?=.{{1,253}}$)(\*\.)?{LABEL}(\.{LABEL})*",
+    pattern=DNS_NAME_PATTERN,
     hint="use lower-case letters, digits and '-' in labels joined by '.' (RFC 1123)",
     suggest=lambda text: text.lower().strip("."),
 )

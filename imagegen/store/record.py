@@ -172,8 +172,19 @@ class ProgramsApplied:
     imagegen_version: str
 
 
+@frozen
+class ClientAdopted:
+    """A client of an adopted cluster, whose certificate was passed to `imagegen adopt`."""
+
+    KIND: ClassVar = "client-adopted"
+
+    at: datetime
+    common_name: str
+
+
 Event: TypeAlias = (
     SnapshotRestored
+    | ClientAdopted
     | MemberAdopted
     | MemberAdded
     | MemberRemoved
@@ -226,6 +237,7 @@ class _Membership:
             self.enter(
                 RecordedMember(name=event.name, peer_url=event.peer_url, member_id=event.member_id)
             )
+            self.joined.pop(event.name, None)
             self.adopted[event.name] = event
         elif isinstance(event, MemberAdded):
             earlier_ids = self.ids.get(event.name, ())
@@ -344,6 +356,11 @@ class ClusterRecord:
     def adopted_members(self) -> dict[str, MemberAdopted]:
         """Return the current members that imagegen has not built, by name."""
         return self._apply_events().adopted if self.is_adopted else {}
+
+    @property
+    def adopted_peer_urls(self) -> set[str]:
+        """Return the peer URLs of all adopted members, also of those that have left."""
+        return {event.peer_url for event in self.events if isinstance(event, MemberAdopted)}
 
     @property
     def built_members(self) -> dict[str, RecordedMember]:

@@ -8,7 +8,7 @@ import shlex
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -16,9 +16,10 @@ from typing import Any
 import yaml
 
 from imagegen.documents import guest
-from imagegen.documents.env_file import quote_env
+from imagegen.documents.env_file import parse_env, quote_env
 from imagegen.etcd.variables import get_variable_name
 from tests.conftest import ROOT, require_program
+from tests.docs.pages import list_blocks
 from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
 from tests.harness.namespaces.machine import Member
 from tests.harness.versions import PACKAGED, RELEASED
@@ -36,6 +37,10 @@ SECTIONS = dict(
 #: The addresses of the page's old and new machines.
 OLD_ADDRESSES = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
 NEW_ADDRESSES = ("10.0.0.21", "10.0.0.22", "10.0.0.23")
+FIRST_URL = f"https://{OLD_ADDRESSES[0]}:2379"
+NAMES = ("cp-1", "cp-2", "cp-3")
+#: The ID in the page's examples.
+EXAMPLE_ID = "8e9e05c52164694d"
 #: Where the old members have their certificates, unless kubeadm has made them.
 SSL = "/etc/ssl/etcd"
 
@@ -46,10 +51,15 @@ def list_commands(title: str) -> list[str]:
     return re.findall(r"^ *\$ (.*)", text, re.MULTILINE)
 
 
+def list_section_blocks(title: str, language: str) -> list[str]:
+    """Return the blocks of a section that are in this language."""
+    return [block for kind, block in list_blocks(SECTIONS[title]) if kind == language]
+
+
 def get_block(title: str, language: str) -> str:
     """Return the only block of a section that is in this language."""
-    [block] = re.findall(rf"(?ms)^```{language}\n(.*?)^```$", SECTIONS[title])
-    return str(block)
+    [block] = list_section_blocks(title, language)
+    return block
 
 
 def create_ca(folder: Path, name: str = "ca") -> None:
@@ -136,7 +146,16 @@ class Move(Recovery):
         self.cluster.use_output(self.folder / "old")
         self.old.append(machine := self.cluster.new_machine(name))
         self.copy_certificates(machine)
+        self.copy_config()
         return machine
+
+    def renew_old_machine(self, machine: Member, settings: Mapping[str, str]) -> Member:
+        """Return an old machine with its certificates, further variables, and without its data."""
+        shutil.rmtree(self.folder / "old/members" / machine.name)
+        output = self.cluster.output
+        renewed = self.add_machine(machine.name, machine.addresses[0], machine.settings | settings)
+        self.cluster.use_output(output)
+        return renewed
 
     def copy_certificates(self, machine: Member) -> None:
         """Copy the certificates and keys in the operator's directory to an old machine."""
@@ -177,7 +196,12 @@ class Move(Recovery):
         client = f"{pki}/apiserver-etcd-client"
         self.credentials = (f"{pki}/etcd/ca.crt", f"{client}.crt", f"{client}.key")
 
-    def form(self, url: str = f"https://{OLD_ADDRESSES[0]}:2379") -> None:
+    def copy_config(self) -> None:
+        """Write the present variables of the first old member to etcd.env."""
+        settings = self.old[0].settings.items()
+        (self.folder / "etcd.env").write_text("".join(f"{k}={quote_env(v)}\n" for k, v in settings))
+
+    def form(self, url: str = FIRST_URL) -> None:
         """Start the old members, and wait until all have joined."""
         for machine in self.old:
             machine.start()
@@ -203,7 +227,7 @@ class Move(Recovery):
             program, f"--endpoints={url}", *tls, *shlex.split(arguments)
         )
 
-    def get_id(self, name: str, url: str = f"https://{OLD_ADDRESSES[0]}:2379") -> str:
+    def get_id(self, name: str, url: str = FIRST_URL) -> str:
         [member_id] = re.findall(rf"(\w+), \w+, {name},", self.etcdctl(url, "member list").stdout)
         return str(member_id)
 
@@ -239,11 +263,13 @@ class Move(Recovery):
     def adopt(self, command: str) -> str:
         """Run `imagegen adopt`, and pin the cluster's release if no package has it."""
         self._files_at_adoption = {machine: _read_files(machine) for machine in self.old}
+        self.copy_config()
         output = self.run(command)
         if self._etcd not in PACKAGED:
             assert f"imagegen pin etcd-v{RELEASED[self._etcd]}-linux-amd64.tar.gz >>" in output
             release = {"version": RELEASED[self._etcd], "sha256": {"amd64": "0" * 64}}
-            self.edit_spec(install={"mode": "release", "release": release})
+            etcd = {key: value for key, value in self.spec["etcd"].items() if key != "version"}
+            self.edit_spec(install={"mode": "release", "release": release}, etcd=etcd)
         self.cluster.use_output(self.folder / "out/prod")
         return output
 
@@ -295,6 +321,14 @@ class Move(Recovery):
                 machine.close()
         super().boot(name)
 
+    def fill_in(self, command: str, name: str, address: str, url: str = FIRST_URL) -> str:
+        """Return an etcdctl command of the page for this member, with the variables it assumes."""
+        if EXAMPLE_ID in command:
+            command = command.replace(EXAMPLE_ID, self.get_id(name, url))
+        ca, certificate, key = self.credentials
+        variables = f"ETCDCTL_ENDPOINTS={url} ETCDCTL_CACERT={ca} ETCDCTL_CERT={certificate}"
+        return f"{variables} ETCDCTL_KEY={key} {command.replace(OLD_ADDRESSES[0], address)}"
+
     def check_old_machines(self) -> None:
         """Check that no file has changed on an old machine since the adoption."""
         for machine, files in self._files_at_adoption.items():
@@ -333,3 +367,57 @@ def add_machines(move: Move, names: Sequence[str], **settings: str) -> None:
         sign(move.folder, f"member-{name}", (name, address, "127.0.0.1"))
         own = list_member_settings(name, hosts, address) | list_tls_settings(f"member-{name}")
         move.add_machine(name, address, own | settings)
+
+
+def add_plain_machines(move: Move) -> None:
+    """Create and start old machines without TLS."""
+    hosts = dict(zip(NAMES, OLD_ADDRESSES, strict=True))
+    for name, address in hosts.items():
+        move.add_machine(name, address, list_member_settings(name, hosts, address, "http"))
+    move.form(FIRST_URL.replace("https", "http"))
+
+
+def add_tls(move: Move, change_clients: Callable[[], object]) -> str:
+    """Follow "Plain HTTP" up to its last step, and return the command of that step."""
+    [update, adopt] = list_commands("Plain HTTP")
+    listen, advertise = list_section_blocks("Plain HTTP", "sh")
+    hosts, url = dict(zip(NAMES, OLD_ADDRESSES, strict=True)), FIRST_URL.replace("2379", "2479")
+
+    def restart_all(block: str) -> None:
+        for name, address in hosts.items():
+            settings = parse_env(block.replace(OLD_ADDRESSES[0], address))
+            move.restart(move.cluster[name], f"https://{address}:2479", **settings)
+
+    create_ca(move.folder)
+    sign(move.folder, "admin")
+    for name, address in hosts.items():
+        sign(move.folder, "member", (address,))
+        move.copy_certificates(move.cluster[name])
+    restart_all(listen)
+    assert move.run(adopt, status=1).count(":2380 is plain HTTP") == 3
+    for name, address in hosts.items():
+        move.run(move.fill_in(update, name, address, url))
+    change_clients()
+    restart_all(advertise)
+    return adopt
+
+
+def enable_authentication(move: Move) -> None:
+    """Create the users root and patroni with the password `secret`, and admin without one."""
+    (move.folder / "root-password").write_text("secret\n")
+    for command in (
+        *("user add root:secret", "user add patroni:secret", "user add admin --no-password"),
+        *(f"user grant-role {user} root" for user in ("root", "patroni", "admin")),
+        "auth enable",
+    ):
+        assert move.etcdctl(FIRST_URL, command).returncode == 0
+
+
+def create_password_certificate(move: Move) -> tuple[Path, Path]:
+    """Follow "Clients with a password", and return the certificate and its key."""
+    [build] = list_commands("Clients with a password")
+    clients = yaml.safe_load(get_block("Clients with a password", "yaml"))["clients"]
+    move.edit_spec(clients=move.spec.get("clients", []) + clients)
+    move.run(build)
+    folder = move.folder / "out/prod/client"
+    return folder / "patroni.pem", folder / "patroni-key.pem"

@@ -5,31 +5,35 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
-from itertools import count
+from itertools import count, product
 from pathlib import Path
 from threading import Event, Thread
 
 import pytest
 
-from imagegen.documents import guest
-from imagegen.documents.env_file import parse_env
+from tests.harness.namespaces.machine import Member
 from tests.harness.versions import RELEASED
 from tests.harness.waiting import eventually
 
+from . import old_cluster
 from .old_cluster import (
+    EXAMPLE_ID,
+    FIRST_URL,
+    NAMES,
     OLD_ADDRESSES,
     SECTIONS,
     SSL,
     Move,
     add_machines,
+    add_plain_machines,
+    add_tls,
     create_ca,
-    get_block,
+    enable_authentication,
     list_commands,
     list_member_settings,
     list_tls_settings,
-    open_move,
     sign,
 )
 
@@ -37,21 +41,10 @@ pytestmark = pytest.mark.etcd
 
 #: Debian 13's package, and the release that kubeadm and kubespray install.
 PACKAGE, RELEASE = "3.5", "3.6"
-on_package = pytest.mark.parametrize("etcd", [PACKAGE])
 on_package = pytest.mark.parametrize(
     "etcd", [PACKAGE, pytest.param(RELEASE, marks=pytest.mark.full)]
 )
-#: The ID in the page's examples.
-EXAMPLE_ID = "8e9e05c52164694d"
-FIRST_URL = f"https://{OLD_ADDRESSES[0]}:2379"
-NAMES = ("cp-1", "cp-2", "cp-3")
 [BY_HAND] = list_commands("From a cluster made by hand")
-
-
-@pytest.fixture
-def move(etcd: str, tmp_path: Path) -> Iterator[Move]:
-    with open_move(etcd, tmp_path) as opened:
-        yield opened
 
 
 def form_with_kubeadm(move: Move, *names: str) -> None:
@@ -61,16 +54,9 @@ def form_with_kubeadm(move: Move, *names: str) -> None:
     move.form()
 
 
-def fill_in(command: str, move: Move, name: str, address: str, url: str = FIRST_URL) -> str:
-    """Return the page's `etcdctl member update` for this member, with the variables it assumes."""
-    command = command.replace(EXAMPLE_ID, move.get_id(name, url))
-    ca, certificate, key = move.credentials
-    variables = f"ETCDCTL_ENDPOINTS={url} ETCDCTL_CACERT={ca} ETCDCTL_CERT={certificate}"
-    return f"{variables} ETCDCTL_KEY={key} {command.replace(OLD_ADDRESSES[0], address)}"
-
-
 def test_every_command_of_the_page_is_played():
-    source = Path(__file__).read_text()
+    files = (*Path(__file__).parent.glob("test_adopt*.py"), Path(old_cluster.__file__))
+    source = "".join(path.read_text() for path in files)
     assert all(f'list_commands("{title}")' in source for title in SECTIONS if list_commands(title))
 
 
@@ -176,9 +162,6 @@ def test_kubespray(move):
     add_machines(move, ("etcd1", "etcd2", "etcd3"), **KUBESPRAY)
     sign(move.folder, "admin-node1")
     (move.folder / "ssl").symlink_to(".")
-    shutil.copy(
-        move.cluster["etcd1"].folder / guest.ETCD_DEFAULTS.lstrip("/"), move.folder / "etcd.env"
-    )
     move.form()
     with move.written_to():
         assert "left out" not in move.adopt(adopt)
@@ -270,7 +253,7 @@ def test_host_names_in_peer_urls(move):
             sign(move.folder, "peer", (hosts[name], address))
             for file in ("peer.pem", "peer-key.pem"):
                 shutil.copy(move.folder / file, move.cluster[name].folder / SSL.lstrip("/"))
-            move.run(fill_in(update, move, name, address))
+            move.run(move.fill_in(update, name, address))
         move.adopt(BY_HAND)
         assert move.follow_status() == ["replace"] * 3
 
@@ -283,12 +266,7 @@ def test_authentication(move, has_password):
     add_machines(move, NAMES)
     sign(move.folder, "nobody")
     move.form()
-    (move.folder / "root-password").write_text("secret\n")
-    for command in (
-        *("user add root:secret", "user grant-role root root"),
-        *("user add admin --no-password", "user grant-role admin root", "auth enable"),
-    ):
-        assert move.etcdctl(FIRST_URL, command).returncode == 0
+    enable_authentication(move)
     with move.written_to():
         refusal = move.run(BY_HAND.replace("admin", "nobody"), status=1)
         assert "Pass a user with the role root" in refusal
@@ -322,28 +300,110 @@ def written_over_http(move: Move) -> Iterator[set[str]]:
 @pytest.mark.full
 @on_package
 def test_plain_http(move):
-    [update, adopt] = list_commands("Plain HTTP")
-    hosts = dict(zip(NAMES, OLD_ADDRESSES, strict=True))
-    for name, address in hosts.items():
-        move.add_machine(name, address, list_member_settings(name, hosts, address, "http"))
-    plain_url, url = f"http://{OLD_ADDRESSES[0]}:2379", f"https://{OLD_ADDRESSES[0]}:2479"
-    move.form(plain_url)
-    with written_over_http(move) as keys:
-        assert '"Plain HTTP"' in move.run(f"imagegen adopt prod --endpoint {plain_url}", status=1)
-        create_ca(move.folder)
-        sign(move.folder, "admin")
-        for name, address in hosts.items():
-            sign(move.folder, "member", (address,))
-            move.copy_certificates(move.cluster[name])
-            settings = parse_env(get_block("Plain HTTP", "sh").replace(OLD_ADDRESSES[0], address))
-            move.restart(move.cluster[name], f"https://{address}:2479", **settings)
-        assert move.run(adopt, status=1).count(":2380 is plain HTTP") == 3
-        for name, address in hosts.items():
-            move.run(fill_in(update, move, name, address, url))
-    with move.written_to(port=2479):
-        move.adopt(adopt)
+    add_plain_machines(move)
+    refusal = move.run(f"imagegen adopt prod --endpoint http://{OLD_ADDRESSES[0]}:2379", status=1)
+    assert '"Plain HTTP"' in refusal
+    with ExitStack() as plain, ExitStack() as tls:
+        keys = plain.enter_context(written_over_http(move))
+
+        def change_clients() -> None:
+            plain.close()
+            tls.enter_context(move.written_to(port=2479))
+
+        move.adopt(add_tls(move, change_clients))
         assert move.follow_status() == ["replace"] * 3
     move.check_keys(keys)
+
+
+@pytest.mark.full
+@on_package
+@pytest.mark.parametrize("ports", [["PEER_"], ["PEER_", ""]], ids=["peers", "both"])
+def test_auto_tls(move, ports):
+    add_machines(move, NAMES)
+    with_ca = {machine: dict(machine.settings) for machine in move.old}
+    for machine, port in product(move.old, ports):
+        for name in ("CERT_FILE", "KEY_FILE", "TRUSTED_CA_FILE", "CLIENT_CERT_AUTH"):
+            del machine.settings[f"ETCD_{port}{name}"]
+        machine.settings[f"ETCD_{port}AUTO_TLS"] = "true"
+    for machine in move.old:
+        machine.start()
+    put = "put /before value --insecure-skip-tls-verify"
+    eventually(lambda: move.etcdctl(FIRST_URL, put).returncode == 0, "a write")
+    assert '"auto-tls"' in move.run(BY_HAND, status=1)
+    for machine in move.old:
+        fixtures = move.get_data(machine.name) / "fixtures/peer"
+        shutil.copy(move.folder / f"member-{machine.name}.pem", fixtures / "cert.pem")
+        shutil.copy(move.folder / f"member-{machine.name}-key.pem", fixtures / "key.pem")
+    for machine in move.old:
+        machine.settings.clear()
+        move.restart(machine, machine.client_url, **with_ca[machine])
+    with move.written_to():
+        move.adopt(BY_HAND)
+        assert move.follow_status() == ["replace"] * 3
+    move.check_keys({"/before"})
+
+
+@pytest.mark.parametrize("etcd", ["3.4"])
+def test_keys_of_the_v2_api(move):
+    add_machines(move, NAMES[:1], ETCD_ENABLE_V2="true")
+    move.form()
+    ca, certificate, key = move.credentials
+    etcdctl = f"ETCDCTL_API=2 etcdctl --endpoints {FIRST_URL} --ca-file {ca} "
+    etcdctl += f"--cert-file {certificate} --key-file {key}"
+    move.run(f"{etcdctl} set /service/leader node1")
+    assert "the v2 API has keys, such as '/service'" in move.run(BY_HAND, status=1)
+    assert not [*move.folder.glob("cluster.yaml"), *move.folder.glob("pki")]
+    move.run(f"{etcdctl} rm --recursive /service")
+    assert "will not serve the v2 API" in move.run(f"{BY_HAND} --dry-run")
+    move.restart(move.old[0], FIRST_URL, ETCD_ENABLE_V2="false")
+    assert "v2" not in move.adopt(BY_HAND)
+
+
+def bring_back(move: Move, old: Member, url: str) -> None:
+    """Follow steps 2 to 4 of "Go back" for cp-1. ``url`` is that of a running member."""
+    _, add, promote, status, _ = list_commands("Go back")
+    name, address = old.name, old.addresses[0]
+    printed = move.run(f"until {move.fill_in(add, name, address, url)}; do sleep 1; done")
+    joining = dict(re.findall(r'(ETCD_INITIAL_CLUSTER\w*)="(.*)"', printed))
+    move.renew_old_machine(old, joining).start()
+    eventually(lambda: "unstarted" not in move.etcdctl(url, "member list").stdout, "it joins")
+    move.run(f"until {move.fill_in(promote, name, address, url)}; do sleep 1; done")
+    refusal = move.run(f"imagegen member add cluster.yaml {name} --dry-run", status=1)
+    assert "is an old member again" in refusal or "is not in the spec" in refusal
+    output = move.run(f"{status} --wait 5m")
+    assert re.search(f"old members, which .*{name}", output), output
+    assert not re.search("^(error|warning)(?!.versions|.advisor)", output, re.MULTILINE), output
+
+
+@on_package
+def test_going_back_at_the_same_address(move):
+    [remove, *_] = list_commands("Go back")
+    add_machines(move, NAMES)
+    move.form()
+    with move.written_to():
+        move.adopt(BY_HAND)
+        move.change(
+            f"imagegen member replace cluster.yaml cp-1 --id {move.get_id('cp-1')} --wait 5m"
+        )
+        move.run(remove)
+        bring_back(move, move.old[0], move.old[1].client_url)
+        assert move.follow_status() == ["replace"] * 3  # a second attempt
+
+
+@pytest.mark.full
+@on_package
+def test_going_back_from_new_addresses(move):
+    [*_, remove] = list_commands("Go back")
+    add_machines(move, NAMES)
+    move.form()
+    with move.written_to():
+        move.adopt(BY_HAND)
+        move.list_new_machines()
+        move.change("imagegen member add cluster.yaml etcd-1 --wait 5m")
+        move.change("imagegen member remove cluster.yaml cp-1")
+        bring_back(move, move.old[0], move.old[1].client_url)
+        move.run(remove)
+        assert move.follow_status() == ["add"] * 3 + ["remove"] * 3  # a second attempt
 
 
 @pytest.mark.full

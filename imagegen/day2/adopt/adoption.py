@@ -28,16 +28,20 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import MemberAdopted
 from imagegen.day2.adopt import authorities, obstacles
 from imagegen.day2.adopt.authorities import CaFiles
+from imagegen.day2.adopt.client_changes import OldService, find_client_changes
+from imagegen.day2.adopt.client_port import ClientPort, ask_client_ports
 from imagegen.day2.adopt.new_spec import NewSpec
-from imagegen.day2.adopt.old_settings import read_old_settings, select_settings
+from imagegen.day2.adopt.old_settings import listens_everywhere, read_old_settings, select_settings
 from imagegen.day2.adopt.survey import Survey, choose_client_url, survey_cluster
 from imagegen.etcd.quota import QUOTA, format_quota, read_quota
 from imagegen.live.client import Caller
+from imagegen.live.handshake import Chain
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
+from imagegen.pki.pem import get_common_name, get_sans, parse_certificates
 from imagegen.specification.model import Spec
 from imagegen.store.identity import determine_identity
-from imagegen.store.record import ClusterRecord
+from imagegen.store.record import ClientAdopted, ClusterRecord
 from imagegen.store.renamed import find_other_names
 from imagegen.store.store import Store
 
@@ -89,12 +93,13 @@ def check_endpoint(endpoint: str) -> None:
 
 
 def plan_adoption(request: AdoptionRequest) -> Adoption:
-    """Ask the cluster, check that new members can join it, and return what to save."""
+    """Ask the cluster, check that new members can take its place, and return what to save."""
     check_endpoint(request.endpoint)
     _check_spec_is_new(request.spec)
     ca, peer_ca = _list_ca_files(request)
     old_settings = read_old_settings(request.config) if request.config else {}
     _check_credentials(request.caller)
+    client_chain = _read_client_chain(request.caller.certificate)
 
     survey = survey_cluster(request.caller, request.endpoint)
     raise_errors(obstacles.find_obstacles(survey, _list_etcdctl_options(request)))
@@ -105,20 +110,33 @@ def plan_adoption(request: AdoptionRequest) -> Adoption:
     with authorities.open_test_callers(request.caller, cas, now=now, passphrase=passphrase) as test:
         raise_errors(untested := authorities.check_trust(test, draft.members))
         has_authentication = authorities.has_authentication(test[Role.SERVER], request.endpoint)
+        ports = ask_client_ports(test[Role.SERVER], draft.members)
+    draft = _add_server_names(draft, ports)
     if has_authentication:
         draft = _add_admin(draft, request.caller)
 
     spec = draft.parse()
     record = create_record(spec, survey.cluster_id, draft.members, now)
+    if common_name := get_common_name(client_chain[0]):
+        record = record.add_event(ClientAdopted(at=now, common_name=common_name))
     _check_store_is_new(spec, record, Store(request.pki, spec.cluster))
     cluster = Cluster(spec=spec, identity=determine_identity(spec, record, now=now))
+    old = OldService(
+        survey=survey,
+        ports=ports,
+        has_authentication=has_authentication,
+        settings=old_settings,
+        client_chain=client_chain,
+    )
+    changes = list(find_client_changes(old, cluster, parse_certificates(cas.ca.certificate_pem)))
+    raise_errors(changes)
     return Adoption(
         spec=spec,
         spec_text=draft.format(),
         record=record,
         pki=issue_pki(cluster, stored=cas, now=now, passphrase=passphrase).pki,
         has_authentication=has_authentication,
-        problems=(*warnings, *untested),
+        problems=(*warnings, *untested, *changes),
     )
 
 
@@ -190,6 +208,14 @@ def _check_credentials(caller: Caller) -> None:
         raise ProblemsError(replace(problem, hint=hint) for problem in error.problems) from None
 
 
+def _read_client_chain(path: Path) -> Chain:
+    try:
+        return parse_certificates(path.read_text(encoding="ascii", errors="replace"))
+    except ValueError as error:
+        hint = "Pass another client certificate with --cert"
+        raise ImagegenError(str(error), where=str(path), hint=hint) from None
+
+
 def _list_etcdctl_options(request: AdoptionRequest) -> list[str]:
     caller = request.caller
     files = [f"--cacert={caller.ca}", f"--cert={caller.certificate}", f"--key={caller.key}"]
@@ -209,8 +235,16 @@ def _draft_spec(
         version=survey.version,
         quota=quota,
         settings={name: value for name, value in settings.items() if name != QUOTA},
+        has_config=bool(old_settings),
+        listens_everywhere=listens_everywhere(old_settings),
     )
     return draft, [*warnings, *quota_warnings]
+
+
+def _add_server_names(draft: NewSpec, ports: Iterable[ClientPort]) -> NewSpec:
+    certificates = {port.member.name: port.certificate for port in ports if port.certificate}
+    names = {name: set(map(str, get_sans(item))) for name, item in certificates.items()}
+    return replace(draft, server_names=names)
 
 
 def _add_admin(draft: NewSpec, caller: Caller) -> NewSpec:

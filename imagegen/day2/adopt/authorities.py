@@ -22,6 +22,7 @@ from imagegen.base.problems import (
 )
 from imagegen.base.values import frozen
 from imagegen.cluster.identity import MemberAdopted
+from imagegen.day2.adopt.auto_tls import explain_auto_tls, uses_auto_tls
 from imagegen.live import messages
 from imagegen.live.client import Caller
 from imagegen.live.errors import Cause, DeniedError, UnreachableError
@@ -151,6 +152,8 @@ def _check_port(caller: Caller, name: str, role: Role, url: str) -> Problem | No
     except UnreachableError as error:
         reason = error.problems[0].what
         if error.cause is Cause.SERVER_CERTIFICATE:
+            if uses_auto_tls(url, caller.timeout):
+                return explain_auto_tls(f"{name} {url}")
             return Problem(where=f"{name} {url}", what=reason, hint=_UNTRUSTED_HINTS[role])
         message = f"it is unknown whether this port accepts new certificates: {reason}"
         hint = "Start the member if it is down. New members must be able to reach both its ports"

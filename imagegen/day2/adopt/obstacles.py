@@ -9,7 +9,7 @@ from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from imagegen.base.problems import Problem
-from imagegen.day2.adopt.survey import Survey, choose_client_url
+from imagegen.day2.adopt.survey import UNSPECIFIED, Survey, choose_client_url
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.variable_checks import is_loopback
 from imagegen.etcd.versions import Version, is_corrupting
@@ -18,10 +18,9 @@ from imagegen.live.messages import ListedMember
 OLDEST_VERSION = Version(3, 4)
 
 ADD_TLS = (
-    "Give the members TLS on a second pair of ports first. Create a CA and a certificate for each "
-    "member. Restart one member at a time with these files, with https URLs added to its listen "
-    "URLs, and an https URL as its advertised client URL. Then run `etcdctl member update ID "
-    '--peer-urls=https://ADDRESS:PORT` for each member. See "Plain HTTP" in `imagegen docs adopt`'
+    "Add TLS on a second pair of ports first, and move the peers there with `etcdctl member "
+    "update`. Advertise the new client URLs only after every client has a certificate: Patroni "
+    'follows these URLs. See "Plain HTTP" in `imagegen docs adopt`'
 )
 ADD_CA = (
     "Pass the key with {option}. If it is lost, create a new CA. Restart one member at a time with "
@@ -91,15 +90,22 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
     plain_urls = [url for url in member.peer_urls if not url.startswith("https://")]
     plain_urls += [] if choose_client_url(member) else member.client_urls
     [url, *other_urls] = member.peer_urls
+    host, new_url = urlsplit(url).hostname or "", f"https://ADDRESS:{urlsplit(url).port}"
+    update = _format_command(etcdctl, "update", member, f"--peer-urls={new_url}")
     if plain_urls:
         yield explain_plain_http(member.name, plain_urls[0])
     elif other_urls:
-        update = _format_command(etcdctl, "update", member, f"--peer-urls={url}")
-        hint = f"Keep the one that new members can reach, such as: `{update}`"
+        keep = _format_command(etcdctl, "update", member, f"--peer-urls={url}")
+        hint = f"Keep the one that new members can reach, such as: `{keep}`"
         yield Problem(where=member.name, what="has several peer URLs", hint=hint)
-    elif not is_address(urlsplit(url).hostname):
-        new_url = f"https://ADDRESS:{urlsplit(url).port}"
-        update = _format_command(etcdctl, "update", member, f"--peer-urls={new_url}")
+    elif _is_local(host, urlsplit(choose_client_url(member)).hostname or ""):
+        yield Problem(
+            where=member.name,
+            what=f"other machines cannot use its peer URL {url}",
+            hint=f"Restart it with {new_url} in ETCD_LISTEN_PEER_URLS, and with a peer certificate "
+            f"for that address. Then run `{update}`",
+        )
+    elif not is_address(host):
         yield Problem(
             where=member.name,
             what=f"its peer URL {url} has a host name, but new members use only IP addresses",
@@ -112,12 +118,17 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
 def _check_client_url(member: ListedMember) -> Iterator[Problem]:
     url, peer_url = choose_client_url(member), member.peer_urls[0]
     host, peer_host = urlsplit(url).hostname or "", urlsplit(peer_url).hostname or ""
-    if host in ("0.0.0.0", "::") or (is_loopback(host) and not is_loopback(peer_host)):  # noqa: S104  # compared, not bound
+    if _is_local(host, peer_host):
         yield Problem(
             where=member.name,
             what=f"other machines cannot use its client URL {url}",
             hint="Restart it with its own address in ETCD_ADVERTISE_CLIENT_URLS",
         )
+
+
+def _is_local(host: str, other_host: str) -> bool:
+    """Tell whether a host works only on the member, although its other URL shows a real network."""
+    return host in UNSPECIFIED or bool(is_loopback(host) and not is_loopback(other_host))
 
 
 def is_address(host: str | None) -> bool:

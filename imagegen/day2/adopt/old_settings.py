@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -18,6 +20,7 @@ from imagegen.base.problems import (
     explain_os_errors,
 )
 from imagegen.base.yaml import load_untrusted_mapping
+from imagegen.day2.adopt.survey import UNSPECIFIED
 from imagegen.documents.env_file import parse_env
 from imagegen.etcd.variable_checks import check_setting, is_loopback, split_urls
 from imagegen.etcd.variable_combinations import check_cipher_suites, check_combination
@@ -37,6 +40,10 @@ from imagegen.specification.model import PkiSpec
 MAX_SIZE = 256 * 1024
 #: The sections of etcd.conf.yml, and the prefix of the flags that their keys stand for.
 _SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
+#: The variables in which packages and installers keep etcd's arguments.
+_ARGUMENTS = ("DAEMON_ARGS", "ETCD_ARGS", "ETCD_OPTS", "ETCD_OPTIONS")
+#: The setting with which a unit names a file of further variables.
+_ENVIRONMENT_FILE = "EnvironmentFile"
 #: Keys of etcd.conf.yml that differ from their flags.
 _FLAGS = {
     "peer-allowed-cn": "peer-cert-allowed-cn",
@@ -45,7 +52,7 @@ _FLAGS = {
 
 
 def read_old_settings(path: Path) -> dict[str, str]:
-    """Return the ETCD_ variables in an environment file, a pod's manifest or etcd.conf.yml."""
+    """Return the ETCD_ variables in an environment file, a unit, a pod or etcd.conf.yml."""
     with explain_os_errors(path), path.open("rb") as file:
         data = file.read(MAX_SIZE + 1)
     text = data.decode(detect_encoding(data), errors="replace") if len(data) <= MAX_SIZE else ""
@@ -55,21 +62,50 @@ def read_old_settings(path: Path) -> dict[str, str]:
             "does not contain settings of etcd",
             where=str(path),
             hint="Pass a member's /etc/kubernetes/manifests/etcd.yaml, /etc/etcd.env, "
-            "/etc/default/etcd or etcd.conf.yml",
+            "/etc/default/etcd or etcd.conf.yml, or the output of `systemctl cat etcd`",
         )
     return settings
 
 
 def _parse(text: str) -> dict[str, str]:
     with suppress(ValueError):
-        variables = {name: v for name, v in parse_env(text).items() if name.startswith("ETCD_")}
-        if variables:
+        is_unit = re.search(r"(?m)^\[Service]", text)
+        if variables := dict(_read_unit(text) if is_unit else _read_variables(parse_env(text))):
             return variables
     try:
         document = load_untrusted_mapping(text)
         return dict(_read_pod(document) if document.get("kind") == "Pod" else _read_keys(document))
     except (yaml.YAMLError, ValueError, AttributeError, KeyError, TypeError):
         return {}
+
+
+def _read_variables(variables: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield etcd's variables, and the flags in those that have its arguments."""
+    for name, value in variables.items():
+        if name in _ARGUMENTS:
+            yield from _read_flags(shlex.split(value))
+        elif name.startswith("ETCD_"):
+            yield name, value
+
+
+def _read_unit(text: str) -> Iterator[tuple[str, str]]:
+    """Yield the variables and the flags of a systemd unit, which may be followed by drop-ins."""
+    text = re.sub(r"(?m)^\s*[#;].*\n", "", text).replace("\\\n", " ")
+    for line in re.findall(r"(?m)^\s*Environment\s*=(.*)", text):
+        yield from _read_variables(dict(word.partition("=")[::2] for word in shlex.split(line)))
+    for line in re.findall(r"(?m)^\s*EnvironmentFile\s*=(.*)", text):
+        yield _ENVIRONMENT_FILE, line
+    for line in re.findall(r"(?m)^\s*ExecStart\s*=(.*)", text)[-1:]:
+        yield from _read_flags(shlex.split(line))
+
+
+def _read_flags(words: Sequence[str]) -> Iterator[tuple[str, str]]:
+    for word, following in zip(words, [*words[1:], "-"], strict=False):
+        if word.startswith("-"):
+            flag, equals, value = word.partition("=")
+            # A flag without "=" has its value in the next word, or is a boolean.
+            alone = "true" if following.startswith(("-", "$")) else following
+            yield get_variable_name(flag), value if equals else alone
 
 
 def _read_pod(pod: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -80,13 +116,9 @@ def _read_pod(pod: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         for variable in container.get("env") or ():
             if variable["name"].startswith("ETCD_"):
                 yield variable["name"], str(variable.get("value", ""))
-        words = [str(word) for key in ("command", "args") for word in container.get(key) or ()]
-        for word, following in zip(words, [*words[1:], "-"], strict=True):
-            if word.startswith("-"):
-                flag, equals, value = word.partition("=")
-                # A flag without "=" has its value in the next word, or is a boolean.
-                alone = "true" if following.startswith("-") else following
-                yield get_variable_name(flag), value if equals else alone
+        yield from _read_flags(
+            [str(word) for key in ("command", "args") for word in container.get(key) or ()]
+        )
 
 
 def _read_keys(document: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
@@ -100,7 +132,23 @@ def _read_keys(document: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[
                 words = (
                     str(item).lower() if isinstance(item, bool) else str(item) for item in items
                 )
-                yield get_variable_name(_FLAGS.get(prefix + key, prefix + key)), ",".join(words)
+                name = get_variable_name(_FLAGS.get(prefix + key, prefix + key))
+                # In this file, etcd reads a duration as a number of nanoseconds.
+                is_duration = name in SETTINGS and SETTINGS[name].kind == "duration"
+                yield name, _format_duration(value) if is_duration else ",".join(words)
+
+
+def _format_duration(nanoseconds: object) -> str:
+    if not isinstance(nanoseconds, int):
+        return str(nanoseconds)
+    units = (("s", 10**9), ("ms", 10**6), ("ns", 1))
+    return next(f"{nanoseconds // size}{unit}" for unit, size in units if not nanoseconds % size)
+
+
+def listens_everywhere(settings: Mapping[str, str]) -> bool:
+    """Tell whether a member serves TLS to clients on all addresses of its machine."""
+    urls = settings.get("ETCD_LISTEN_CLIENT_URLS", "")
+    return "https://0.0.0.0:" in urls or "https://[::]:" in urls
 
 
 def select_settings(
@@ -120,12 +168,21 @@ def select_settings(
     for names, problem in check_combination(fit, version):
         if problem.severity is Severity.ERROR:
             reasons |= {name: problem.what for name in names if name in fit}
-    hint = "If new members need it, see etcd.settings in `imagegen docs spec`"
     warnings = [
-        create_warning(f"{path}: {name}", f"is left out of the spec: {reason}", hint)
+        create_warning(f"{path}: {name}", f"is left out of the spec: {reason}", _suggest(name))
         for name, reason in reasons.items()
     ]
     return {name: value for name, value in fit.items() if name not in reasons}, warnings
+
+
+def _suggest(name: str) -> str:
+    if name == "ETCD_CONFIG_FILE":
+        return "Pass that file with --config instead: etcd ignores all other settings"
+    if name == _ENVIRONMENT_FILE:
+        return "Pass that file with --config instead, or add its settings to the spec"
+    if name in REFUSED:
+        return "New members cannot have it. Check that no client depends on it"
+    return "If new members need it, see etcd.settings in `imagegen docs spec`"
 
 
 def _is_replaced(name: str, value: str) -> bool:
@@ -136,6 +193,8 @@ def _is_replaced(name: str, value: str) -> bool:
 
 def _explain_unfit(name: str, value: str, version: Version) -> str:
     """Return why a spec cannot have this variable; an empty text if it can."""
+    if name == _ENVIRONMENT_FILE:
+        return "it names a file on the old member"
     if not value.isprintable():
         return "its value has control characters"
     if problems := check_setting(name, value, version):
@@ -146,7 +205,7 @@ def _explain_unfit(name: str, value: str, version: Version) -> str:
         return "it names a file on the old member"
     if SETTINGS[name].kind in LISTENING:
         hosts = {host for _, host, _ in split_urls(value)}
-        if not all(is_loopback(host) or host in ("0.0.0.0", "::") for host in hosts):  # noqa: S104  # compared, not bound
+        if not all(is_loopback(host) or host in UNSPECIFIED for host in hosts):
             return "it has an address of the old member"
     if problem := check_cipher_suites({name: value}, PkiSpec().algorithm):
         return problem[0]

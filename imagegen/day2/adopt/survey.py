@@ -6,17 +6,20 @@ from dataclasses import replace
 from functools import partial
 from urllib.parse import urlsplit
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, ProblemsError
 from imagegen.base.values import frozen
+from imagegen.day2.adopt.auto_tls import explain_auto_tls, uses_auto_tls
 from imagegen.etcd.versions import Version
 from imagegen.live import messages
 from imagegen.live.client import PATIENCE, Caller, MemberClient
-from imagegen.live.errors import Cause, DeniedError, RefusedError, UnreachableError, get_cause
+from imagegen.live.errors import Cause, DeniedError, RefusedError, UnreachableError
 from imagegen.live.messages import ListedMember, Status
 from imagegen.live.metrics import parse_metrics
 
+#: The addresses with which a server listens everywhere. No client can connect to them.
+UNSPECIFIED = frozenset({"0.0.0.0", "::"})  # noqa: S104  # compared, not bound
 #: What to check if the endpoint does not answer, by the cause.
-_HINTS: dict[Cause | None, str] = {
+_HINTS: dict[Cause, str] = {
     Cause.SERVER_CERTIFICATE: "Pass the CA that signed the member's server certificate with --ca, "
     "and use an address that this certificate contains",
     Cause.CLIENT_CERTIFICATE: "Pass a client certificate that etcd accepts with --cert and --key",
@@ -53,7 +56,9 @@ def survey_cluster(caller: Caller, endpoint: str) -> Survey:
         hint = "Pass a user with the role root: --user NAME --password-file FILE"
         raise ImagegenError(error.problems[0].what, where=endpoint, hint=hint) from None
     except UnreachableError as error:
-        hint = _HINTS.get(get_cause(error), "Pass the client URL of a running member")
+        if error.cause is Cause.SERVER_CERTIFICATE and uses_auto_tls(endpoint, caller.timeout):
+            raise ProblemsError([explain_auto_tls(endpoint)]) from None
+        hint = _HINTS.get(error.cause, "Pass the client URL of a running member")
         raise ImagegenError(error.problems[0].what, where=endpoint, hint=hint) from None
     urls = {endpoint, *filter(None, map(choose_client_url, members))}
     tasks = [partial(_ask_member, caller, url) for url in urls]
@@ -73,7 +78,7 @@ def choose_client_url(member: ListedMember) -> str:
     """Return the best of a member's client URLs with TLS; an empty text if it has none."""
     urls = [url for url in member.client_urls if url.startswith("https://")]
     peer_hosts = {urlsplit(url).hostname for url in member.peer_urls}
-    local_hosts = {"localhost", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104  # compared, not bound
+    local_hosts = {"localhost", "127.0.0.1", "::1", *UNSPECIFIED}
 
     def rank(url: str) -> tuple[bool, bool]:
         host = urlsplit(url).hostname

@@ -48,6 +48,7 @@ from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.trust import find_unknown_cas
 from imagegen.live.hash_check import hash_members
 from imagegen.live.messages import ListedMember
+from imagegen.live.returned_members import find_returned_members
 from imagegen.output.artifacts import check_output_space
 from imagegen.output.build import BuiltCluster, check_choices, commit_build
 from imagegen.output.manifest import read_manifest
@@ -310,6 +311,9 @@ def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> Membersh
     subject = find_joining_member(request.name, expected.cluster, expected.record, is_new=is_new)
     joining = subject.peer_url if is_new else ""
     view = wait_for_agreement(expected, request.executor.caller, joining)
+    for old in find_returned_members(expected, view, request.options.now):
+        hint = "Record it, and see the next step: imagegen status SPEC"
+        raise ImagegenError("is an old member again", where=old.name, hint=hint)
     steps = plan_add(view, subject) if is_new else plan_replace(view, subject, request.lost)
     return MembershipPlan(subject=subject, view=view, steps=steps)
 

@@ -216,7 +216,10 @@ def suggest_pinning(version: versions.Version, spec: str = "SPEC") -> str:
     """Return how to make new machines install this release."""
     url = Release(version=str(version), sha256={}).get_url("amd64")
     archive = url.rpartition("/")[2]
-    return f"Pin that release: curl -LO {url} && imagegen pin {archive} >> {spec}"
+    return (
+        "Delete `etcd.version` from the spec, and pin that release instead: "
+        f"curl -LO {url} && imagegen pin {archive} >> {spec}"
+    )
 
 
 def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iterator[Problem]:

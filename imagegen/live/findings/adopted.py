@@ -93,8 +93,7 @@ def _suggest_next_step(context: FindingContext, remaining: list[MemberAdopted]) 
     if planned := [m.name for m in cluster.members if m.name not in record.current_members]:
         return f"Add the next new member: imagegen member add SPEC {planned[0]} --wait 15m"
     successors = {old: member for old in remaining if (member := cluster.find_successor(old))}
-    adopted_count = sum(isinstance(event, MemberAdopted) for event in record.events)
-    if len(view.voters) > adopted_count:
+    if len(view.voters) > len(record.adopted_peer_urls):
         # Keep the members that the spec replaces at their addresses, and the leader.
         old = min(remaining, key=lambda old: (old in successors, old.member_id == view.leader))
         evidence = {Evidence.ADOPTED, Evidence.SUCCEEDED}

@@ -26,6 +26,27 @@ ETCD_LOG_OUTPUTS='stderr,stdout'
 ETCD_WAL_DIR=
 ETCDCTL_ENDPOINTS=https://127.0.0.1:2379
 """,
+    "DAEMON_ARGS": """\
+ETCD_NAME=a
+DAEMON_ARGS="--snapshot-count 10000 --peer-client-cert-auth --log-outputs='stderr,stdout'"
+""",
+    "unit": """\
+[Unit]
+Description=etcd -- a key-value store
+
+[Service]
+Environment=GOGC=50 "ETCD_LOG_OUTPUTS=stderr,stdout"
+ExecStart=/usr/bin/etcd --name=replaced
+
+# /etc/systemd/system/etcd.service.d/override.conf
+[Service]
+ExecStart=
+ExecStart=/usr/local/bin/etcd \\
+  --name a \\
+# --debug \\
+  --snapshot-count=10000 \\
+  --peer-client-cert-auth $DAEMON_ARGS
+""",
     "pod": """\
 kind: Pod
 spec:
@@ -67,6 +88,22 @@ def test_another_file_is_an_error(content, tmp_path):
     (path := tmp_path / "config").write_bytes(content)
     with pytest.raises(ImagegenError, match="does not contain settings of etcd"):
         read_old_settings(path)
+
+
+@pytest.mark.parametrize(
+    ("number", "duration"), [(5_000_000_000, "5s"), (1_500_000_000, "1500ms"), ("5m", "5m")]
+)
+def test_a_number_in_a_yaml_file_is_in_nanoseconds(number, duration, tmp_path):
+    (path := tmp_path / "config").write_text(
+        f"experimental-watch-progress-notify-interval: {number}"
+    )
+    assert list(read_old_settings(path).values()) == [duration]
+
+
+def test_the_unread_file_of_a_unit_is_named(tmp_path):
+    unit = "[Service]\nEnvironmentFile=-/etc/default/etcd\nExecStart=etcd --name a\n"
+    (path := tmp_path / "config").write_text(unit)
+    assert select(**read_old_settings(path)) == ({}, ["file: EnvironmentFile"])
 
 
 def select(**settings: str) -> tuple[dict[str, str], list[str]]:

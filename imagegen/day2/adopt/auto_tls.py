@@ -1,0 +1,25 @@
+"""Recognize the certificates that etcd creates for itself with --auto-tls or --peer-auto-tls."""
+
+from __future__ import annotations
+
+from imagegen.base.problems import Problem
+from imagegen.live.handshake import fetch_all_certificates
+
+
+def uses_auto_tls(url: str, timeout: float) -> bool:
+    """Tell whether a port presents such a certificate (SelfCert in etcd's transport package)."""
+    chain = fetch_all_certificates([url], timeout=timeout)[url] or ()
+    return any(
+        item.issuer == item.subject and item.subject.rfc4514_string() == "O=etcd"
+        for item in chain[:1]
+    )
+
+
+def explain_auto_tls(where: str) -> Problem:
+    """Describe a port whose certificate does not have a CA."""
+    return Problem(
+        where=where,
+        what="uses auto-tls, so its certificate does not have a CA that new members could trust",
+        hint='Give the members certificates from a CA first. See "auto-tls" in `imagegen docs '
+        "adopt`",
+    )
