@@ -8,8 +8,6 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -64,7 +62,7 @@ def golden(testbed: Testbed, count: int = 3) -> str:
     image = bake(testbed, base, prepare_scripts=[str(prepare)], extra_scripts=[str(extra)])
     build_seconds = time.monotonic() - started
     output = testbed.build("golden", example(count, install=PREINSTALLED))
-    with _without_package_source(testbed), replace(testbed, image=image).cluster(output) as cluster:
+    with testbed.source.switched_off(), replace(testbed, image=image).cluster(output) as cluster:
         figures = drill.form(cluster, seed=0, stagger=0)
         machines = {member.sh("cat /etc/machine-id") for member in cluster.members}
         keys = {member.sh("cat /etc/ssh/ssh_host_*.pub") for member in cluster.members}
@@ -84,7 +82,7 @@ def golden_package(testbed: Testbed) -> str:
     _require_packer()
     image = bake(testbed, _build_base_image(testbed))
     output = testbed.build("golden-package", example(1, install=PREINSTALLED))
-    with _without_package_source(testbed), replace(testbed, image=image).cluster(output) as cluster:
+    with testbed.source.switched_off(), replace(testbed, image=image).cluster(output) as cluster:
         (figures,) = drill.form(cluster, seed=0, stagger=0)
     return f"healthy after {figures.healthy:.0f} s"
 
@@ -137,15 +135,6 @@ def _build_base_image(testbed: Testbed) -> Image:
     return build_cloud_image(testbed.image.release, find_mirror(), get_cache_directory())
 
 
-@contextmanager
-def _without_package_source(testbed: Testbed) -> Iterator[None]:
-    testbed.source.switch_off()
-    try:
-        yield
-    finally:
-        testbed.source.switch_on()
-
-
 def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
     """Build an image as in packer/README.md, and check its content."""
     work = testbed.work / f"bake-{len(list(testbed.work.glob('bake-*')))}"
@@ -167,7 +156,7 @@ def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
     }
     (folder / "test.pkrvars.json").write_text(json.dumps(variables))
     with (
-        _without_package_source(testbed),
+        testbed.source.switched_off(),
         WebServer(testbed.network, base.packages, work / "apt.log"),
     ):
         _run_packer(testbed, folder, console)

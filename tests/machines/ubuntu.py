@@ -19,6 +19,7 @@ from tests.docs.pages import list_blocks
 from tests.harness.virtual.cloud_image import build_cloud_image
 from tests.harness.virtual.cluster import FIRST_BOOT, Member, VirtualCluster
 from tests.harness.virtual.image import get_cache_directory
+from tests.harness.virtual.network import WebServer
 from tests.harness.virtual.testbed import Testbed, example
 
 from . import drill
@@ -121,12 +122,15 @@ def weekly(testbed: Testbed) -> str:
     folder.mkdir()
     # The lab's forwarder needs a default route. It leads nowhere.
     testbed.network.lan.run_ip_commands([f"route replace default via 10.240.0.254 dev {BRIDGE}"])
-    done = testbed.network.client(
-        *("sh", "-c", 'cd "$0" && PATH=$1:$PATH && shift && exec "$@"', str(folder)),
-        *(str(Path(sys.executable).parent), str(ROOT / ".ci/boot-image")),
-        *(release.distribution, str(image.disk)),
-        timeout=3 * FIRST_BOOT,
-    )
+    # Each image trusts only the key of its own archive.
+    archive = WebServer(testbed.network, image.packages, folder / "packages.log")
+    with testbed.source.switched_off(), archive:
+        done = testbed.network.client(
+            *("sh", "-c", 'cd "$0" && PATH=$1:$PATH && shift && exec "$@"', str(folder)),
+            *(str(Path(sys.executable).parent), str(ROOT / ".ci/boot-image")),
+            *(release.distribution, str(image.disk)),
+            timeout=3 * FIRST_BOOT,
+        )
     require(done.returncode == 0, f"{done.stdout}{done.stderr}")
     consoles = [path.read_text(errors="replace") for path in folder.glob("consoles/*")]
     require(len(consoles) == 3 and all(": healthy: " in text for text in consoles), "no consoles")

@@ -146,6 +146,15 @@ class WebServer:
             timeout=30,
         )
 
+    @contextmanager
+    def switched_off(self) -> Iterator[None]:
+        """Stop the server while the context is open."""
+        self.switch_off()
+        try:
+            yield
+        finally:
+            self.switch_on()
+
     def switch_off(self) -> None:
         """Stop the server, so that connections are refused."""
         if self._server:
