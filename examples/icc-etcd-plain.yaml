@@ -1,5 +1,5 @@
 # The cluster of icc-etcd.yaml, with user-data that you can read from top to bottom: cloud-init
-# installs and starts etcd, without a program of imagegen. See `imagegen docs user-data`.
+# installs and starts etcd, without a program of imagegen. See `imagegen docs concepts`.
 first_boot: plain
 
 cluster: icc-etcd

@@ -1,6 +1,6 @@
-# The cluster of the lab "Bootstrapping a H/A etcd cluster", with five members and the lab's file
-# names, token and seventeen settings. Unlike in the lab, each member has its own key, and a
-# certificate with its own addresses.
+# Five members with static addresses and one CA. The token and the names of the certificate files
+# are those of the tutorial Kubernetes the Hard Way, but each member has its own key. For real
+# machines, also set `distribution` and `ssh_authorized_keys`.
 cluster: icc-etcd
 token: etcd-cluster-0
 

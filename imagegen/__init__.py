@@ -1,31 +1,6 @@
 """Build cloud-init seeds for etcd clusters from YAML specs, and maintain the clusters.
 
-    from datetime import UTC, datetime
-    from pathlib import Path
-
-    from imagegen import Options, build_cluster, load_spec
-
-    options = Options(now=datetime.now(UTC))
-    built = build_cluster(load_spec(Path("cluster.yaml"), now=options.now), options)
-
-All functions raise ImagegenError if they cannot do their work.
-
-``build_cluster``, ``build_fleet`` and ``prepare`` write to the directories ``output`` and ``pki``
-of the options. ``compare`` returns what a build would change.
-
-These functions are for a running cluster, and connect with the client certificate in its store:
-
-* ``status`` checks the health of the cluster and changes nothing.
-* ``apply_settings``, ``renew``, ``revoke``, ``rotate_ca`` and ``upgrade`` write a script for each
-  member. The operator runs it there.
-* ``replace_member``, ``add_member`` and ``remove_member`` change the cluster's member list.
-* ``save_snapshot`` saves the cluster's data to a file.
-
-If authentication is enabled in etcd, pass ``who=caller_as(user, password)``.
-
-Most functions that change something pass their plan to ``announce`` before the first step.
-``plan_renewal``, ``plan_removal`` and similar functions return that plan and change nothing. So
-does every function with ``Options(dry_run=True)``.
+``imagegen docs python`` has an example, and describes each of these names.
 """
 
 from __future__ import annotations

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import shutil
 import subprocess
 import sys
 from datetime import datetime
@@ -11,7 +10,7 @@ from datetime import datetime
 import pytest
 
 import imagegen
-from tests.conftest import EXAMPLES, NOW, ROOT
+from tests.conftest import NOW, ROOT
 
 #: Functions for running clusters.
 FUNCTIONS = {
@@ -55,14 +54,6 @@ def test_import_loads_no_libraries():
     )
     loaded = set(done.stdout.split())
     assert not loaded & {"cryptography", "jinja2", "yaml", "typer", "imagegen.output"}
-
-
-def test_example_in_the_docstring_works(tmp_path):
-    shutil.copy(EXAMPLES / "smallest.yaml", tmp_path / "cluster.yaml")
-    lines = (imagegen.__doc__ or "").splitlines()
-    example = "\n".join(line[4:] for line in lines if line.startswith("    "))
-    subprocess.run([sys.executable, "-c", example], cwd=tmp_path, check=True)
-    assert (tmp_path / "out/small/members/small-1/seed.iso").is_file()
 
 
 @pytest.mark.parametrize(

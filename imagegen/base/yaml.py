@@ -17,6 +17,9 @@ import yaml
 #: this many values takes a tenth of a second and some 15 MB.
 MOST_NODES = 20_000
 
+#: Maximum length of all texts in a spec, counting those repeated by aliases.
+MOST_CHARACTERS = 16 * 2**20
+
 #: Maximum levels of nesting; a spec has five.
 DEEPEST = 100
 

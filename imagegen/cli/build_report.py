@@ -33,7 +33,7 @@ def print_build_report(
     changes = built.changes
     problems = [problem for problem in built.problems if problem not in printed]
     if not verbose:
-        problems = list(_summarize_notes(problems, is_first=not (changes.changed or not changes)))
+        problems = list(summarize_notes(problems, is_first=not (changes.changed or not changes)))
     print_problems(problems, quiet=quiet)
     if quiet:
         return
@@ -88,7 +88,7 @@ def _count_modes(changes: "FileChanges") -> str:
     return format_count(len(changes.modes), "file or directory", "files and directories")
 
 
-def _summarize_notes(problems: Iterable[Problem], *, is_first: bool) -> Iterator[Problem]:
+def summarize_notes(problems: Iterable[Problem], *, is_first: bool) -> Iterator[Problem]:
     """Yield the problems. Replace notes with their summaries, if any; show these only once."""
     for problem in problems:
         if not problem.summary:

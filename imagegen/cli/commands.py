@@ -1,4 +1,4 @@
-"""All commands, in the order in which ``imagegen --help`` lists them."""
+"""All commands, and the headings under which ``imagegen --help`` lists them."""
 
 from imagegen.cli.groups import Command, Group
 
@@ -10,13 +10,13 @@ COMMANDS: dict[str, Command | Group] = {
     "build": Command("Build a cloud-init seed for every member.", "cluster.yaml --target proxmox"),
     "render": Command(
         "Print one cloud-init document of a member.",
-        "cluster.yaml --member icc-etcd-1 --encoding base64",
+        "cluster.yaml --member demo-1 --encoding base64",
     ),
     "check": Command("Report every problem in specs, build output and seeds.", "cluster.yaml out"),
     "diff": Command("Show what a build would change.", "cluster.yaml --exit-code"),
     "inspect": Command(
         "Show what is on a seed, and whether cloud-init accepts it.",
-        "out/icc-etcd/members/icc-etcd-1/seed.iso",
+        "out/demo/members/demo-1/seed.iso",
     ),
     "targets": Command("List the platforms that `build --target` supports."),
     "adopt": Command(
@@ -90,15 +90,15 @@ COMMANDS: dict[str, Command | Group] = {
         {
             "replace": Command(
                 "Replace a member whose machine or disk is lost.",
-                "cluster.yaml icc-etcd-3 --wait 10m",
+                "cluster.yaml demo-3 --wait 10m",
             ),
             "add": Command(
-                "Add a member that is new in the spec.", "cluster.yaml icc-etcd-6 --wait 10m"
+                "Add a member that is new in the spec.", "cluster.yaml demo-6 --wait 10m"
             ),
             "send-keys": Command(
                 "Send private keys over SSH to new machines that wait for them.", "cluster.yaml"
             ),
-            "remove": Command("Remove a member from the cluster.", "cluster.yaml icc-etcd-3"),
+            "remove": Command("Remove a member from the cluster.", "cluster.yaml demo-3"),
         },
     ),
     "auth": Group(
@@ -113,17 +113,17 @@ COMMANDS: dict[str, Command | Group] = {
         },
     ),
     "snapshot": Group(
-        "Save snapshots of a cluster's data.",
+        "Save, restore and rescue snapshots of a cluster's data.",
         {
-            "save": Command("Save all data of the cluster to a file.", "cluster.yaml icc-etcd.db"),
+            "save": Command("Save all data of the cluster to a file.", "cluster.yaml demo.db"),
             "restore": Command(
                 "Replace the data of the running machines with a snapshot.",
-                "cluster.yaml icc-etcd.db --ssh",
+                "cluster.yaml demo.db --ssh",
                 module="snapshot_restore",
             ),
             "rescue": Command(
                 "Save the data on the disk of a member that does not answer.",
-                "cluster.yaml icc-etcd.db --from icc-etcd-3 --ssh",
+                "cluster.yaml demo.db --from demo-3 --ssh",
             ),
         },
     ),
@@ -132,7 +132,7 @@ COMMANDS: dict[str, Command | Group] = {
         {
             "now": Command("Let a member make a backup now.", "cluster.yaml --ssh"),
             "list": Command("List the backups in the repository.", "cluster.yaml"),
-            "restore": Command("Write a backup to a file.", "cluster.yaml icc-etcd.db"),
+            "restore": Command("Write a backup to a file.", "cluster.yaml demo.db"),
         },
     ),
     "lab": Group(
@@ -141,10 +141,10 @@ COMMANDS: dict[str, Command | Group] = {
             "up": Command("Boot the cluster of a spec in virtual machines.", "cluster.yaml"),
             "images": Command("List download URLs of cloud images."),
             "status": Command("Check the health of the lab's cluster."),
-            "console": Command("Connect to the console of a machine.", "icc-etcd-1"),
+            "console": Command("Connect to the console of a machine.", "demo-1"),
             "ssh": Command(
                 "Log in to a machine over SSH.",
-                "debian@icc-etcd-1 sudo journalctl -u etcd",
+                "debian@demo-1 sudo journalctl -u etcd",
                 passes_options=True,
             ),
             "etcdctl": Command(
@@ -158,4 +158,15 @@ COMMANDS: dict[str, Command | Group] = {
             "down": Command("Stop the lab and delete its machines."),
         },
     ),
+}
+
+HEADINGS = {
+    "Create a cluster": ("init", "build", "pin", "packer", "templates", "lab", "adopt"),
+    "Check a spec or a seed": ("check", "diff", "render", "inspect"),
+    "Maintain a cluster": (
+        *("status", "apply", "upgrade", "reboot", "reclaim"),
+        *("member", "certs", "auth"),
+    ),
+    "Back up and restore": ("store", "snapshot", "backup"),
+    "Look something up": ("docs", "targets", "schema"),
 }

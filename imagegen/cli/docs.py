@@ -1,6 +1,7 @@
 """``imagegen docs``: list, print and search the pages of the manual."""
 
 import shutil
+import sys
 import textwrap
 from typing import Annotated
 
@@ -8,7 +9,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import manual
-from imagegen.cli.plain_text import format_sections, format_table, wrap
+from imagegen.cli.plain_text import format_sections, wrap
 
 #: Longer lines are hard to read, and shorter ones leave too little space beside an indentation.
 _WIDEST, _NARROWEST = 100, 40
@@ -41,20 +42,39 @@ def docs(
     """List the pages of the manual, print one, or search them.
 
     The manual is part of imagegen, so this works offline. Example files are printed unchanged:
-    redirect the output to save one.
+    redirect the output to save one. On a terminal, long pages use the program in PAGER.
     """
     width = max(_NARROWEST, min(shutil.get_terminal_size().columns, _WIDEST))
     if search:
         _print_matches(" ".join(words or ()), width)
     elif not words:
-        print(format_table([("page", "subject"), *manual.list_contents()], width))
-        print(f"\n{_USAGE}")
+        _print_contents(width)
     elif words[0] in manual.find_examples():
         print(manual.read_file(words[0]), end="")
     else:
-        page = manual.load_page(words[0])
-        sections = page.select(" ".join(words[1:])) if words[1:] else page.sections
-        print(format_sections(page, sections, width))
+        page, sections = manual.find_sections(words[0], " ".join(words[1:]))
+        _print_long_text(format_sections(page, sections, width))
+
+
+def _print_contents(width: int) -> None:
+    name_width = max(map(len, manual.find_pages()))
+    for heading, pages in manual.list_contents():
+        print(f"{heading}:")
+        for name, subject in pages:
+            start = f"  {name:{name_width}}  "
+            print(wrap(subject, width, " " * len(start), start))
+        print()
+    print(_USAGE)
+
+
+def _print_long_text(text: str) -> None:
+    """Print a text. If it does not fit on the terminal, use the user's pager."""
+    if sys.stdout.isatty() and text.count("\n") >= shutil.get_terminal_size().lines:
+        import pydoc
+
+        pydoc.pager(f"{text}\n")
+    else:
+        print(text)
 
 
 def _print_matches(query: str, width: int) -> None:

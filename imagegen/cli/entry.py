@@ -15,14 +15,15 @@ import typer
 
 from imagegen._version import __version__
 from imagegen.base.problems import ImagegenError, Problem
-from imagegen.cli.commands import COMMANDS
+from imagegen.cli.commands import COMMANDS, HEADINGS
 from imagegen.cli.groups import make_group_class
 from imagegen.cli.output import print_problems
 
 app = typer.Typer(
     name="imagegen",
-    cls=make_group_class(COMMANDS),
+    cls=make_group_class(COMMANDS, headings=HEADINGS),
     help="Build cloud-init seeds for etcd clusters from YAML specs, and maintain the clusters.",
+    epilog="Start with: imagegen docs getting-started",
     no_args_is_help=True,
     pretty_exceptions_enable=False,  # Typer's tracebacks show local variables, such as keys
     rich_markup_mode=None,

@@ -6,7 +6,7 @@ documentation ("Lazily Loading Subcommands").
 """
 
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from importlib import import_module
 from typing import Any, NamedTuple
 
@@ -42,8 +42,15 @@ class Group(NamedTuple):
     commands: "Mapping[str, Command | Group]"
 
 
-def make_group_class(commands: Mapping[str, Command | Group], *words: str) -> type[TyperGroup]:
-    """Return a Typer group class with these commands, which the user types after ``words``."""
+def make_group_class(
+    commands: Mapping[str, Command | Group],
+    *words: str,
+    headings: Mapping[str, Iterable[str]] | None = None,
+) -> type[TyperGroup]:
+    """Return a Typer group class with these commands, which the user types after ``words``.
+
+    Its help lists the commands under the ``headings``, if there are any.
+    """
 
     class Commands(TyperGroup):
         """A Typer group that imports the module of a command only when the command is called."""
@@ -52,6 +59,12 @@ def make_group_class(commands: Mapping[str, Command | Group], *words: str) -> ty
             super().__init__(*arguments, **options)
             for name, command in commands.items():
                 self.add_command(TyperCommand(name, short_help=command.summary))
+
+        def format_commands(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002  # overrides
+            width = max(map(len, commands))
+            for heading, names in (headings or {"Commands": commands}).items():
+                with formatter.section(heading):
+                    formatter.write_dl([(n.ljust(width), commands[n].summary) for n in names])
 
         def invoke(self, ctx: Any) -> Any:
             try:

@@ -1,5 +1,6 @@
 """``imagegen init``: write a cluster spec for the user to edit."""
 
+import re
 import shlex
 import sys
 from collections.abc import Sequence
@@ -9,8 +10,14 @@ from typing import Annotated, Any
 
 import typer
 
-from imagegen.base.problems import ImagegenError, explain_os_errors
-from imagegen.cli.output import print_message
+from imagegen.base.problems import (
+    ImagegenError,
+    Problem,
+    Severity,
+    create_warning,
+    explain_os_errors,
+)
+from imagegen.cli.output import print_message, print_problems
 from imagegen.cli.parameters import format_command
 from imagegen.specification.software import Software
 
@@ -24,6 +31,8 @@ QUESTIONS = {
     "distribution": "Operating system of the VMs, by default the stable Debian",
     "for": "Program that will use the cluster: kubeadm, patroni, or none for any other",
 }
+#: The default of the question. That of --cluster has to stay, because scripts rely on it.
+SUGGESTED_NAME = "etcd"
 #: Printed if the user has not said which program will use the cluster.
 OTHER_PROGRAMS = (
     "For Kubernetes or Patroni, delete this file and repeat the command with `--for kubeadm` or "
@@ -98,6 +107,7 @@ def init(
     arguments = _drop_option("--etcd", sys.argv[2:])
     is_interactive = sys.stdin.isatty() and not _has_options(context)
     if is_interactive:
+        site["cluster"] = SUGGESTED_NAME
         for name, question in QUESTIONS.items():
             site[name] = _ask(question, name, site)
         ssh_key = _find_own_key()
@@ -130,6 +140,8 @@ def init(
         file.write(text.encode())
     program = ("--for", served) if served else ()
     print_message(f"wrote {output}")
+    if not ssh_key:
+        print_problems([_warn_of_missing_key(output)])
     if not served and not is_interactive:
         print_message(OTHER_PROGRAMS)
     print_message(f"Edit it, then: {format_command('build', output, *program)}")
@@ -151,25 +163,49 @@ def _has_options(context: typer.Context) -> bool:
 
 def _ask(question: str, name: str, site: dict[str, Any]) -> Any:
     """Ask until the answer makes a valid spec together with the answers before it."""
+    while True:
+        text = typer.prompt(question, default=str(site.get(name, "none")))
+        try:
+            answer = _parse_answer(name, text, site)
+        except ImagegenError as error:
+            print_problems([_select_error(error)])
+            continue
+        if name != "members" or answer % 2 or _confirm_even_number(answer):
+            return answer
+
+
+def _parse_answer(name: str, text: str, site: dict[str, Any]) -> Any:
     from imagegen.specification.starter import build_starter_spec
 
-    def parse(answer: Any) -> Any:
-        if name == "for":
-            if answer not in ("none", *Software):
-                raise typer.BadParameter(f"{answer!r} is not kubeadm, patroni or none")
-            return None if answer == "none" else Software(answer)
-        if name == "members":
-            if not str(answer).removeprefix("-").isdecimal():
-                raise typer.BadParameter(f"{answer!r} is not a number; enter 3 or 5")
-            answer = int(answer)
-        try:
-            build_starter_spec(**site | {name: answer})
-        except ImagegenError as error:
-            first = error.problems[0]
-            raise typer.BadParameter("; ".join(filter(None, (first.what, first.hint)))) from None
-        return answer
+    if name == "for":
+        if text not in ("none", *Software):
+            raise ImagegenError(f"{text!r} is not kubeadm, patroni or none")
+        return None if text == "none" else Software(text)
+    if name == "members" and not text.removeprefix("-").isdecimal():
+        raise ImagegenError(f"{text!r} is not a number", hint="enter 3 or 5")
+    answer: Any = int(text) if name == "members" else text
+    build_starter_spec(**site | {name: answer})
+    return answer
 
-    return typer.prompt(question, default=site.get(name, "none"), value_proc=parse)
+
+def _select_error(error: ImagegenError) -> Problem:
+    """Return the first error, without the option or the line that the user has not typed."""
+    first = next(problem for problem in error.problems if problem.severity is Severity.ERROR)
+    return Problem(where="", what=re.sub(r"^[\w.,\[\] -]+?: ", "", first.what), hint=first.hint)
+
+
+def _confirm_even_number(members: int) -> bool:
+    print_message(f"{members} members tolerate only as many failures as {members - 1}.")
+    return typer.confirm(f"Use {members} anyway?")
+
+
+def _warn_of_missing_key(spec: Path) -> Problem:
+    keys = _list_public_keys(Path.home() / ".ssh")
+    hint = "Create a key with `ssh-keygen -t ed25519`, and add it to ssh_authorized_keys"
+    if keys:
+        hint = f"Add the line in {keys[0]} to ssh_authorized_keys, or pass --ssh-key next time"
+    message = "does not have an SSH key, so you cannot log in to maintain the members"
+    return create_warning(str(spec), message, hint)
 
 
 def _find_own_key() -> list[Path]:
@@ -177,11 +213,6 @@ def _find_own_key() -> list[Path]:
     found = _list_public_keys(Path.home() / ".ssh")[:1]
     if found:
         print_message(f"{found[0]} may log in to the members")
-    else:
-        print_message(
-            "You do not have an SSH key, which later maintenance needs. Create one with "
-            "`ssh-keygen -t ed25519`, and add it to ssh_authorized_keys in the spec."
-        )
     return found
 
 

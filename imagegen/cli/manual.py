@@ -25,7 +25,39 @@ _OTHER_PAGES = {
     "security": "SECURITY.md",
     "templates": "cloud_init_templates/README.md",
 }
-#: A row in the README's table of pages.
+#: The pages of earlier versions, with the page and the section that have their text.
+FORMER_PAGES = {
+    "authentication": ("clients", "authentication"),
+    "automation": ("maintenance", "several-clusters-and-ci"),
+    "benchmarks": ("tested", "benchmarks"),
+    "change-settings": ("maintenance", "change-settings"),
+    "existing-vms": ("platforms", "use-vms-that-exist"),
+    "health": ("monitoring", "check-health"),
+    "lab": ("getting-started", "lab"),
+    "members": ("maintenance", "members"),
+    "offline": ("network", "offline"),
+    "reboot": ("maintenance", "reboot"),
+    "reclaim": ("maintenance", "reclaim-space"),
+    "retire": ("maintenance", "retire-a-cluster"),
+    "scripts": ("maintenance", "run-the-scripts"),
+    "sizing": ("platforms", "size-the-machines"),
+    "upgrades": ("etcd-versions", "upgrade"),
+    "user-data": ("concepts", "first-boot"),
+}
+#: The sections that earlier versions had under another heading or on another page.
+MOVED_SECTIONS = {
+    ("backups", "get-one-key-back"): ("restore", "get-one-key-back"),
+    ("backups", "restore"): ("restore", "get-a-backup"),
+    ("kubernetes", "restore-a-snapshot"): ("restore", "kubernetes"),
+    ("kubernetes", "what-is-tested"): ("tested", "kubernetes"),
+    ("packer", "what-is-tested"): ("tested", "golden-images"),
+    ("patroni", "restore-etcd"): ("restore", "patroni"),
+    ("patroni", "what-was-tested"): ("tested", "patroni"),
+    ("recovery", "restore-a-snapshot"): ("restore", ""),
+    ("terraform", "what-was-tested"): ("tested", "terraform"),
+}
+#: The table of contents, and a row of it.
+_CONTENTS = "docs/README.md"
 _CONTENTS_ROW = re.compile(r"^\| \[[^]]+\]\((\S+)\) \| (.+) \|$", re.MULTILINE)
 
 
@@ -81,7 +113,7 @@ class Match:
 @cache
 def find_pages() -> dict[str, str]:
     """Return the path of each page, by its name."""
-    paths = sorted((_ROOT / "docs").glob("*.md"))
+    paths = sorted((_ROOT / "docs").glob("[a-z]*.md"))
     return {path.stem: f"docs/{path.name}" for path in paths} | _OTHER_PAGES
 
 
@@ -98,27 +130,51 @@ def read_file(path: str) -> str:
     return (_ROOT / path).read_text(encoding="utf-8")
 
 
-def list_contents() -> list[tuple[str, str]]:
-    """Return the name and the subject of each page, in the order of the README."""
+def list_contents() -> Iterator[tuple[str, list[tuple[str, str]]]]:
+    """Yield the heading of each group of pages, with the name and the subject of each page."""
     names = {path: name for name, path in find_pages().items()}
-    rows = _CONTENTS_ROW.findall(read_file("README.md"))
-    return [(names[path], subject) for path, subject in rows if path in names]
+    for group in read_file(_CONTENTS).split("\n## ")[1:]:
+        rows = _CONTENTS_ROW.findall(group)
+        pages = [(names[posixpath.normpath(f"docs/{link}")], subject) for link, subject in rows]
+        yield group.partition("\n")[0], pages
+
+
+def find_sections(name: str, heading: str) -> tuple[Page, list[Section]]:
+    """Return a page, given by its name or its path in a checkout, and the sections to print.
+
+    The name of a former page selects the section that has replaced it, unless ``heading`` is
+    another section there.
+    """
+    known_name = name.lower().removeprefix("docs/").removesuffix(".md")
+    if known_name in FORMER_PAGES:
+        known_name, anchor = FORMER_PAGES[known_name]
+        page = load_page(known_name)
+        anchors = {section.anchor for section in page.sections}
+        return page, page.select(heading if make_anchor(heading) in anchors else anchor)
+    if known_name not in find_pages():
+        hint = _suggest_page(known_name)
+        raise ImagegenError(f"the manual does not have the page {name!r}", hint=hint)
+    if moved := MOVED_SECTIONS.get((known_name, make_anchor(heading))):
+        known_name, heading = moved
+    page = load_page(known_name)
+    return page, page.select(heading) if heading else page.sections
+
+
+def _suggest_page(name: str) -> str:
+    names = [*find_pages(), *FORMER_PAGES, *find_examples()]
+    if similar := get_close_matches(name, names, n=1, cutoff=0.7):
+        return f"run `imagegen docs {similar[0]}`"
+    matches = search_pages(map(load_page, find_pages()), name)[:5]
+    if commands := "".join(f"\n  {match.page.format_command(match.section)}" for match in matches):
+        return f"These sections have that word:{commands}"
+    return "list the pages with `imagegen docs`, or run `imagegen docs --search WORDS`"
 
 
 def load_page(name: str) -> Page:
-    """Read a page, given by its name or by its path in a checkout."""
-    known_name = name.lower().removeprefix("docs/").removesuffix(".md")
-    if known_name not in find_pages():
-        similar = get_close_matches(known_name, [*find_pages(), *find_examples()], n=1, cutoff=0.7)
-        raise ImagegenError(
-            f"the manual does not have the page {name!r}",
-            hint=f"run `imagegen docs {similar[0]}`"
-            if similar
-            else "list the pages with `imagegen docs`, or run `imagegen docs --search WORDS`",
-        )
-    path = find_pages()[known_name]
+    """Read the page with this name."""
+    path = find_pages()[name]
     tree = SyntaxTreeNode(MarkdownIt().enable("table").parse(read_file(path)))
-    return Page(known_name, path, _split_sections(tree.children))
+    return Page(name, path, _split_sections(tree.children))
 
 
 def _split_sections(blocks: Iterable[SyntaxTreeNode]) -> list[Section]:

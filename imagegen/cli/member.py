@@ -11,6 +11,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
+from imagegen.cli.build_report import summarize_notes
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, parse_duration
 from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_problems
 
@@ -219,7 +220,7 @@ def _print_written(
 
     built = result.built
     assert built is not None  # tells mypy that the seed was written
-    print_problems(built.problems)
+    print_problems(summarize_notes(built.problems, is_first=True))
     print_notes(built.notes)
     [member] = (m for m in built.cluster.members if m.name == result.plan.subject.name)
     print_message(f"wrote {result.folder} (instance-id {member.instance_id})", flush=True)

@@ -45,12 +45,16 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
             f"apply new etcd settings:{build.format_command('apply SPEC --ssh')}\n  Otherwise:"
         )
     steps = (
+        _format_backup(build),
         format_creation(build),
         _format_power_on(build),
-        _join_lines(format_key_removal(build), _format_backup(build)),
+        format_key_removal(build),
         *_list_client_steps(build),
     )
-    lines += _number(steps)
+    lines += _number(filter(None, steps))
+    if not build.spec.is_plain:
+        deadline = build.built.cluster.bootstrap_until
+        lines.append(f"  These seeds can form a new cluster until {deadline:%Y-%m-%d}.")
     if verbose:
         lines += _list_details(build)
     return "\n".join(lines)

@@ -67,7 +67,8 @@ def _format_records(rows: Sequence[Sequence[str]], width: int, indent: str) -> s
         title, labels = " / ".join(filter(None, header)), [""]
     else:
         title, labels = header[0], [f"{name}: " if name else "" for name in header[1:]]
-    lines = [wrap(f"[{title}]", width, indent)] if title else []
+    rule = indent + "-" * min(len(title), width - len(indent))
+    lines = [wrap(title, width, indent), rule] if title else []
     for first_cell, *cells in body:
         lines.append(wrap(first_cell, width, indent))
         for label, cell in zip(labels, cells, strict=True):

@@ -14,6 +14,8 @@ from imagegen.media.encodings import Encoding, encode_document
 
 #: Matches a private key, even if the whole text is on one line.
 _KEY = re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----\s*).*?(\s*-----END )", re.DOTALL)
+#: Matches a compressed program in user-data, after its first characters.
+_PROGRAM = re.compile(r'(content: "H4sI)[A-Za-z0-9+/=]{200,}')
 
 
 def render(
@@ -36,8 +38,8 @@ def render(
 ) -> None:
     """Print one cloud-init document of a member, as a build would write it.
 
-    The output includes private keys, except on a terminal. No file is changed, not even in the
-    store.
+    On a terminal, private keys are hidden and programs are shortened. No file is changed, not even
+    in the store.
     """
     from imagegen.documents.render import render_node
     from imagegen.inputs.options import resolve_document_secrets
@@ -74,6 +76,8 @@ def render(
             hint = "redirect the output to a file, or pass --show-secrets"
             raise ImagegenError(message, hint=hint)
         data = _KEY.sub(r"\1(not shown; pass --show-secrets to see it)\2", data.decode()).encode()
+    if sys.stdout.isatty() and encoding is Encoding.PLAIN and not show_secrets:
+        data = _PROGRAM.sub(r"\1... (shortened on a terminal)", data.decode()).encode()
     sys.stdout.buffer.write(encode_document(data, encoding))
     if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):
         sys.stdout.buffer.write(b"\n")

@@ -34,7 +34,12 @@ from imagegen.output.changes import FIRST_START, IDENTITY, Change, ChangeEffect
 from imagegen.output.member_packager import find_oversized_seeds
 from imagegen.output.prepare import prepare_without_signing
 from imagegen.output.session import open_session
-from imagegen.output.unapplied import list_unapplied, note_unchangeable, note_unknown_settings
+from imagegen.output.unapplied import (
+    list_unapplied,
+    note_unchangeable,
+    note_unknown_settings,
+    warn_of_moved_endpoints,
+)
 from imagegen.store.runs import Task, repeat_option
 
 
@@ -90,6 +95,7 @@ def apply_settings(
             *prepared.problems,
             *check_templates(session.templates),
             *oversized,
+            *warn_of_moved_endpoints(differences),
             *note_unchangeable(differences),
             *note_unknown_settings(received),
             *note_skipped_members(cluster),

@@ -17,12 +17,12 @@ _FAULTS = {
     "firstboot.py": (_WITHOUT_ISOLATION, _AS_ROOT, "add ` -I` to its first line"),
     "backup.py": (
         r"imagegen_backup\.new|" + _WITHOUT_ISOLATION,
-        "writes files as root through links of other users",
+        "lets other users of a member make root overwrite any file, with a symbolic link",
         "remove this file from your templates",
     ),
     "renew.py": (
         r"imagegen_renewal\.new|" + _WITHOUT_ISOLATION,
-        "writes files as root through links of other users",
+        "lets other users of a member make root overwrite any file, with a symbolic link",
         "remove this file from your templates",
     ),
     "apply.sh.j2": _SCRIPT,

@@ -58,6 +58,7 @@ class Advice(Enum):
     """Destructive steps, each with its hint, required evidence, and alternative reasons.
 
     ``{save}`` in a hint stands for the step that saves the member's data, if it is needed.
+    The evidence follows the hint, unless that has ``{evidence}``.
     """
 
     def __init__(
@@ -82,7 +83,8 @@ class Advice(Enum):
     )
     #: Destroys the running cluster, if there is one.
     NEW_CLUSTER = (
-        "if no member has booted yet, rebuild: imagegen build SPEC --new-cluster --reissue --force",
+        "If no machine has booted yet, rebuild ({evidence}):\n"
+        "  imagegen build SPEC --new-cluster --reissue --force",
         {_E.NEVER_RAN},
     )
     #: Destroys the member's data, and removes its vote.
@@ -204,8 +206,8 @@ def give_advice(
         return otherwise
     reasons = "; ".join(item for item in Evidence if item in relevant & known)
     saving = _suggest_saving(words.get("name", "NAME"), known)
-    text = step.text.format(save=f"first {saving}. Then " if saving else "", **words)
-    return f"{text} ({reasons})"
+    text = step.text if "{evidence}" in step.text else step.text + " ({evidence})"
+    return text.format(save=f"first {saving}. Then " if saving else "", evidence=reasons, **words)
 
 
 def _suggest_saving(name: str, evidence: Collection[Evidence]) -> str:

@@ -108,6 +108,12 @@ def get_image_path(release: str) -> Path:
     return Path(cache, "imagegen", f"{release}-amd64.raw")
 
 
+def list_needed_programs(image: Path) -> tuple[str, ...]:
+    """Return the programs that create this image; none if it is a file, or is in the cache."""
+    is_missing = str(image) in RELEASES and not get_image_path(str(image)).exists()
+    return _PROGRAMS if is_missing and not image.is_file() else ()
+
+
 def make_image(release: str, announce: Callable[[str], None] = lambda _: None) -> Path:
     """Return the image of a Debian release. Create it if it is not cached.
 

@@ -38,6 +38,7 @@ from imagegen.documents.plain_config import check_plain_support
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.lab import virtualization
+from imagegen.lab.debian_image import list_needed_programs
 from imagegen.lab.machine import (
     VirtualMachine,
     list_disk_options,
@@ -189,9 +190,9 @@ def check_lab_requirements(spec: Spec, lab_options: LabOptions, directory: Path)
             where="data_disk.device",
             hint=f"for the lab, use {device}",
         )
-    require_programs(
-        (*PROGRAMS, virtualization.KINDS[lab_options.architecture].qemu, *outbound, *dhcp)
-    )
+    qemu = virtualization.KINDS[lab_options.architecture].qemu
+    for_image = list_needed_programs(lab_options.image)
+    require_programs((*PROGRAMS, qemu, *outbound, *dhcp, *for_image))
     require_tun_device()
 
 

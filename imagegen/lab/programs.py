@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 
-from imagegen.base.problems import ImagegenError, Problem, raise_errors
+from imagegen.base.problems import ImagegenError
 
 #: Packages of Debian and Ubuntu, by program.
 PACKAGES: Mapping[str, str] = {
@@ -39,14 +39,14 @@ def get_search_path() -> str:
 
 
 def require_programs(programs: Iterable[str]) -> None:
-    """Check that programs are installed."""
-    raise_errors(
-        Problem(
-            where="", what=f"{program} is not installed", hint=f"apt install {PACKAGES[program]}"
+    """Check that programs are installed, and name all missing ones in one error."""
+    path = get_search_path()
+    if missing := sorted({name for name in programs if not shutil.which(name, path=path)}):
+        packages = " ".join(sorted({PACKAGES[name] for name in missing}))
+        raise ImagegenError(
+            f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed",
+            hint=f"On Debian or Ubuntu, run:\n  sudo apt install {packages}",
         )
-        for program in programs
-        if not shutil.which(program, path=get_search_path())
-    )
 
 
 def run_program(command: Sequence[str], *, text: str = "", timeout: float = 60) -> str:

@@ -507,7 +507,7 @@ def explain_survivors(view: ClusterState) -> str:
     """Return how to continue with the data of one member if there can be no quorum."""
     if step := suggest_saving_survivors(view):
         return f'{step}. Then continue with "One survivor" in `imagegen docs recovery`.'
-    return 'continue with "Restore a snapshot" in `imagegen docs recovery`.'
+    return "continue with `imagegen docs restore`."
 
 
 def describe_error(error: Exception | None) -> str:

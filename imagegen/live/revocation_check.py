@@ -63,9 +63,9 @@ def check_revocation_lists(
         yield from _check_expiry(store / name, pem, now)
         if pki.lacks_probe(port):
             message = "cannot be checked on the members: an earlier version of imagegen created it"
-            hint = "Revoke a revoked client again: imagegen certs revoke SPEC --client NAME"
-            if port is Role.PEER:
-                hint = "Revoke a revoked member again: imagegen certs revoke SPEC --member NAME"
+            option = "--member" if port is Role.PEER else "--client"
+            hint = "To write a CRL that can be checked, repeat an earlier revocation: "
+            hint += f"imagegen certs revoke SPEC {option} NAME"
             yield create_note(str(store / name), message, hint)
         else:
             yield from _check_members(_create_revoked_caller(store, pki, port), urls, port)

@@ -15,14 +15,15 @@ import os
 import stat
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import field, replace
+from dataclasses import field
 from functools import partial
 from pathlib import Path, PurePosixPath
 
 from imagegen.base import files
 from imagegen.base.ownership import copy_owner, explain_access_errors
-from imagegen.base.problems import Problem, ProblemsError
+from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
+from imagegen.base.wording import format_count
 from imagegen.documents.output_names import MANIFEST
 
 PUBLIC_DIRECTORY = 0o755
@@ -138,13 +139,17 @@ def check_changes(
     # The manifest lists all files, so it also changes if files are only added.
     different = [name for name in changes.changed if name not in changes.modes]
     if ({*different} - {MANIFEST} or changes.removed) and not force:
-        reasons = dict.fromkeys(different, "exists with different content")
-        reasons |= dict.fromkeys(changes.removed, "is no longer part of this build")
-        *problems, last = (
-            Problem(where=str(directory / path), what=reason) for path, reason in reasons.items()
+        replaced = sorted(different, key=lambda name: name == MANIFEST)
+        actions = (
+            f"{verb} {format_count(len(names), 'file')}, such as {names[0]}"
+            for verb, names in (("replace", replaced), ("remove", changes.removed))
+            if names
         )
-        hint = "pass --force to replace or remove these files, or choose another --output"
-        raise ProblemsError([*problems, replace(last, hint=hint)])
+        raise ImagegenError(
+            f"this would {', and '.join(actions)}",
+            where=str(directory),
+            hint="To do that, pass --force. `imagegen diff SPEC` shows the changes",
+        )
     return changes
 
 

@@ -92,5 +92,5 @@ def _warn_of_patroni(session: Session) -> Problem:
         session.spec.cluster,
         "serves Patroni. The snapshot brings back an old leader key, with which a replica can "
         "promote itself, and PostgreSQL can lose committed rows",
-        "Stop Patroni first, and follow `imagegen docs patroni restore-etcd`",
+        "Stop Patroni first, and follow `imagegen docs restore patroni`",
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from imagegen.base.problems import Problem, create_note
+from imagegen.base.problems import Problem, create_note, create_warning
 from imagegen.output.changes import IDENTITY, Change, ChangeEffect, compare_settings
 from imagegen.output.seed_summary import read_settings
 from imagegen.store.last_build import SeedSummary
@@ -45,6 +45,18 @@ def note_unchangeable(changes: Sequence[Change]) -> Iterator[Problem]:
     """Yield a note on changed settings that have no effect while the member exists."""
     hint = "replace the member to change them, or restore the old values in the spec"
     return _note(changes, ChangeEffect.REPLACE, "still use", hint)
+
+
+def warn_of_moved_endpoints(changes: Sequence[Change]) -> Iterator[Problem]:
+    """Yield a warning on the members that will serve clients at another URL."""
+    if names := [
+        change.member for change in changes if change.what == "ETCD_ADVERTISE_CLIENT_URLS"
+    ]:
+        yield create_warning(
+            ", ".join(names),
+            "the client URL changes, so clients with the old one lose each member when it restarts",
+            "Give all clients the old and the new endpoints before you run the scripts",
+        )
 
 
 def note_unknown_settings(members: Iterable[Received]) -> Iterator[Problem]:

@@ -32,7 +32,7 @@ NEEDS_PROGRAM: Mapping[str, str] = {
     "target vsphere": "deletes the private keys from guestinfo once the member is healthy",
 }
 GUARDED_HINT = "set first_boot to guarded"
-#: The hint about missing features without the first-boot program; see docs/user-data.md.
+#: The hint about missing features without the first-boot program; see docs/concepts.md.
 PLAIN_LIMITS = (
     "with plain, members do not retry a failed installation or report progress, get private keys "
     "only in user-data, and rely on etcd alone to refuse a member that lost its data"

@@ -43,7 +43,7 @@ class NetworkFeature(StrEnum):
     """A network feature that cloud-init does not convert for every renderer."""
 
     VLAN = "the VLAN"
-    LONG_VLAN = "the VLAN on a NIC with a long name"
+    LONG_VLAN = "a VLAN whose name, NIC.ID, would have more than 15 characters"
     BOND = "the bond"
     BRIDGE = "the bridge"
     ROUTES = "static routes"

@@ -102,7 +102,7 @@ def _split_prefix(root: yaml.Node, key: str, text: str) -> str:
     if current == str(prefix) or _get_text(root, "network", "dhcp").lower() == "true":
         return hint
     if current:
-        return f"{hint}; network.prefix is the prefix length, and is {current} instead of {prefix}"
+        return f"{hint}. If the prefix length is {prefix}, change network.prefix from {current}"
     if find_node(root, ("network",)):
         return f"{hint}, and add `prefix: {prefix}` to network"
     return (

@@ -23,7 +23,7 @@ from typing import Any, Generic, TypeVar
 import yaml
 
 from imagegen.base.problems import Problem, ProblemsError
-from imagegen.base.yaml import DEEPEST, MOST_NODES
+from imagegen.base.yaml import DEEPEST, MOST_CHARACTERS, MOST_NODES
 from imagegen.specification.copied_text import (
     COMMENT_HINT,
     FOREIGN_COMMENT,
@@ -80,6 +80,7 @@ class SpecReader:
         self._rewrite = rewrite or (lambda _path, _node: "")
         self.draft = Draft()
         self._root: SettingType[Any] | None = None
+        self._characters = 0
         #: The problems with their lines and columns.
         self.found: list[tuple[int, int, Problem]] = []
 
@@ -133,6 +134,13 @@ class SpecReader:
                 message += ", because its aliases repeat them"
                 hint = "write the values in full, without aliases"
             self.report_error(path, message, hint)
+            raise ProblemsError(self.problems)
+        self._characters += len(node.value) if isinstance(node, yaml.ScalarNode) else 0
+        if self._characters > MOST_CHARACTERS:
+            message = (
+                f"with its aliases, the file has more than {MOST_CHARACTERS >> 20} MiB of text"
+            )
+            self.report_error(path, message, "install large files as a package or in the image")
             raise ProblemsError(self.problems)
         # Only an alias can cause this, because compose_yaml checks the nesting of the text.
         if len(path) > DEEPEST:

@@ -108,12 +108,10 @@ def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
     # No event shows that the cluster has ever run, so suggest to start again.
     restart = give_advice(Advice.NEW_CLUSTER, {Evidence.NEVER_RAN})
     new_token = "Change `token` in the spec. " if token == record.token else ""
-    hints = " ".join(f"{problem.hint}." for problem in problems)
-    hint = (
-        f"{new_token}{restart[0].upper()}{restart[1:]}. If the machines have booted but never "
-        "formed a cluster, power them off, rebuild in the same way, and create them again. "
-        f"If members are running: {hints}"
-    )
+    # The hint for moved members is a whole procedure, to which the manual leads.
+    hints = "".join(f"{problem.hint}. " for problem in problems[bool(moved) :])
+    manual = 'See "Correct a mistake" in `imagegen docs getting-started`'
+    hint = f"{new_token}{restart}\nOtherwise: {hints}{manual}"
     message = "; ".join(problem.what for problem in problems)
     return [Problem(where=problems[0].where, what=message, hint=hint)]
 
@@ -122,7 +120,7 @@ def explain_removed(names: Iterable[str]) -> str:
     """Return what to do about members of the cluster that were removed from the spec."""
     return (
         f"Add {', '.join(names)} to the spec again. To remove a member from the cluster on "
-        "purpose, see `imagegen docs members`"
+        "purpose, see `imagegen docs maintenance members`"
     )
 
 

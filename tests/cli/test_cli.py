@@ -311,7 +311,7 @@ def test_the_first_hint_corrects_a_mistake_before_the_first_boot(tmp_path):
         (tmp_path / "my c.yaml").write_text(spec)
         refused = Run(*build, cwd=tmp_path)
         assert refused.err.count("error: ") == 1
-        [command] = re.findall(r"rebuild: imagegen (.+?) \(", refused.err)
+        [command] = re.findall(r"(?m)^  imagegen (.+)", refused.err)
         corrected = Run(*shlex.split(command), cwd=tmp_path)
         assert corrected.status == 0, corrected.err
 
@@ -438,14 +438,14 @@ def test_two_specs_cannot_have_the_same_cluster_name(workdir):
     assert "already defined by icc-etcd.yaml" in run.err
 
 
-def test_the_first_build_prints_a_table_and_three_steps(workdir):
+def test_the_first_build_prints_a_table_and_four_steps(workdir):
     """Check also that later builds are short, and that --verbose prints the rest."""
     run = Run("build", "icc-etcd.yaml", cwd=workdir)
     for words in ("Attach", "any order", "status icc-etcd.yaml --wait", "delete", "backup"):
         assert words in run.out
     assert re.search(r"icc-etcd-1 +ffed16798470cab5 +https://\S+ +52:54:", run.out)
     assert len((run.out + run.err).splitlines()) <= 25
-    assert re.findall(r"^  (\d)\. ", run.out, re.MULTILINE) == ["1", "2", "3"]
+    assert re.findall(r"^  (\d)\. ", run.out, re.MULTILINE) == ["1", "2", "3", "4"]
     again = Run("build", "icc-etcd.yaml", cwd=workdir)
     assert (again.out, again.err) == ("out/icc-etcd: up to date, nothing written\n", "")
     verbose = Run("build", "icc-etcd.yaml", "--verbose", cwd=workdir)

@@ -7,11 +7,12 @@ import pytest
 from typer.testing import CliRunner
 
 from imagegen.cli import manual
+from imagegen.cli.commands import COMMANDS
 from imagegen.cli.entry import app
 from imagegen.cli.plain_text import format_table
 from tests.conftest import ROOT
 from tests.docs.pages import list_anchors, list_shell_lines
-from tests.helpers.command import Run
+from tests.helpers.command import Run, run_on_terminal
 
 pytestmark = pytest.mark.programs
 
@@ -28,10 +29,55 @@ def read_source(name: str) -> str:
     return (ROOT / manual.find_pages()[name]).read_text(encoding="utf-8")
 
 
-def test_every_page_is_listed() -> None:
-    rows = print_docs().partition("\n\n")[0].splitlines()[2:]
-    listed = [row.split()[0] for row in rows if not row.startswith(" ")]
-    assert sorted(listed) == sorted(manual.find_pages()), "add the page to the README's table"
+def test_every_page_is_listed_in_a_group() -> None:
+    printed = print_docs()
+    assert printed.startswith("Start:\n  getting-started ")
+    listed = re.findall(r"^  (\S+)", printed, re.MULTILINE)
+    assert sorted(listed) == sorted(manual.find_pages()), "add the page to docs/README.md"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "text"),
+    [
+        ("authentication", "auth apply"),
+        ("automation", "--existing-store"),
+        ("benchmarks", "make bench"),
+        ("change-settings", "imagegen diff"),
+        ("existing-vms", "has booted before"),
+        ("health", "--compare-data"),
+        ("lab", "lose-majority"),
+        ("members", "member replace"),
+        ("offline", "make airgap"),
+        ("reboot", "--if-required"),
+        ("reclaim", "NOSPACE"),
+        ("retire", "last.db"),
+        ("scripts with-ssh", "jump host"),
+        ("sizing disk", "IOPS"),
+        ("upgrades downgrade", "downgrade enable"),
+        ("user-data", "#cloud-config"),
+    ],
+)
+def test_the_name_of_a_former_page_leads_to_its_text(arguments: str, text: str) -> None:
+    assert text in print_docs(*arguments.split())
+
+
+@pytest.mark.parametrize(("page", "section"), manual.MOVED_SECTIONS)
+def test_a_section_that_has_moved_is_found(page: str, section: str) -> None:
+    new_page, anchor = manual.MOVED_SECTIONS[page, section]
+    assert print_docs(page, section) == print_docs(new_page, *filter(None, [anchor]))
+
+
+def test_only_a_long_page_uses_the_pager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("MANPAGER", raising=False)
+    monkeypatch.setenv("PAGER", "sed 's/^/paged: /'")
+    monkeypatch.setenv("LINES", "30")
+    assert "paged: Platforms" in run_on_terminal("docs", "platforms", cwd=tmp_path)[1]
+    assert "paged" not in run_on_terminal("docs", "network", "vlan", cwd=tmp_path)[1]
+
+
+def test_the_help_lists_every_command_in_a_group(tmp_path: Path) -> None:
+    printed = Run("--help", cwd=tmp_path).out.partition("\nCreate a cluster:\n")[2]
+    assert sorted(re.findall(r"^  ([a-z]+)  ", printed, re.MULTILINE)) == sorted(COMMANDS)
 
 
 @every_page
@@ -99,7 +145,8 @@ def test_wide_tables_become_lists() -> None:
         "beta         none",
     ]
     assert format_table(rows, 24).splitlines() == [
-        "[name]",
+        "name",
+        "----",
         "alpha",
         "    size: 1",
         "    use: the first of",
@@ -122,6 +169,8 @@ def test_search_lists_headings_first_and_its_commands_work() -> None:
     ("arguments", "status", "advice"),
     [
         (["recovry"], 1, "imagegen docs recovery"),
+        (["install"], 1, "imagegen docs getting-started install"),
+        (["renew"], 1, "imagegen docs certificates renew"),
         (["../README"], 1, "--search"),
         (["examples/../pyproject.toml"], 1, "hint:"),
         (["recovery", "survivor"], 1, "one-survivor"),

@@ -123,3 +123,22 @@ def test_one_member_is_not_plural(tmp_path):
     inspected = Run("inspect", "out/icc-etcd/members/icc-etcd-1/seed.iso", cwd=tmp_path)
     assert ", 1 private key\n" in inspected.out
     assert not re.search(r" 1 [a-z]+[^si]s\b", built.out + built.err + inspected.out)
+
+
+def test_each_error_is_about_its_own_question(tmp_path):
+    answers = ("", "4", "n", "4", "y", "10.0.0.254", "", "debian13", "debian-13", "")
+    status, output = run_on_terminal("init", cwd=tmp_path, typed="\n".join((*answers, "")))
+    assert status == 0, output
+    assert output.count("tolerate only as many failures as 3") == 2
+    assert "did you mean debian-13?" in output
+    assert "--first-address" not in output
+    spec = yaml.safe_load((tmp_path / "cluster.yaml").read_text())
+    assert (spec["cluster"], len(spec["members"])) == ("etcd", 4)
+
+
+def test_a_spec_without_an_ssh_key_gets_a_warning(tmp_path):
+    (tmp_path / ".ssh").mkdir()
+    (tmp_path / ".ssh/id_rsa.pub").touch()
+    run = Run("init", "--for", "patroni", cwd=tmp_path, env={"HOME": str(tmp_path)})
+    assert run.err.startswith("warning: cluster.yaml: does not have an SSH key")
+    assert ".ssh/id_rsa.pub" in run.err

@@ -34,7 +34,7 @@ def test_each_machine_gets_its_address_its_data_disk_and_its_keys(target, tmp_pa
         own = " ".join(command for command in commands if f" {member['name']}" in command)
         assert re.search(rf"\b{member['address']}\b", own)
         assert re.search("volume|disk", own)
-    assert commands[-3:-1] == [SEND_KEYS, "imagegen status c.yaml --wait 15m"]
+    assert commands[-2:] == [SEND_KEYS, "imagegen status c.yaml --wait 15m"]
     assert not re.search(r"attach \S*keys.iso|--secrets|\[\[|same disk", run.out)
     assert "data_disk" not in run.err
 
@@ -52,7 +52,7 @@ def test_a_platform_without_a_known_way_gets_no_steps(tmp_path):
 
 
 def test_multipass_gets_the_address_on_a_second_nic(tmp_path):
-    launch = list_commands(build(tmp_path, "multipass").out)[0]
+    launch = list_commands(build(tmp_path, "multipass").out)[1]
     netplan = yaml.safe_load((tmp_path / "out/c/members/c-1/multipass/netplan.yaml").read_text())
     nic = netplan["network"]["ethernets"]["etcd"]
     assert f"mode=manual,mac={nic['match']['macaddress']}" in launch

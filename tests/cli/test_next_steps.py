@@ -69,11 +69,11 @@ def test_every_target_names_files_that_exist(here):
 @pytest.mark.parametrize(("target", "program"), [("hetzner", "hcloud"), ("azure", "az")])
 def test_each_member_has_a_command(target, program, here):
     commands = [shlex.split(line) for line in list_commands(build(here, "--target", target))]
-    for member, words in zip(MEMBERS, commands, strict=False):
+    for member, words in zip(MEMBERS, commands[1:], strict=False):
         assert words[0] == program
         assert member in words
         assert (here / words[-1]).parent == here / "out/c/members" / member / target
-    assert commands[-2][:2] == ["imagegen", "status"]
+    assert commands[-1][:2] == ["imagegen", "status"]
 
 
 def test_a_build_of_one_member_names_only_its_seed(here):
@@ -190,9 +190,9 @@ def test_a_wrong_address_after_the_first_boot(here):
     build(here)
     edit(here / "c.yaml", "10.0.0.2", "10.0.0.22")
     hint = Run("build", "c.yaml", cwd=here).err
-    assert "have booted but never formed a cluster" in hint
-    [flags] = re.findall(r"rebuild: imagegen build c.yaml (.+?) \(", hint)
-    assert "1. Create new machines" in build(here, *flags.split(), "--offline")
+    assert "Correct a mistake" in hint
+    [flags] = re.findall(r"(?m)^  imagegen build c.yaml (.+)", hint)
+    assert "2. Create new machines" in build(here, *flags.split(), "--offline")
 
 
 @pytest.mark.sampled(1)

@@ -18,7 +18,7 @@ from tests.docs.user_data import insert_user_data
 GENERATED: Mapping[str, Callable[[], str]] = {
     "docs/cli.md": write_cli_reference,
     "docs/spec.md": format_spec_reference,
-    "docs/user-data.md": partial(insert_user_data, ROOT / "docs/user-data.md"),
+    "docs/concepts.md": partial(insert_user_data, ROOT / "docs/concepts.md"),
 }
 #: Folders of the repository; a path that begins with one of them must exist.
 _FOLDERS = ("docs", "examples", "packer", "tests", "imagegen", "cloud_init_templates", ".ci")
@@ -102,3 +102,14 @@ def list_repository_paths(text: str) -> Iterator[str]:
     for word in list_inline_code(text):
         if re.fullmatch(r"[\w./*-]+", word) and word.split("/")[0] in _FOLDERS and "/" in word:
             yield word
+
+
+def read_section(page: str, heading: str) -> str:
+    """Return the text below a heading of a page in docs/, with its subsections."""
+    text = read(Path(f"docs/{page}.md"))
+    start = re.search(rf"^(#+) {re.escape(heading)}\n", text, re.MULTILINE)
+    assert start, f"{page} does not have the section {heading}"
+    rest = text[start.end() :]
+    outside_code = _FENCE.sub(lambda block: " " * len(block[0]), rest)
+    end = re.search(rf"^#{{1,{len(start[1])}}} ", outside_code, re.MULTILINE)
+    return rest[: end.start()] if end else rest

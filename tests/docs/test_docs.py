@@ -36,7 +36,7 @@ OPTIONS = {
     name for command in COMMANDS.values() for option in command.params for name in option.opts
 }
 #: Options in the text that belong to other programs.
-OTHER_OPTIONS = {"--etcd-servers"}
+OTHER_OPTIONS = {"--etcd-servers", "--skip-tags"}
 TARGETS = re.findall(r"^([a-z-]+%?):", (ROOT / "Makefile").read_text(), re.MULTILINE)
 every_page = pytest.mark.parametrize("page", find_pages(), ids=str)
 
@@ -117,7 +117,7 @@ def test_platforms_page_lists_every_target() -> None:
         r"^\| `([a-z0-9-]+)` \|(.*)\|$", read(Path("docs/platforms.md")), re.MULTILINE
     )
     cells = [(name, [cell.strip(" `") for cell in rest.split("|")]) for name, rest in rows]
-    documented = {name: (row[1], row[2]) for name, row in cells if len(row) == 4}
+    documented = {name: (row[1], row[2]) for name, row in cells if len(row) == 3}
     targets = json.loads(CliRunner().invoke(app, ["targets", "--json"]).stdout)
     assert documented == {
         target["name"]: (

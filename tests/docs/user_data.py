@@ -10,17 +10,17 @@ from tests.documents.rendered import documents
 
 _PEM = re.compile(r"-----BEGIN .*?-----END [^\n]*", re.DOTALL)
 _SHOWN = re.compile(r"(?<=```yaml\n)#cloud-config\n.*?(?=```)", re.DOTALL)
-_ROWS = re.compile(r"(?<=\| setting \| the program \|\n\|---\|---\|\n)(?:\|.*\n)*")
+_SETTINGS = re.compile(r"(?<=are an error with `plain`: ).*")
 
 
 def show_user_data() -> str:
-    """Return the plain user-data of the lab's first member, with dots instead of PEM blocks."""
+    """Return the plain user-data of the example's first member, with dots instead of PEM blocks."""
     return _PEM.sub("...", documents("icc-etcd-plain").user_data)
 
 
 def insert_user_data(page: Path) -> str:
-    """Return a page with the present user-data, and the present rows of its table."""
+    """Return a page with the present user-data, and the settings that plain members lack."""
     user_data = show_user_data()
-    rows = "".join(f"| `{setting}` | {purpose} |\n" for setting, purpose in NEEDS_PROGRAM.items())
+    settings = ", ".join(f"`{setting}`" for setting in NEEDS_PROGRAM)
     text = _SHOWN.sub(lambda _: user_data, page.read_text(encoding="utf-8"))
-    return _ROWS.sub(lambda _: rows, text)
+    return _SETTINGS.sub(f"{settings}.", text)

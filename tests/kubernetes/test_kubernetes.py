@@ -16,7 +16,9 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
+from tests.harness.namespaces.sshd import create_key
 from tests.harness.namespaces.systemd import Booted
 from tests.helpers.releases import real_archive
 from tests.kubernetes.installation import Installation, format_url, read_blocks
@@ -40,11 +42,12 @@ def build_seeds(folder: Path) -> None:
     [[(_, init), (_, build)]] = read_blocks("Create the etcd cluster")
 
     def run(command: str) -> None:
-        arguments = re.sub(r"etcd-v\S+", archive.name, command).split()
+        arguments = re.sub(r"etcd-v\S+", archive.name, command).replace("~/.ssh/", "").split()
         subprocess.run(
             ("unshare", "--net", sys.executable, "-m", *arguments), cwd=folder, check=True
         )
 
+    create_key(folder / "id_ed25519")
     run(init)
     spec = yaml.safe_load((folder / "cluster.yaml").read_text())
     spec["install"]["release"]["url"] = format_url(ADDRESSES["cp-1"])
@@ -118,7 +121,10 @@ def test_replacement_of_the_ca(kubernetes):
 
 def test_restored_snapshot(kubernetes):
     """The watch drops the objects that the restore has removed, and reports all later ones."""
-    [[save, restore]] = read_blocks("Restore a snapshot")
+    [restore] = (
+        ("$", line) for line in list_shell_lines(read_section("restore", "Running machines"))
+    )
+    save = ("$", "imagegen snapshot save cluster.yaml demo.db")
     process = kubernetes.machines["cp-1"].api_server
     with kubernetes.loaded() as load:
         saved = set(load.acknowledged)
@@ -178,7 +184,7 @@ def test_restore_without_a_raised_revision(kubernetes):
 
 @pytest.mark.full
 def test_authentication(kubernetes):
-    """Follow docs/authentication.md."""
+    """Follow docs/clients.md."""
     clients = [{"name": "kube-apiserver", "for": "kube-apiserver"}, {"name": "stolen"}]
     kubernetes.edit_spec(authentication=True, clients=clients)
     with kubernetes.losing_nothing():

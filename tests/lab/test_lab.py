@@ -232,7 +232,8 @@ def test_missing_programs_are_reported_first(tmp_path):
     environment = {"PATH": "/nowhere", "XDG_CACHE_HOME": str(tmp_path / "cache")}
     run = Run("lab", "up", "cluster.yaml", cwd=tmp_path, env=environment)
     assert run.status == 1
-    assert "qemu-system-x86_64 is not installed\nhint: apt install" in run.err
+    [command] = (line for line in run.err.splitlines() if "apt install" in line)
+    assert {"qemu-system-x86", "qemu-utils"} <= set(command.split())
     assert [path.name for path in tmp_path.iterdir()] == ["cluster.yaml"]
 
 

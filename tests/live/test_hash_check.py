@@ -11,7 +11,8 @@ import pytest
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.hash_check import HASHED_SIZE, hash_members
 from imagegen.live.probe import probe_members
-from tests.conftest import ROOT, make_cluster
+from tests.conftest import make_cluster
+from tests.docs.pages import read_section
 from tests.harness.simulation.client import SimulatedEtcd, caller_for
 from tests.harness.simulation.etcd import Simulated
 from tests.live.builders import SPEC, build_cluster
@@ -68,7 +69,7 @@ def test_a_large_database_is_hashed_only_on_request(cluster: Simulated) -> None:
 
 def test_the_page_has_the_size() -> None:
     text = f"{HASHED_SIZE // 1024**2} MiB"
-    assert text in (ROOT / "docs/health.md").read_text().partition("## Compare the data")[2]
+    assert text in read_section("monitoring", "Compare the data")
 
 
 def test_a_difference_is_found_without_hashes(cluster: Simulated) -> None:

@@ -256,7 +256,7 @@ class Operator:
 
 def find_hints(output: str) -> list[str]:
     """Return the hints of errors and notes, without repetitions."""
-    hints = re.findall(r"^\s*hint: (.+)", output, re.MULTILINE)
+    hints = re.findall(r"^\s*hint: (.+(?:\n  imagegen .+)?)", output, re.MULTILINE)
     return list(dict.fromkeys(hints))
 
 

@@ -56,7 +56,7 @@ def test_other_content_needs_force_and_names_the_files(tmp_path):
     changed = (make_artifact("members/a/user-data", "A"), *FIRST[1:])
     with pytest.raises(ImagegenError) as caught:
         write_artifacts(changed, tmp_path, "c")
-    assert "members/a/user-data" in caught.value.problems[0].where
+    assert "replace 1 file, such as members/a/user-data" in caught.value.problems[0].what
     assert "--force" in caught.value.problems[-1].hint
     assert read_tree(tmp_path / "c")["members/a/user-data"] == "a"
 
@@ -74,7 +74,7 @@ def test_obsolete_files_are_removed_only_with_force(tmp_path):
     obsolete = ["members/b/user-data"]
     with pytest.raises(ImagegenError) as caught:
         write_artifacts(remaining, tmp_path, "c", obsolete=obsolete)
-    assert caught.value.problems[0].where == str(tmp_path / "c/members/b/user-data")
+    assert "remove 1 file, such as members/b/user-data" in caught.value.problems[0].what
     changes = write_artifacts(remaining, tmp_path, "c", obsolete=obsolete, force=True)
     assert changes.removed == ("members/b/user-data",)
     assert not (tmp_path / "c/members/b").exists()
@@ -108,7 +108,7 @@ def test_only_files_with_other_content_need_force(tmp_path):
     (tmp_path / "c/members/b/user-data").write_text("edited")
     with pytest.raises(ImagegenError) as caught:
         write_artifacts(FIRST, tmp_path, "c")
-    assert [Path(problem.where).parent.name for problem in caught.value.problems] == ["b"]
+    assert "replace 1 file, such as members/b/" in caught.value.problems[0].what
 
 
 def test_a_directory_for_scripts_keeps_its_mode(tmp_path):

@@ -15,6 +15,7 @@ import yaml
 
 from imagegen.documents import guest
 from tests.conftest import ROOT, require_program
+from tests.docs.pages import read_section
 from tests.harness.namespaces.cluster import NamespaceCluster, formed
 from tests.harness.namespaces.machine import PATH
 from tests.harness.namespaces.systemd import Booted
@@ -26,9 +27,7 @@ from tests.harness.writer import PREFIX, Writer
 SECTIONS = dict(
     section.split("\n", 1) for section in (ROOT / "docs/recovery.md").read_text().split("\n## ")[1:]
 )
-SECTIONS["Restore a snapshot"] = (
-    (ROOT / "docs/restore.md").read_text().split("\n## New machines")[1].split("\n## ")[0]
-)
+SECTIONS["Restore a snapshot"] = read_section("restore", "New machines")
 #: Seconds for a step that takes a few on an idle machine.
 PATIENCE = 300
 

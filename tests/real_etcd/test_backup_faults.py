@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from imagegen.documents import guest
-from tests.conftest import ROOT, require_program
+from tests.conftest import require_program
+from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.namespaces.cluster import NamespaceCluster
 from tests.harness.namespaces.machine import Member
 from tests.harness.namespaces.sshd import Ssh
@@ -113,8 +114,7 @@ def test_a_backup_on_demand_and_its_age(storage: Storage) -> None:
 
 
 def test_one_key_comes_back_as_the_page_describes(storage: Storage) -> None:
-    page = (ROOT / "docs/backups.md").read_text().partition("## Get one key back")[2]
-    commands = re.findall(r"^\$ (.*)", page.partition("\n## ")[0], re.MULTILINE)
+    commands = list(list_shell_lines(read_section("restore", "Get one key back")))
     storage.cluster.etcdctl("del", "/app/setting")
     imagegen(storage.cluster, *commands[0].split()[1:])
     programs = storage.folder / "programs"

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import require_program
-from tests.docs.pages import list_blocks, read, split_sections
+from tests.docs.pages import list_blocks, read, read_section, split_sections
 from tests.harness.namespaces.cluster import NamespaceCluster, booted
 from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.sshd import Ssh
@@ -64,11 +64,11 @@ def test_the_page(tmp_path: Path) -> None:
         assert "saved a backup" in typist.follow(sections.pop("Set up"))
         typist.follow(sections.pop("Save one snapshot"))
         assert b"/app/setting" in (tmp_path / "snapshot.db").read_bytes()
-        assert "yes, 1 key" in typist.follow(sections.pop("Restore"))
+        assert "yes, 1 key" in typist.follow(read_section("restore", "Get a backup"))
         assert b"/app/setting" in (tmp_path / "demo.db").read_bytes()
 
         cluster.etcdctl("del", "/app/setting")
-        typist.follow(sections.pop("Get one key back"))
+        typist.follow(read_section("restore", "Get one key back"))
         assert cluster.etcdctl("get", "/app/setting", "--print-value-only") == "kept"
 
         damaged, lost = sections.pop("A damaged or lost repository").split("With the reason `gone`")

@@ -1,4 +1,4 @@
-"""Follow docs/clients.md and docs/retire.md as typed, with a running cluster."""
+"""Add a client and retire a cluster as the manual describes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.pages import list_blocks, read
+from tests.docs.pages import list_blocks, read_section
 from tests.harness.namespaces.cluster import formed
 from tests.harness.versions import MAIN_VERSIONS
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.etcd
 
 @pytest.mark.parametrize("etcd", MAIN_VERSIONS[-1:])
 def test_add_a_client_and_retire_the_cluster(etcd: str, tmp_path: Path) -> None:
-    clients = read(Path("docs/clients.md"))
+    clients = read_section("clients", "Endpoints") + read_section("clients", "Add a client")
     with formed(format_spec(), etcd, tmp_path) as cluster:
         typist = Typist(cluster, tmp_path, {"etcdctl": f"etcdctl-{etcd}"})
         output = typist.follow(clients)
@@ -27,6 +27,6 @@ def test_add_a_client_and_retire_the_cluster(etcd: str, tmp_path: Path) -> None:
         assert output.count(", started, demo-") == 3
 
         cluster.etcdctl("put", "/last", "write")
-        typist.follow(read(Path("docs/retire.md")))
+        typist.follow(read_section("maintenance", "Retire a cluster"))
     assert b"/last" in (tmp_path / "last.db").read_bytes()
     assert not [*tmp_path.glob("out/*"), *tmp_path.glob("pki/*/*")]

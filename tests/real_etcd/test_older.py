@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from contextlib import AbstractContextManager
@@ -12,9 +13,12 @@ import pytest
 from imagegen import __version__
 from imagegen.documents import guest
 from tests.conftest import ROOT, require_program
+from tests.docs.pages import list_inline_code, read, split_sections
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
+from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
 from tests.real_etcd.specs import spec_with
+from tests.real_etcd.typist import Typist
 from tests.real_etcd.upgrade import Upgrades
 
 pytestmark = [pytest.mark.etcd, pytest.mark.full]
@@ -67,15 +71,49 @@ def change_renew_and_upgrade(
     assert upgrades.versions() == [NEW, OLD, OLD]
 
 
+def export(commit: str, folder: Path) -> Path:
+    """Return a new directory with the source of a commit."""
+    (source := folder / "source").mkdir()
+    command = f"{require_program('git')} archive {commit} | tar -x -C {source}"
+    if subprocess.run(("sh", "-c", command), cwd=ROOT, check=False).returncode:
+        pytest.skip(f"this checkout does not have commit {commit}")
+    return source
+
+
+@pytest.mark.parametrize("commit", ["457a81a", "ad013b90"], ids=["0.2.0", "0.3.0"])
+def test_the_upgrade_steps_of_the_changelog(commit, releases, tmp_path):
+    """The user has exported all templates, and has added a variable to one of them."""
+    steps = split_sections(read(Path("CHANGELOG.md")))["Upgrade steps"]
+    source, templates = export(commit, tmp_path), tmp_path / "templates"
+    command = (sys.executable, "-m", "imagegen", "templates", "export", str(templates))
+    subprocess.run(command, cwd=tmp_path, env={"PYTHONPATH": str(source)}, check=True)
+    with (templates / "etcd.env.j2").open("a") as template:
+        template.write("ETCD_MAX_TXN_OPS=200\n")
+
+    with built_by(source, tmp_path, releases, "--templates=templates") as cluster:
+        Ssh(cluster, tmp_path / "ssh")
+        typist = Typist(cluster, tmp_path, {})
+        before, template_step, after = re.split(r"(?m)^(3\. .*)", steps)
+        with cluster.written_to():
+            typist.follow(before)
+            setting, *old_files = list_inline_code(template_step)
+            with (tmp_path / "cluster.yaml").open("a") as spec:
+                spec.write(setting.replace("DIR", "templates"))
+            for pattern in old_files if commit == "457a81a" else ():
+                for path in templates.glob(pattern):
+                    path.unlink()
+            typist.follow(after)
+        assert "member-programs" not in typist.type("imagegen status cluster.yaml")
+        typist.type("imagegen diff cluster.yaml --exit-code")
+        for member in cluster.members:
+            program = (member.folder / guest.PROGRAM.lstrip("/")).read_text()
+            assert f"# imagegen {__version__};" in program
+            assert "ETCD_MAX_TXN_OPS=200" in member.run("cat", guest.ETCD_DEFAULTS).stdout
+
+
 @pytest.mark.parametrize("commit", ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90"])
 def test_members_of_a_released_version(commit, releases, tmp_path):
-    source = tmp_path / "source"
-    source.mkdir()
-    export = f"{require_program('git')} archive {commit} | tar -x -C {source}"
-    if subprocess.run(("sh", "-c", export), cwd=ROOT, check=False).returncode:
-        pytest.skip(f"this checkout does not have commit {commit}")
-
-    with built_by(source, tmp_path, releases) as cluster:
+    with built_by(export(commit, tmp_path), tmp_path, releases) as cluster:
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
         current = f"#!/usr/bin/python3 -I\n# imagegen {__version__};"
         assert not program.read_text().startswith(current)

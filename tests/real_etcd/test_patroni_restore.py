@@ -1,4 +1,4 @@
-"""Follow "Restore etcd" in docs/patroni.md with real Patroni and PostgreSQL."""
+"""Follow "Patroni" in docs/restore.md with real Patroni and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.conftest import ROOT
+from tests.docs.pages import read_section
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.waiting import eventually
@@ -17,7 +17,7 @@ from tests.real_etcd.specs import spec_with
 
 pytestmark = [pytest.mark.etcd, pytest.mark.full]
 
-SECTION = (ROOT / "docs/patroni.md").read_text().split("\n## Restore etcd")[1].split("\n## ")[0]
+SECTION = read_section("restore", "Patroni")
 COMMANDS = re.findall(r"^ *(\$|primary#|replica#) (.*)", SECTION, re.MULTILINE)
 
 

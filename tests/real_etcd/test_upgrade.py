@@ -16,7 +16,7 @@ import pytest
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version
 from imagegen.inputs.pinned_files import pin_file
-from tests.conftest import ROOT
+from tests.docs.pages import read_section
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.packages import offer, package, repacked
 from tests.harness.namespaces.systemd import Booted, Packaged
@@ -306,8 +306,8 @@ def test_from_package_to_package(releases, tmp_path):
 
 
 def test_the_documented_steps_work(releases, tmp_path):
-    """Run every command of docs/upgrades.md in its order, and change the spec as described."""
-    page = (ROOT / "docs/upgrades.md").read_text()
+    """Run every command of the manual in its order, and change the spec as described."""
+    page = read_section("etcd-versions", "Upgrade")
     commands = re.findall(r"^(first#|each#|\$) (\S+) (.*)$", page, re.MULTILINE)
     assert {program for _, program, _ in commands} == {"imagegen", "sh", "etcdctl"}
     with running(tmp_path, releases, "3.5.35") as upgrades:

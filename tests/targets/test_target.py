@@ -264,7 +264,7 @@ def test_precedence_of_the_secrets_setting(tmp_path):
     assert Run("check", "out", cwd=tmp_path).status == 0
     refused = Run("build", "smallest.yaml", "--secrets", "split", cwd=tmp_path)
     assert refused.status == 1
-    assert "keys/peer-key.pem: " in refused.err
+    assert re.search(r"remove \d+ files, such as \S+/keys/", refused.err)
     assert Run("build", "smallest.yaml", "--secrets", "split", "--force", cwd=tmp_path).status == 0
     assert not list(members.glob("*/keys"))
     assert len(list(members.glob("*/keys.iso"))) == 3
@@ -319,7 +319,7 @@ def test_an_unselected_target_is_removed_with_force(tmp_path):
     before = tree(tmp_path / "out")
     refused = Run("build", "smallest.yaml", cwd=tmp_path)
     assert refused.status == 1
-    assert "small/nocloud-dir/" in refused.err
+    assert re.search(r"remove \d+ files", refused.err)
     assert tree(tmp_path / "out") == before
     forced = Run("build", "smallest.yaml", "--force", cwd=tmp_path)
     assert forced.status == 0

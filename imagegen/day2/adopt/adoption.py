@@ -180,7 +180,10 @@ def _check_store_is_new(spec: Spec, record: ClusterRecord, store: Store) -> None
         hint = "Choose another name, or another directory with --pki DIR"
         raise ImagegenError("is the store of another cluster", where=str(store.path), hint=hint)
     if stored.record.built_members or stored.record.current_members != record.current_members:
-        hint = "Use its spec: imagegen status SPEC. To start again, pass another --pki DIR"
+        hint = (
+            "Continue the move with the spec of that adoption: `imagegen status SPEC`. To adopt "
+            "the cluster again, pass an empty directory with --pki"
+        )
         raise ImagegenError("already has this cluster", where=str(store.path), hint=hint)
 
 

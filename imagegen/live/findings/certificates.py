@@ -32,9 +32,10 @@ FETCHED_WITHIN = timedelta(days=1, hours=1)
 #: The hint if the member has a newer certificate than the store, signed by the store's CA. Either
 #: copy of the store may have certificates that the other lacks.
 COMPARE_COPIES = (
-    "Another copy or generation of this store signed this certificate. Keep every copy, because "
-    "each may hold keys that the others lack. Choose one with `imagegen store history SPEC`, and "
-    "reissue the missing certificate: imagegen certs renew SPEC --member {name} --new-keys"
+    "This certificate is newer than the one in the store, so another copy or generation of the "
+    "store has signed it. Keep all copies: each may have keys that the others lack. `imagegen "
+    "store history SPEC` lists the generations. To continue with this one, run: imagegen certs "
+    "renew SPEC --member {name} --new-keys"
 )
 #: The hint if only this member has a certificate of another CA.
 IDENTIFY_MACHINE = "Find out which machine has this address before you change anything on it."

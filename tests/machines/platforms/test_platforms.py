@@ -2,6 +2,7 @@
 
 from imagegen.targets.target import Proof, list_targets
 from tests.conftest import ROOT
+from tests.docs.pages import list_inline_code, read_section
 
 from .__main__ import TARGETS
 from .libvirt import read_walkthrough
@@ -9,11 +10,8 @@ from .libvirt import read_walkthrough
 
 def test_only_targets_that_boot_are_called_booted() -> None:
     """Compare the manual's table with this suite. The other suites boot the NoCloud targets."""
-    page = (ROOT / "docs/platforms.md").read_text()
-    rows = {
-        name: page.partition(f"\n| `{name}` |")[2].partition("\n")[0] for name in list_targets()
-    }
-    booted = {name for name, row in rows.items() if "| booted" in row}
+    rows = [row for row in read_section("tested", "Targets").splitlines() if "| booted" in row]
+    booted = set(list_inline_code("\n".join(rows)))
     assert booted == {name for name, t in list_targets().items() if t.proof is Proof.BOOTED}
     assert booted == {*TARGETS, "nocloud-dir", "nocloud-iso"}
 

@@ -1,0 +1,70 @@
+"""The README and the page on Python work as typed, and show what imagegen really writes."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+import imagegen
+from tests.conftest import require_program
+from tests.docs.pages import list_blocks, list_inline_code, list_shell_lines, read
+from tests.helpers.command import spec_of
+
+README = read(Path("README.md"))
+SPEC, FILES, USER_DATA = [block for _, block in list_blocks(README)][:3]
+
+
+@pytest.fixture(scope="module")
+def demo(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Type the quick start in a new home directory, and return the cluster's directory.
+
+    The installation needs a package index, so tests/lab/getting_started.py runs it.
+    """
+    home = tmp_path_factory.mktemp("home")
+    (home / ".ssh").mkdir()
+    create_key = (require_program("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f")
+    subprocess.run((*create_key, home / ".ssh/id_ed25519"), check=True)
+    install, *commands = list_shell_lines(README)
+    assert install.endswith("pip install .")
+    script = "\n".join((f'imagegen() {{ {sys.executable} -m imagegen "$@"; }}', *commands))
+    done = subprocess.run(
+        ("sh", "-ec", script),
+        cwd=home, env=os.environ | {"HOME": str(home)}, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert (done.returncode, "warning" in done.stderr) == (0, False), done.stderr
+    return home / "demo"
+
+
+def test_the_spec_is_that_of_the_quick_start(demo: Path) -> None:
+    written = yaml.safe_load((demo / "cluster.yaml").read_text())
+    assert written.pop("ssh_authorized_keys")
+    assert written == yaml.safe_load(SPEC)
+
+
+def test_the_files_exist(demo: Path) -> None:
+    assert [line for line in FILES.splitlines() if not (demo / line.split()[0]).is_file()] == []
+
+
+def test_the_lines_are_in_user_data_in_this_order(demo: Path) -> None:
+    lines = iter((demo / "out/demo/members/demo-1/user-data").read_text().splitlines())
+    shown = (line for line in USER_DATA.splitlines() if line.strip() != "...")
+    assert [line for line in shown if line not in lines] == []
+
+
+def test_the_python_example_builds_a_cluster(tmp_path: Path) -> None:
+    [(_, example)] = list_blocks(read(Path("docs/python.md")))
+    (tmp_path / "cluster.yaml").write_text(spec_of("demo"))
+    output = subprocess.check_output((sys.executable, "-c", example), cwd=tmp_path, text=True)
+    assert "demo-3 https://10.0.0.3:2379" in output
+    assert (tmp_path / "out/demo/members/demo-3/seed.iso").is_file()
+
+
+def test_the_python_page_has_every_public_name() -> None:
+    words = re.findall(r"\w+", " ".join(list_inline_code(read(Path("docs/python.md")))))
+    assert set(imagegen.__all__) - set(words) == {"__version__"}
