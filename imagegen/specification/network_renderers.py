@@ -23,7 +23,7 @@ LEAST_IPV6_MTU = 1280
 def explain_interface_name(name: str) -> str:
     """Return why the kernel or systemd-networkd rejects an interface name, or an empty string."""
     if len(name) > LONGEST_NAME:
-        return f"has {len(name)} characters, but the kernel allows {LONGEST_NAME}"
+        return f"is {len(name)} characters long, but the kernel's limit is {LONGEST_NAME}"
     is_reserved = name in (".", "..", "all", "default") or name.isdecimal()
     if is_reserved or not re.fullmatch(r"[^\s/:%]+", name, re.ASCII) or not name.isascii():
         return "is reserved, or has a character that is not valid in interface names"
@@ -51,7 +51,7 @@ class NetworkFeature(StrEnum):
     GATEWAY = "the gateway"
     FAR_GATEWAY = "the gateway outside the NIC's own network"
     GATEWAY_6 = "the IPv6 gateway"
-    OTHER_FAMILY = "routes for an IP version in which the NIC has no address"
+    OTHER_FAMILY = "routes for an IP version for which the NIC has no address"
     DNS_WITH_DHCP = "DNS servers in addition to DHCP"
     SEARCH_WITH_DHCP = "search domains in addition to DHCP"
     ROUTES_WITH_DHCP = "static routes in addition to DHCP"

@@ -196,7 +196,9 @@ def _convert_etcd_settings(
         else:
             settings.append(f"{name}: {_format_value(value)}")
     if managed:
-        remarks.insert(0, f"imagegen sets {', '.join(managed)} from members, token, etcd and pki")
+        remarks.insert(
+            0, f"imagegen sets {', '.join(managed)} from the spec's members, token, etcd and pki"
+        )
     if settings:
         entries.append(f"settings: {{{', '.join(settings)}}}")
     if is_section:

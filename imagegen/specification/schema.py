@@ -138,7 +138,7 @@ class SpecReader:
         self._characters += len(node.value) if isinstance(node, yaml.ScalarNode) else 0
         if self._characters > MOST_CHARACTERS:
             message = (
-                f"with its aliases, the file has more than {MOST_CHARACTERS >> 20} MiB of text"
+                f"with aliases expanded, the file has more than {MOST_CHARACTERS >> 20} MiB of text"
             )
             self.report_error(path, message, "install large files as a package or in the image")
             raise ProblemsError(self.problems)
@@ -382,7 +382,7 @@ def _split_text(item: ParsedSetting[Any], node: yaml.Node) -> list[yaml.Node]:
     valid = [words for words in readings if all(map(item.accepts, words))]
     if len(valid) > 1:
         hint = "write each item on a line of its own, after a dash and a space"
-        raise SettingError("may be one item or several", hint)
+        raise SettingError("could be read as one item or several", hint)
     # If no reading is valid, the items of the first one with several are reported.
     words = valid[0] if valid else max(readings, key=lambda words: len(words) > 1)
     return [yaml.ScalarNode(STRING, word, node.start_mark, node.end_mark) for word in words]
@@ -549,13 +549,13 @@ def _find_item_without_dash(mapping: yaml.Node, name: str) -> int | None:
 
 def _explain_pem(kind: SettingType[Any], path: Path) -> tuple[str, str]:
     """Return a message and a hint for a certificate or key in place of the name of its file."""
-    message = "is the text of a certificate or key, but must be the name of a file"
+    message = "must be a file name, not the text of a certificate or key"
     name = "-".join(str(part) for part in path[1:] if part not in ("imports", "members", "files"))
     if isinstance(kind, Section) and "certificate" in kind.settings:
         written = f"`{path[-1]}: {{certificate: {name}.pem, key: {name}-key.pem}}`"
         return message, f"save the certificate and its key as files next to the spec: {written}"
     if not isinstance(kind, ParsedSetting) or "files" in path:
-        return message, "save the text as a file next to the spec, and name it in pki.imports"
+        return message, "save the text as a file next to the spec, and refer to it in pki.imports"
     mode = ", with mode 0600" if "key" in str(path[-1]) else ""
     return message, (
         f"save the text as a file next to the spec{mode}, and write `{path[-1]}: {name}.pem`; "

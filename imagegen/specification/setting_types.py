@@ -70,7 +70,7 @@ def parse_address(text: str) -> Address:
     """Return an IP address that can belong to a single machine, or raise ValueError."""
     address = ip_address(_reject_zone_index(text))
     if address.is_multicast or address.is_unspecified or text == "255.255.255.255":
-        raise ValueError("it does not belong to a single machine")
+        raise ValueError("it is not a unicast address")
     if address.version == 6 and address.ipv4_mapped:
         raise ValueError(f"it is an IPv4 address; write {address.ipv4_mapped}")
     return address
@@ -90,7 +90,7 @@ def parse_mac(text: str) -> str:
     if int(mac[:2], 16) & 1:
         raise ValueError("it is a multicast address")
     if mac == "00:00:00:00:00:00":
-        raise ValueError("it is that of the loopback interface")
+        raise ValueError("it is the loopback interface's address")
     return mac
 
 
@@ -274,8 +274,8 @@ MAC = Text(
 SEED_LABEL = Text(
     description="a volume label",
     pattern="[a-z][a-z0-9-]{0,10}",
-    hint="use up to 11 lower-case letters, digits and '-', so that FAT volumes can have the label "
-    "too",
+    hint="use up to 11 lower-case letters, digits and '-'; the label must also be valid on a FAT "
+    "volume",
 )
 INTERFACE_NAME = Text(
     description="an interface name",
@@ -364,6 +364,6 @@ SSH_PUBLIC_KEY = Text(
     pattern=rf"({_OPTION}(,{_OPTION})* )?"
     r"[a-z0-9@.-]+[ \t]+AAAA[A-Za-z0-9+/=]*([ \t][^\x00-\x08\x0a-\x1f\x7f-\x9f]*)?",
     parse=_check_ssh_key,
-    hint="use one line of an authorized_keys file, not the path of the file; to convert a key of "
-    "PuTTY: ssh-keygen -i -f FILE",
+    hint="use one line of an authorized_keys file, not the path of the file; to convert a PuTTY "
+    "key, run: ssh-keygen -i -f FILE",
 )

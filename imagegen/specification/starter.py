@@ -76,7 +76,7 @@ def _plan_network(
         first = parse_address(first_address)
         last = first + members - 1
     except ValueError:
-        fault = f"and the {members - 1} after it are not all valid addresses"
+        fault = f"is not the start of a range of {members} valid addresses"
         raise ImagegenError(
             f"--first-address: {first_address!r} {fault if members > 1 else 'is not an address'}",
             hint="use an address such as 10.240.0.11",
@@ -92,12 +92,14 @@ def _plan_network(
         # The network also contains the gateway, and its first and last address are reserved.
         if lan.num_addresses >= members + 3:
             hint = f"use an address from {lan[2]} to {lan[-1 - members]}"
-        fault = f"{members} members from {first} on do not" if members > 1 else f"{first} does not"
+        fault = (
+            f"{members} members starting at {first} do not" if members > 1 else f"{first} does not"
+        )
         message = f"--first-address: {fault} fit in {lan}"
         raise ImagegenError(message, hint=hint)
     router = explicit_gateway or lan[1]
     if int(router) in used:
-        hint = f"use a first address from {router + 1} on, or another gateway"
+        hint = f"set --first-address to {router + 1} or higher, or use a different gateway"
         raise ImagegenError(f"--gateway: {router} is also the address of a member", hint=hint)
     return [first + index for index in range(members)], lan, router
 

@@ -43,7 +43,7 @@ _TABS = "indent with spaces, not with tabs"
 _STAR = "quote text that begins with * or &"
 #: How error messages of libyaml begin, and the usual solution.
 _YAML_HINTS = {
-    "mapping values are not allowed": f"{_ADD_COLON} the name above; quote text that contains ': '",
+    "mapping values are not allowed": f"{_ADD_COLON} the key above, or quote text containing ': '",
     "found a tab": _TABS,
     "found character": "quote text that begins with %, @ or `",
     "could not find expected ':'": f"{_ADD_COLON} the name",

@@ -26,12 +26,12 @@ def find_obstacle(store: Path) -> ImagegenError | None:
         if os.access(path, os.W_OK):
             continue
         if os.statvfs(path).f_flag & os.ST_RDONLY:
-            hint = "Mount its file system for writing, or move the store to another disk"
+            hint = "Remount its file system read-write, or move the store to another disk"
         elif path.stat().st_uid != os.geteuid():
             return make_owner_error(path, store)
         else:
             hint = f"Make it writable: chmod -R u+w {quote(str(store))}"
-        message = "is read-only, but this command has to change it"
+        message = "is read-only, but this command needs to write to it"
         return ImagegenError(message, where=str(store), hint=hint)
     if generations.exists() and not can_keep_owner(generations):
         return make_owner_error(generations, store)

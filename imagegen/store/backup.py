@@ -44,8 +44,8 @@ from imagegen.store.store import Store
 _WRITE_HINTS = {
     errno.ENOSPC: "Free some disk space, or choose another file",
     errno.EDQUOT: "Free some disk space, or choose another file",
-    errno.EACCES: "Choose a directory in which you may create files",
-    errno.EROFS: "Choose a directory in which you may create files",
+    errno.EACCES: "Choose a directory that you can write to",
+    errno.EROFS: "Choose a directory that you can write to",
 }
 
 
@@ -93,7 +93,7 @@ def write_backup(
     raise_errors(problems)
     if not stores:
         raise_errors(replace(problem, severity=Severity.ERROR) for problem in problems)
-        hint = "Pass the directory that contains the stores with --pki"
+        hint = "Set --pki to the directory that contains the stores"
         raise ImagegenError("contains no store", where=str(root), hint=hint)
     spec_files: dict[str, Path] = {}
     if directory is not None:
@@ -184,7 +184,7 @@ def _load_stores(root: Path) -> tuple[list[Store], list[Problem]]:
                 create_warning(
                     str(store.path),
                     f"was skipped: its {RECORD} {problem.what}",
-                    "Rename the directory to the cluster's name in its spec. To keep it aside "
+                    "Rename the directory to match `cluster` in the spec. To keep it "
                     "without this warning, start its name with a dot",
                 )
                 for problem in error.problems
@@ -203,7 +203,7 @@ def restore_backup(file: Path, root: Path, *, directory: Path | None = None) -> 
     not change. A store that differs from the backup is reported as a problem. Nothing is restored
     from a damaged file.
     """
-    hint = "Existing stores did not change. Fix this error, then run the command again"
+    hint = "Existing stores were not changed. Fix this error, then run the command again"
     with explain_os_errors(file, "cannot restore", hint):
         files.make_private_directory(root)
         with files.open_staging_directory(root, "restore") as folder:
@@ -257,7 +257,7 @@ def _explain_difference(existing: Store) -> Problem:
     # Commands ignore a directory whose name starts with a dot.
     aside = existing.path.with_name(f".{existing.path.name}.old")
     move = shlex.join(["mv", str(existing.path), str(aside)])
-    hint = f"To restore the one from the backup, first run: {move}"
+    hint = f"To restore the store from the backup, first run: {move}"
     return Problem(where=str(existing.path), what=message, hint=hint)
 
 

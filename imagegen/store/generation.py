@@ -77,7 +77,7 @@ class WrongClusterError(ImagegenError):
 explain_store_errors = partial(
     explain_access_errors,
     action="cannot use the store",
-    hint="The saved data did not change. Fix this error, then run the command again",
+    hint="The saved data was not changed. Fix this error, then run the command again",
 )
 
 
@@ -173,7 +173,7 @@ def read_record(path: Path, cluster: str) -> ClusterRecord:
         raise make_damage_error(path, f"is unreadable: {error}") from None
     if record.cluster != cluster:
         message = f"belongs to cluster {record.cluster}, not to {cluster}"
-        hint = "Rename the directory to the cluster's name in its spec"
+        hint = "Rename the directory to match `cluster` in the spec"
         raise WrongClusterError(message, where=str(path), hint=hint)
     return record
 
@@ -223,7 +223,7 @@ def _read_rotation(base: Path) -> Rotation | None:
         if name not in (ONE_CA, CLIENT_CA, PEER_CA) or step not in (1, 2, 3):
             raise ValueError
     except (ValueError, TypeError, KeyError):
-        raise make_damage_error(path, "contains no valid step of a CA rotation") from None
+        raise make_damage_error(path, "does not contain a valid CA rotation step") from None
     return Rotation(name=name, step=step, other=_read_authority(base, ROTATION_CA))
 
 

@@ -180,7 +180,9 @@ def restore_generation(
         with suppress(ImagegenError, KeyError):  # the current generation may be damaged
             current_contents = generation.read_generation(folders[previous_number], store.cluster)
         if current_contents == (record, pki):
-            message = f"generation {number} is already in use, as generation {previous_number}"
+            message = (
+                f"generation {number} is already in use: generation {previous_number} is identical"
+            )
             raise _make_refusal(store, message)
         if not dry_run:
             store.replace(record, pki)

@@ -41,7 +41,7 @@ def determine_identity(
                 f"{format_timestamp(spec.bootstrap_until)} is in the past, so no member would "
                 "bootstrap the new cluster",
                 where="bootstrap_until",
-                hint="Set a later time. Or remove the setting, which allows 30 days",
+                hint="Set a later time, or remove the setting to use the default of 30 days",
             )
         identity = Identity(
             store_id=random_hex(16),
@@ -129,7 +129,7 @@ def explain_renamed(renamed: Mapping[str, str]) -> str:
     new_name = next(iter(renamed.values()))
     return (
         f"Restore the old name in the spec ({', '.join(renamed)}): a member cannot be renamed. If "
-        f"another member has replaced it at this address: imagegen member add SPEC {new_name}"
+        f"a new member has replaced it at this address, run: imagegen member add SPEC {new_name}"
     )
 
 

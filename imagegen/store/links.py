@@ -63,7 +63,7 @@ class Layout:
         aside = next(str(folder) for folder in folders if not folder.exists())
         move = shlex.join(["mv", *map(str, self.conflicts), aside])
         raise ImagegenError(
-            "has copies in place of symbolic links, and these differ from every generation: "
+            "has copies in place of symbolic links, and the copies match no generation: "
             + ", ".join(path.name for path in self.conflicts),
             where=str(self.store),
             hint="To continue with the saved generations, move the copies out of the store: "
@@ -218,7 +218,7 @@ def link_names(store: Path, folder: Path) -> None:
         if path.is_symlink() and path.readlink() == target:
             continue
         if path.exists() or path.is_symlink():
-            hint = "Move this file out of the store. The store uses the file behind the link"
+            hint = "Move this file out of the store. imagegen uses the link's target instead"
             raise ImagegenError(f"blocks a link to {target}", where=str(path), hint=hint)
         create_link(path, target)
         copy_owner(store / GENERATIONS, path)

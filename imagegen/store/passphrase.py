@@ -47,8 +47,8 @@ def change_passphrase(store: Store, *, old: bytes | None, new: bytes | None) -> 
                 raise _explain_unreadable(path, texts[path])
         new_texts = {path: converted[text] for path, text in texts.items() if text in converted}
         store.rewrite_keys(new_texts)
-    message = "was not changed: it is damaged, or has another passphrase"
-    hint = "If you will not go back to this generation, delete the file"
+    message = "was not changed: it is damaged, or uses a different passphrase"
+    hint = "If you no longer need this generation, delete the file"
     warnings = tuple(create_warning(str(path), message, hint) for path in unreadable)
     return PassphraseChange(files=tuple(new_texts), warnings=warnings)
 

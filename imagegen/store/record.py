@@ -73,7 +73,9 @@ def _read_field(document: Mapping[str, Any], name: str, kind: str) -> Any:
 
 def _read_member(item: Any) -> RecordedMember:
     if not isinstance(item, dict) or set(item) != {"name", "peer_url", "member_id"}:
-        raise ValueError("members: each must have exactly name, peer_url and member_id")
+        raise ValueError(
+            "members: each entry must have exactly the keys name, peer_url and member_id"
+        )
     return _from_document(RecordedMember, item)
 
 

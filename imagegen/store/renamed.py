@@ -44,7 +44,7 @@ def check_not_renamed(
     for record in find_other_names(spec, store):
         if not is_separate(record):
             raise ImagegenError(
-                f"no store found, but the store of {record.cluster} beside it has members with "
+                f"no store found, but the neighbouring store of {record.cluster} has members with "
                 "the same addresses",
                 where=str(store.path),
                 hint=f"{explain_old_name(record.cluster)}. Otherwise, if {spec.cluster} is a "

@@ -148,7 +148,7 @@ def collect_files(
         name = file.path.relative_to(file.base)
         sources = {name: file.path}
         if file.spec is None:
-            message = "has errors, so the backup does not have the files that it names"
+            message = "has errors, so the files that this spec refers to are not in the backup"
             check = shlex.join(["imagegen", "check", str(file.path)])
             hint = f"Correct the errors that `{check}` lists, then make another backup"
             warnings.append(create_warning(str(file.path), message, hint))
@@ -164,7 +164,7 @@ def collect_files(
             if not os.access(source, os.R_OK) or not source.is_file():
                 reason = "it is not a readable file"
             elif not paths.setdefault(_encode_path(relative), source).samefile(source):
-                reason = f"another file has the path {relative} there"
+                reason = f"a different file is already saved as {relative}"
             else:
                 continue
             hint = f"Keep a copy of it elsewhere: {name} needs it"
@@ -213,7 +213,7 @@ def restore_files(unpacked: Path, directory: Path, clusters: set[str], root: Pat
     for source in sources:
         name = source.relative_to(unpacked).as_posix()
         if not any(_is_file_of(spec, name) for spec in specs):
-            message = "was not restored, because no valid spec in the backup names it"
+            message = "was not restored, because no valid spec in the backup refers to it"
             hint = "If you need it, unpack the backup in an empty directory with `tar xzf`"
             result.warnings.append(create_warning(name, message, hint))
             continue
@@ -285,12 +285,15 @@ def _copy_to_free_name(source: Path, target: Path) -> Path:
 
 def _explain_other_place(expected: Path, actual: Path) -> Problem:
     if os.path.lexists(expected):
-        message = f"differs from the backup, so it was not changed; the backup's file is {actual}"
+        message = (
+            f"differs from the backup, so it was not changed; the backup's copy is at {actual}"
+        )
         paths = shlex.join(map(str, (actual, expected)))
-        hint = f"Compare them with `diff {paths}`. To use the backup's file, run `mv -i {paths}`"
+        hint = f"Compare them with `diff {paths}`. To use the backup's copy, run `mv -i {paths}`"
     else:
         message = (
-            f"is hidden, in the stores or outside the destination, so it was restored as {actual}"
+            f"was restored as {actual}, because its path is hidden, inside a store directory or "
+            "outside the destination"
         )
         mkdir = shlex.join(["mkdir", "-p", str(expected.parent)])
         move = shlex.join(["mv", str(actual), str(expected)])

@@ -244,7 +244,7 @@ class Store:
             more = f" and {len(open_paths) - 1} more" if len(open_paths) > 1 else ""
             hint = f"Restrict access: chmod -R go= {quote(str(self.path))}"
             if not files.has_modes(self.path):
-                hint = "Move the store to another disk: this file system does not have modes"
+                hint = "Move the store to another disk: this file system lacks Unix permissions"
             yield create_warning(str(open_paths[0]), f"other users can read this path{more}", hint)
 
     def save(self, record: ClusterRecord, pki: Pki) -> bool:

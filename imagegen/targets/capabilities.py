@@ -60,14 +60,14 @@ def _check_steps(spec: Spec, target: Target) -> Iterator[Problem]:
         hint = "choose another platform: `imagegen targets` lists them"
         yield create_warning(where, f"{no_way}: {target.dead_end}", hint)
     elif spec.install.bundled_files and not (target.makes_seed or target.attaches_disks):
-        message = f"{no_way}: the bundle is on a disk, and there are no steps that attach it"
+        message = f"{no_way}: the bundle is on a disk, which this target's steps do not attach"
         yield create_warning(where, message, "set install.mode to release or package")
     has_other_addresses = any(member.nics or member.address.version == 6 for member in spec.members)
     if has_other_addresses and "ADDRESS" in target.instructions:
         yield create_note(
             where,
             "the printed commands assign only one IPv4 address to each machine",
-            "change them for IPv6 addresses and for further interfaces",
+            "adapt the commands to add IPv6 addresses and additional interfaces",
         )
 
 
@@ -102,7 +102,7 @@ def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Pro
         if kernel_names - {*target.data_disk_names}:
             reason = f"machines do not have {disk.device}, and first boot would wait for it"
         elif disk.device in _SYSTEM_DISKS:
-            reason = f"{disk.device} is usually the disk with the operating system"
+            reason = f"{disk.device} is usually the operating system disk"
         elif disk.device.startswith(target.temporary_disks):
             reason = (
                 f"{disk.device} may be a temporary disk, which first boot would format and the "
@@ -114,7 +114,7 @@ def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Pro
             yield create_warning(
                 "data_disk.device",
                 f"{target.name}: {reason}",
-                "set it to the path that the disk has on such a machine, for example "
+                "set it to the path of the data disk on this platform, for example "
                 f"{target.data_disk_device}",
             )
 

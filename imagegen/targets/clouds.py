@@ -43,7 +43,7 @@ from imagegen.targets.target import (
     Target,
 )
 
-_SIMULATED = "booted with a simulated metadata service; not tested on this platform"
+_SIMULATED = "booting on this platform (tested only with a simulated metadata service)"
 
 
 def _format_oci_metadata(documents: NodeDocuments, data: bytes) -> dict[str, bytes]:  # noqa: ARG001
@@ -96,7 +96,7 @@ def _create_cloud(name: str, *, encoding: Encoding, files: Files = None, **field
         "package": partial(package, name=name, encoding=encoding, files=files),
         "readers": Exposure.GUEST,
         "keys_disk": KeysDisk.NO_STEPS,
-        "unverified": "not tested on this platform",
+        "unverified": "booting on this platform",
     }
     return Target(name=name, encoding=encoding, **defaults | fields)
 
@@ -133,11 +133,11 @@ TARGETS = (
         ' --vnet-name "$VNET" --subnet "$SUBNET" --private-ip-address ADDRESS --generate-ssh-keys'
         "[[ --data-disk-sizes-gb 20]] --custom-data members/NAME/azure/user-data`."
         " A template must encode customData with loadFileAsBase64 or filebase64"
-        "[[. The data disk's path needs azure-vm-utils in the image]]",
+        "[[. The data disk's path exists only if the image has azure-vm-utils]]",
         source="https://learn.microsoft.com/en-us/azure/virtual-machines/custom-data;"
         " https://github.com/Azure/WALinuxAgent/issues/1971",
-        unverified="whether the metadata service still returns custom data to any process; not"
-        " tested on this platform",
+        unverified="booting on this platform; whether the metadata service still returns custom"
+        " data to any process",
         # The path is the same for SCSI and NVMe disks.
         data_disk_device="/dev/disk/azure/data/by-lun/0",
         data_disk_names=("sd", "nvme"),
@@ -176,8 +176,8 @@ TARGETS = (
         "digitalocean",
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=64 * 1024, counted_data="user_data"),
-        instructions="members/NAME/digitalocean/user-data is for the option --user-data-file of"
-        " doctl compute droplet create, but works only if the droplet gets the member's address",
+        instructions="pass members/NAME/digitalocean/user-data to doctl compute droplet create with"
+        " --user-data-file. This works only if the droplet gets the member's address",
         dead_end="a droplet's address cannot be chosen, and its user-data cannot be changed once"
         " the address is known",
         source="https://docs.digitalocean.com/reference/api/digitalocean/#operation/droplets_create",
@@ -247,15 +247,16 @@ TARGETS = (
         encoding=Encoding.GZIP_BASE64,
         limit=SizeLimit(bytes=32_000, counted_data="user_data in base64"),
         readers=Exposure.ROOT,
-        instructions="pass members/NAME/nutanix/cloud_init.json as guest_customization.cloud_init"
-        " of the v3 API's vms, or guest_customization_v4.json in the same directory as"
-        " guestCustomization of the v4 API's. Give the NIC the member's address in a managed subnet"
+        instructions="pass members/NAME/nutanix/cloud_init.json as the VM's"
+        " guest_customization.cloud_init (v3 API), or guest_customization_v4.json from the same"
+        " directory as its guestCustomization (v4 API)."
+        " Give the NIC the member's address in a managed subnet"
         "[[, and add a blank data disk]]. Or use target config-drive, which has no limit and"
         " delivers the network settings, and attach it as a CD",
         source="https://www.nutanix.dev/api_references/prism-central-v3/",
-        unverified="the limit: both APIs document 128,000 characters, but the hypervisor"
-        " reportedly enforces 32 KB (cluster-api-provider-nutanix#408), unclear of which data; not"
-        " tested on this platform",
+        unverified="booting on this platform; the size limit and what counts towards it. Both APIs"
+        " document 128,000 characters, but the hypervisor reportedly enforces 32 KB"
+        " (cluster-api-provider-nutanix#408)",
         files=_format_nutanix_cloud_init,
         data_disk_device="/dev/sdb",
         data_disk_names=("sd",),

@@ -148,6 +148,6 @@ TARGETS = (
         package=package,
         proof=Proof.BOOTED,
         seed_removal="detach each config-drive.iso, and delete the platform's copy",
-        unverified="booted with QEMU only; not tested on a platform",
+        unverified="booting on a real platform (tested only with QEMU)",
     ),
 )

@@ -228,17 +228,17 @@ TARGETS = (
         " S3_BUCKET if the script asks for it. Then run:"
         " `[[DISKS='DeviceName=/dev/sdg,Ebs={VolumeSize=20,VolumeType=gp3}' ]]"
         "members/NAME/ec2/run-instance`. EC2 assigns its own instance-id"
-        "[[. The data disk's path needs amazon-ec2-utils in the image]]",
+        "[[. The data disk's path exists only if the image has amazon-ec2-utils]]",
         source="https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
-        keys_removal="run the commands that each script has printed",
+        keys_removal="run the commands that each script printed",
         proof=Proof.BOOTED,
         # The numbers of NVMe disks can change, and instance storage has such names too.
         data_disk_device="/dev/sdg",
         data_disk_names=("nvme", "xvd", "sd"),
         temporary_disks=("/dev/nvme", "/dev/disk/by-id/nvme-Amazon_EC2_NVMe_Instance_Storage"),
-        unverified="booted with a simulated metadata service; the script was tested with the AWS"
-        " CLI against a simulated EC2 and S3 only",
+        unverified="booting on EC2 (tested only with a simulated metadata service); running the"
+        " script on AWS (tested only with the AWS CLI against a simulated EC2 and S3)",
     ),
 )

@@ -106,9 +106,9 @@ def _check_data_disk(spec: Spec) -> Iterator[Problem]:
     if ("incus_" in device or "lxd_" in device) and not _DISK_PATH.fullmatch(device):
         yield create_warning(
             "data_disk.device",
-            f"incus: machines do not have {device}: Incus and LXD double each hyphen in a "
-            "disk's name, and the name with its prefix has at most 20 characters",
-            f"set it to {_DATA_DISK}, or for LXD to the same with lxd_",
+            f"incus: machines do not have {device}. Incus and LXD double each hyphen in a "
+            "disk's name, and limit the name to 20 characters, including its prefix",
+            f"set it to {_DATA_DISK}; for LXD, replace incus_ with lxd_",
         )
 
 
@@ -163,20 +163,21 @@ TARGETS = (
         name="incus",
         output="members/NAME/incus/, a virtual machine's configuration and a launch script",
         encoding="plain in YAML",
-        instructions="run, for LXD also with CLIENT=lxc: `IMAGE=images:debian/13/cloud"
+        instructions="run (for LXD, also set CLIENT=lxc): `IMAGE=images:debian/13/cloud"
         " members/NAME/incus/launch`. To launch a machine yourself, use"
         " members/NAME/incus/instance.yaml, and add the NIC's MAC address and, with --secrets"
         " split, keys.iso. Do not use containers: any process in them can read the"
-        " configuration. So can any user who can view the project's instances",
+        " configuration. Any user who can view the project's instances can also read it",
         source="https://linuxcontainers.org/incus/docs/main/cloud-init/",
-        unverified="tested with the client of Incus 6.0.4 only; no machine was launched with Incus"
-        " or LXD",
+        unverified="launching a machine with Incus or LXD (tested only with the Incus 6.0.4"
+        " client)",
         package=package,
         data_disk_device=_DATA_DISK,
         keys_disk=KeysDisk.BY_SCRIPT,
-        seed_removal="run, for LXD with lxc: `incus config device remove NAME cloud-init`"
+        seed_removal="run (for LXD, replace incus with lxc):"
+        " `incus config device remove NAME cloud-init`"
         " `incus config unset NAME cloud-init.user-data`",
-        keys_removal="run, for LXD with lxc: `incus config device remove NAME keys`"
+        keys_removal="run (for LXD, replace incus with lxc): `incus config device remove NAME keys`"
         ' `incus storage volume delete "${POOL:-default}" NAME-keys`',
         check=_check_data_disk,
         proof=Proof.CLIENT,

@@ -186,7 +186,7 @@ TARGETS = (
         " an annotation. KubeVirt uses the firmware's UUID as instance-id. Any user who can read"
         " Secrets in the namespace can read the private keys",
         source="https://kubevirt.io/user-guide/user_workloads/startup_scripts/",
-        unverified="not tested on a Kubernetes cluster",
+        unverified="booting on a Kubernetes cluster",
         makes_data_disk=True,
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,

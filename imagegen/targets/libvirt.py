@@ -206,7 +206,7 @@ TARGETS = (
         " virsh instead of running virt-install.sh",
         source="https://libvirt.org/formatdomain.html;"
         " https://github.com/virt-manager/virt-manager/blob/main/man/virt-install.rst",
-        unverified="domain.xml was checked only with libvirt's schema and parser",
+        unverified="booting from domain.xml (checked only with libvirt's schema and parser)",
         makes_data_disk=True,
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,

@@ -48,7 +48,7 @@ TARGETS = (
         output="members/NAME/multipass/: user-data, and netplan.yaml with the member's address",
         encoding=Encoding.PLAIN,
         package=package,
-        instructions="set BRIDGE to a bridge of this machine in the members' network, and IMAGE to"
+        instructions="set BRIDGE to a bridge on this machine in the members' network, and IMAGE to"
         " the spec's distribution: an Ubuntu release such as 24.04, or the URL of a cloud image."
         ' Then run: `multipass launch "$IMAGE" --name NAME --disk 20G'
         ' --network "name=$BRIDGE,mode=manual,mac=MAC"'
@@ -58,8 +58,8 @@ TARGETS = (
         " `multipass exec NAME -- sudo netplan apply`",
         source="https://documentation.ubuntu.com/multipass/latest/reference/command-line-interface/launch/;"
         " https://canonical.com/multipass/docs/latest/how-to-guides/manage-instances/configure-static-ips/",
-        unverified="Multipass parses user-data and writes it again with additions; not tested on"
-        " this platform",
+        unverified="booting with Multipass, which parses user-data and rewrites it with its own"
+        " additions",
         has_vendor_data=True,
         keys_disk=KeysDisk.IMPOSSIBLE,
         check=_check_spec,

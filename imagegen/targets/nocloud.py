@@ -41,7 +41,7 @@ def package_folder(documents: NodeDocuments, options: PayloadOptions) -> Payload
         network = documents.cluster.spec.network
         if network and not network.dhcp:
             raise ImagegenError(
-                "a machine that downloads its documents cannot have a static network",
+                "a machine that downloads its seed cannot use a static network configuration",
                 where=f"{name}: target nocloud-dir",
                 hint="set `network: {dhcp: true}`, and configure the DHCP server to assign the "
                 "members' addresses",
@@ -106,7 +106,7 @@ TARGETS = (
         " `xe vm-cd-add vm=NAME cd-name=NAME-seed.iso device=3`. For a machine that has an empty"
         " CD drive, use vm-cd-insert without the device[[. Give each machine a blank data disk]]",
         source="https://docs.xcp-ng.org/storage/#iso-sr; https://github.com/xcp-ng/xcp/issues/313",
-        unverified="not tested on this platform",
+        unverified="booting on this platform",
         data_disk_device="/dev/xvdb",
         data_disk_names=("xvd",),
     ),
@@ -117,7 +117,7 @@ TARGETS = (
         instructions="run: `Add-VMDvdDrive -VMName NAME -Path members/NAME/hyper-v/seed.iso`"
         "[[. Give each machine a blank data disk]]",
         source="https://learn.microsoft.com/en-us/powershell/module/hyper-v/add-vmdvddrive",
-        unverified="not tested on this platform",
+        unverified="booting on this platform",
         data_disk_device="/dev/sdb",
         data_disk_names=("sd",),
     ),
@@ -128,7 +128,7 @@ TARGETS = (
         readers=Exposure.NETWORK,
         instructions="write each folder in OUT/CLUSTER/nocloud-dir to an ISO labelled cidata;"
         " or build with --seed-url, serve OUT/CLUSTER/nocloud-dir at that URL, and boot each"
-        " machine with one of the options in its boot-arguments"
+        " machine with one of the options in its boot-arguments file"
         "[[. Give each machine a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
         package=package_folder,

@@ -124,11 +124,11 @@ TARGETS = (
         source="https://docs.openstack.org/nova/latest/user/metadata.html",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
-        keys_removal="run the commands that each script has printed",
+        keys_removal="run the commands that each script printed",
         proof=Proof.BOOTED,
         has_vendor_data=True,
-        unverified="booted with a simulated metadata service; the script's options were checked"
-        " with the OpenStack client, but not used on an OpenStack cloud;"
+        unverified="booting on an OpenStack cloud (tested only with a simulated metadata service);"
+        " running the script there (its options were only checked with the OpenStack client);"
         " whether Cinder can create a volume from an ISO image",
     ),
 )

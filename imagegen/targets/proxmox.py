@@ -185,10 +185,10 @@ TARGETS = (
         limit=SizeLimit(bytes=1024 * 1024, counted_data="a snippet"),
         instructions="set NODE to a Proxmox VE node (7.2 or later), and copy the files to it:"
         ' `scp -r members/NAME "root@$NODE:"`. There, export IMAGE and STORAGE, and run as root,'
-        " each with an unused ID: `VMID=... NAME/proxmox/create.sh`",
+        " with an unused VM ID for each member: `VMID=... NAME/proxmox/create.sh`",
         source="https://github.com/proxmox/qemu-server/blob/master/src/PVE/QemuServer/Cloudinit.pm;"
         " https://pve.proxmox.com/pve-docs/qm.1.html",
-        unverified="not tested on a Proxmox VE node",
+        unverified="booting on a Proxmox VE node",
         makes_data_disk=True,
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,

@@ -191,7 +191,7 @@ class Target:
         """Return how to remove the private keys from the platform; empty if it never has them."""
         if secrets == Secrets.EMBED:
             detach = "detach each seed, and delete the platform's copy"
-            stays = "the platform keeps user-data, and so the keys, as long as the machine exists"
+            stays = "the platform keeps user-data, including the keys, until the machine is deleted"
             return self.seed_removal or (detach if self.makes_seed else stays)
         if secrets == Secrets.SPLIT and self.attaches_disks:
             return self.keys_removal or "detach each keys.iso, and delete the platform's copy"

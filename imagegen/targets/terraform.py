@@ -129,7 +129,7 @@ TARGETS = (
         readers=Exposure.GUEST,
         instructions=_INSTRUCTIONS,
         source="https://developer.hashicorp.com/terraform/language/syntax/json",
-        unverified="tested with Terraform and OpenTofu, but not on a provider's real platform",
+        unverified="deploying to a real platform (tested only with Terraform and OpenTofu)",
         package=package,
         proof=Proof.CLIENT,
     ),

@@ -161,14 +161,14 @@ TARGETS = (
         encoding="gzip+base64",
         limit=SizeLimit(bytes=64 * 1024, counted_data="a guestinfo value"),
         readers=Exposure.GUEST,
-        instructions="export GOVC_URL, and run while the machines are powered off, with each"
-        " machine's inventory path in VM: `VM=NAME members/NAME/vsphere/set-guestinfo.sh`. Or"
-        " set guestinfo.metadata (base64) and guestinfo.userdata (gzip+base64) from the files in"
-        " members/NAME/vsphere in another way[[. Give each machine a blank data disk]]",
+        instructions="export GOVC_URL. While the machines are powered off, run with VM set to each"
+        " machine's inventory path: `VM=NAME members/NAME/vsphere/set-guestinfo.sh`. Or use another"
+        " tool to set guestinfo.metadata (base64) and guestinfo.userdata (gzip+base64) from the"
+        " files in members/NAME/vsphere[[. Give each machine a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/vmware.html;"
         " https://github.com/vmware/open-vm-tools/issues/288;"
         " https://github.com/vmware-tanzu/vm-operator/issues/148",
-        unverified="tested with govc and its simulator vcsim, not with a vCenter or ESXi host;"
+        unverified="booting on vCenter or ESXi (tested only with govc and its simulator, vcsim);"
         " whether a value can exceed 64 KiB; whether deleted values persist over a power cycle",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,

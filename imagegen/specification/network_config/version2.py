@@ -103,8 +103,8 @@ def _check_match(name: str, device: DocumentNode) -> None:
         mac.report(*explain_mac(mac.value), renderers)
     if match.value.get("name") != (new_name or name) and not (new_name and mac.value):
         match.report(
-            "only netplan finds the NIC by this `match`; cloud-init expects a NIC with the "
-            "device's name",
+            "only netplan finds the NIC with this `match`; cloud-init expects the NIC to have the "
+            "same name as this entry",
             "add set-name and match.macaddress, so that cloud-init renames the NIC",
             CONVERTED,
             is_uncertain=True,
@@ -114,7 +114,7 @@ def _check_match(name: str, device: DocumentNode) -> None:
 def _check_route(route: DocumentNode, *, has_subnets: bool) -> None:
     to, via = route.get("to"), route.get("via")
     if to.value == "default" and is_address(via.value):
-        message = "cloud-init converts a route to `default` only from version 25.3 on"
+        message = "cloud-init cannot convert a route with `to: default` before version 25.3"
         to.report(message, "use network-config version 1", CONVERTED, is_uncertain=True)
     else:
         check_destination(to, CONVERTED)
