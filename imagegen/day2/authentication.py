@@ -180,7 +180,7 @@ def list_users(spec: Spec, pki: Pki) -> dict[str, EtcdUser]:
     for client in spec.clients:
         user = users.get(client.user, EtcdUser(name=client.user))
         if client.has_password and client.user not in pki.passwords:
-            message = "the store does not have its password yet"
+            message = "its password is not in the store yet"
             hint = "run `imagegen build SPEC --force`, which creates and saves it"
             raise ImagegenError(message, where=f"client {client.name}", hint=hint)
         permissions = dict(user.permissions)
@@ -335,8 +335,8 @@ def _find_locked_out(
             # Only clients with a password have certificates without a common name.
             setting = f", common_name: {format_yaml_word(user)}" if user else ", password: true"
             line = owner if owner == user else owner + setting
-            add = f"add `{{name: {line}}}` to `clients`. Only if you have retired it, run: "
-            message = f"has a valid certificate, but {reason}: it would be locked out"
+            add = f"add `{{name: {line}}}` to `clients`. Only if the client is retired, run: "
+            message = f"has a valid certificate, but {reason}, so it would be locked out"
             hint = ("" if owner in clients else add) + revoke
             yield Problem(where=f"client {owner}", what=message, hint=hint)
 
@@ -360,14 +360,14 @@ def _warn_of_unknown_clients(
     add += "{}, access: root}}`. Then run `imagegen build SPEC --force`"
     yield create_warning(
         "clients",
-        "the CA may have signed certificates that the store does not have. etcd will deny each "
-        "one whose common name is not a user",
+        "the CA may have signed certificates that the store does not have. etcd will deny access "
+        "to any whose common name is not an etcd user",
         add.format("COMMON_NAME"),
     )
     for event in expected.record.events:
         if isinstance(event, ClientAdopted) and event.common_name not in users:
             name = format_yaml_word(event.common_name)
-            message = "was passed to `imagegen adopt`, and is not in the spec"
+            message = "was passed to `imagegen adopt`, but is not in the spec"
             yield create_warning(f"certificate {name}", message, add.format(name))
 
 

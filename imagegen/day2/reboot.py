@@ -115,7 +115,7 @@ def reboot_member(
     if defragment:
         version = Version.parse(status.version)
         if version.minor < 5:
-            raise ImagegenError(f"etcd {version} cannot defragment at its start", where=name)
+            raise ImagegenError(f"etcd {version} cannot defragment at startup", where=name)
         prefix = "ETCD_EXPERIMENTAL" if version.minor == 5 else "ETCD"
         variable = f"{prefix}_BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES"
         run(_DEFRAGMENT.replace("VARIABLE", variable))
@@ -173,5 +173,5 @@ def _reboot(rollout: Rollout, name: str, say: Callable[[str], object]) -> None:
             if host.boot_id != boot_id:
                 return
         clock.sleep(3)
-    message = f"the machine has not rebooted within {BOOT_TIMEOUT:.0f} s: {problem}"
+    message = f"the machine did not reboot within {BOOT_TIMEOUT:.0f} s: {problem}"
     raise ImagegenError(message, where=name, hint="Check its console, then run this command again")

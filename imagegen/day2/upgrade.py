@@ -102,7 +102,7 @@ def split_upgrade(loaded: LoadedSpec, archives: Iterable[Path]) -> list[LoadedSp
         release = Version.parse(archive.version) if archive.version else None
         if release is None or (target and release >= target):
             raise ImagegenError(
-                f"is not the archive of an older etcd release than {target or 'the spec requires'}",
+                f"is not an archive of an etcd release older than {target or 'the spec requires'}",
                 where=str(path),
                 hint="Pass only releases that all members must run before the one in the spec",
             )
@@ -134,8 +134,7 @@ def plan_upgrade(
     spec = loaded.spec
     if not spec.install.release_version and spec.install.mode != "package":
         raise ImagegenError(
-            "members cannot install another etcd by themselves with install.mode "
-            f"{spec.install.mode}",
+            f"members cannot install another etcd version with install.mode {spec.install.mode}",
             hint="Set install.mode to package, or pin a release with `imagegen pin FILE`",
         )
     expected = ExpectedCluster.load(spec, options.pki)
@@ -338,7 +337,10 @@ def _suggest_downgrade(target: Version, cluster_version: Version, report: Status
     if cluster_version.minor < FIRST_DOWNGRADABLE_MINOR:
         return f"etcd cannot be downgraded from this version: set the spec to a {branch} release"
     if target.minor < cluster_version.minor - 1:
-        return f"Downgrade one minor at a time: set the spec to 3.{cluster_version.minor - 1} first"
+        return (
+            "Downgrade one minor version at a time: "
+            f"set the spec to 3.{cluster_version.minor - 1} first"
+        )
     validate = report.format_etcdctl(f"downgrade validate {target.branch}")
     enable = report.format_etcdctl(f"downgrade enable {target.branch}")
     cancel = report.format_etcdctl("downgrade cancel")

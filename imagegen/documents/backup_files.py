@@ -105,7 +105,7 @@ def note_missing_creator(cluster: Cluster) -> Iterator[Problem]:
     backup = cluster.spec.backup
     if backup and cluster.members and not _find_creator(cluster, backup):
         command = "restic init" if backup.directory else "imagegen backup now SPEC --ssh"
-        message = "the members do not create it by themselves"
+        message = "the members do not create this repository automatically"
         yield create_note("backup.repository", message, f"If it is new, create it: {command}")
 
 

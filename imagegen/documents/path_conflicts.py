@@ -272,7 +272,7 @@ def _describe_duplicate(first: GuestPath, second: GuestPath) -> Problem:
     if is_own:
         hint = "remove it; use etcd.settings, hosts or pki in the spec, or change a template"
     files = f"{first.full_description}, and {second.full_description}"
-    message = f"{second.path} is the path of two files: {files}"
+    message = f"{second.path} is used for two files: {files}"
     return Problem(where=second.setting or first.setting, what=message, hint=hint)
 
 

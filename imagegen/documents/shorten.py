@@ -29,7 +29,7 @@ def shorten(source: str) -> str:
     tokens = _drop_spans(_read_tokens(source, lines), _find_spans(tree, lines))
     short = "".join(_lay_out(tokens))
     if ast.dump(_Bare().visit(tree)) != ast.dump(_Bare().visit(ast.parse(short))):
-        raise ValueError("the shortened program has another syntax tree")
+        raise ValueError("the shortened program has a different syntax tree")
     return short
 
 

@@ -17,24 +17,24 @@ _FAULTS = {
     "firstboot.py": (_WITHOUT_ISOLATION, _AS_ROOT, "add ` -I` to its first line"),
     "backup.py": (
         r"imagegen_backup\.new|" + _WITHOUT_ISOLATION,
-        "lets other users of a member make root overwrite any file, with a symbolic link",
+        "lets other users of a member use a symbolic link to overwrite any file as root",
         "remove this file from your templates",
     ),
     "renew.py": (
         r"imagegen_renewal\.new|" + _WITHOUT_ISOLATION,
-        "lets other users of a member make root overwrite any file, with a symbolic link",
+        "lets other users of a member use a symbolic link to overwrite any file as root",
         "remove this file from your templates",
     ),
     "apply.sh.j2": _SCRIPT,
     "upgrade.sh.j2": _SCRIPT,
     "imagegen-backup.service.j2": (
         r"^ExecStopPost=\+(?!\S*python3 -I )",
-        "starts Python as root with the home directory of user backup",
+        "starts Python as root with the backup user's home directory",
         "write `ExecStopPost=+/usr/bin/python3 -I ` before the program",
     ),
     "imagegen-renewal.service.j2": (
         r"^After=.*\betcd\.service",
-        "never renews the certificates of a member that starts with expired ones",
+        "never renews certificates that have already expired when the member starts",
         "remove etcd.service from the line After=",
     ),
 }
@@ -52,8 +52,8 @@ def check_templates(templates: Templates) -> Iterator[Problem]:
     if names := [name for name in OLD_PROGRAMS if name in templates.replacements]:
         yield create_warning(
             ", ".join(names),
-            "programs are no longer templates. Because of these files, members get the programs of "
-            "imagegen 0.2.0, which are no longer corrected",
+            "programs are no longer templates. These files make members use the programs of "
+            "imagegen 0.2.0, which no longer receive fixes",
             "remove these files from your templates; use extra_user_data for your own steps",
         )
     yield from find_template_faults(templates)

@@ -24,8 +24,8 @@ ADD_TLS = (
 )
 ADD_CA = (
     "Pass the key with {option}. If it is lost, create a new CA. Restart one member at a time with "
-    "the old and the new CA in its CA files, and give clients both. Then pass the file with both "
-    'CAs, and the new key. See "The CA key is lost" in `imagegen docs adopt`'
+    "the old and the new CA in its CA files, and give both CAs to the clients. Then pass the new "
+    'key and a file with both CAs. See "The CA key is lost" in `imagegen docs adopt`'
 )
 
 
@@ -54,7 +54,7 @@ def find_obstacles(survey: Survey, etcdctl: Sequence[str]) -> Iterator[Problem]:
         if is_unfit or not member.name or names.count(member.name) > 1:
             yield Problem(
                 where=format_id(member.member_id),
-                what=f"new members cannot tell this one from others by its name {member.name!r}",
+                what=f"new members cannot identify this member by its name {member.name!r}",
                 hint="Restart it with an ETCD_NAME that is unique, and has no comma or `=`",
             )
     if survey.version < OLDEST_VERSION or is_corrupting(survey.version):
@@ -96,7 +96,7 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
         yield explain_plain_http(member.name, plain_urls[0])
     elif other_urls:
         keep = _format_command(etcdctl, "update", member, f"--peer-urls={url}")
-        hint = f"Keep the one that new members can reach, such as: `{keep}`"
+        hint = f"Keep only a URL that new members can reach, for example with `{keep}`"
         yield Problem(where=member.name, what="has several peer URLs", hint=hint)
     elif _is_local(host, urlsplit(choose_client_url(member)).hostname or ""):
         yield Problem(

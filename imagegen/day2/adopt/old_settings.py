@@ -181,7 +181,7 @@ def _suggest(name: str) -> str:
     if name == _ENVIRONMENT_FILE:
         return "Pass that file with --config instead, or add its settings to the spec"
     if name in REFUSED:
-        return "New members cannot have it. Check that no client depends on it"
+        return "New members cannot use this setting. Check that no client depends on it"
     return "If new members need it, see etcd.settings in `imagegen docs spec`"
 
 
@@ -206,7 +206,7 @@ def _explain_unfit(name: str, value: str, version: Version) -> str:
     if SETTINGS[name].kind in LISTENING:
         hosts = {host for _, host, _ in split_urls(value)}
         if not all(is_loopback(host) or host in UNSPECIFIED for host in hosts):
-            return "it has an address of the old member"
+            return "it contains the old member's address"
     if problem := check_cipher_suites({name: value}, PkiSpec().algorithm):
         return problem[0]
     return ""

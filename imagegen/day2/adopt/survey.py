@@ -20,12 +20,12 @@ from imagegen.live.metrics import parse_metrics
 UNSPECIFIED = frozenset({"0.0.0.0", "::"})  # noqa: S104  # compared, not bound
 #: What to check if the endpoint does not answer, by the cause.
 _HINTS: dict[Cause, str] = {
-    Cause.SERVER_CERTIFICATE: "Pass the CA that signed the member's server certificate with --ca, "
-    "and use an address that this certificate contains",
-    Cause.CLIENT_CERTIFICATE: "Pass a client certificate that etcd accepts with --cert and --key",
-    Cause.DISCONNECTED: "Pass a client certificate that etcd accepts with --cert and --key",
+    Cause.SERVER_CERTIFICATE: "Use --ca to pass the CA that signed the member's server "
+    "certificate, and use an address that this certificate contains",
+    Cause.CLIENT_CERTIFICATE: "Use --cert and --key to pass a client certificate that etcd accepts",
+    Cause.DISCONNECTED: "Use --cert and --key to pass a client certificate that etcd accepts",
     Cause.NO_TLS: 'If the cluster uses plain HTTP, follow "Plain HTTP" in `imagegen docs adopt`',
-    Cause.SILENT: "After a start without a quorum, etcd does not serve clients. Start the members "
+    Cause.SILENT: "If etcd starts without a quorum, it does not serve clients. Start the members "
     "that are down, then run this command again",
 }
 

@@ -34,11 +34,11 @@ def check_published_directory(directory: Path, options: Options, cluster: str) -
     hint = "choose a directory that contains only published files, such as /srv/www/etcd"
     private = (store, *(output / name for name in _PRIVATE_FOLDERS))
     if any(published.is_relative_to(path) or path.is_relative_to(published) for path in private):
-        message = f"the private keys in {options.pki} or {options.output} would be published too"
+        message = f"the private keys in {options.pki} or {options.output} would also be published"
         raise ImagegenError(message, where=str(directory), hint=hint)
     # The output can also be elsewhere, or belong to another cluster.
     for key in (*directory.glob(f"*{KEY_ENDING}"), *directory.glob(f"*/*{KEY_ENDING}")):
-        message = f"private keys would be published too, such as {key}"
+        message = f"private keys would also be published, such as {key}"
         raise ImagegenError(message, where=str(directory), hint=hint)
 
 

@@ -272,7 +272,7 @@ def _renew_token_key(
     if not (request.new_keys and members and cluster.spec.authentication):
         return pki, [], []
     if len(members) < len(cluster.members):
-        message = "is not replaced, because all members share it. It signs tokens for any user"
+        message = "is not replaced, because all members share it. It can sign tokens for any user"
         hint = "If a member's keys were stolen, run: imagegen certs renew SPEC --new-keys"
         return pki, [], [create_warning(TOKEN_KEY, message, hint)]
     line = f"tokens with a new {TOKEN_KEY}: clients with a password have to log in again"

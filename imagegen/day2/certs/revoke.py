@@ -224,8 +224,8 @@ def _find_users(cluster: Cluster, entries: Iterable[RevocationEntry]) -> Iterato
         yield create_warning(
             ", ".join(unreachable),
             "does not answer, so it is unknown which certificate it uses",
-            "If `imagegen certs renew` wrote a script for this member, check that it was run. With "
-            "a revoked certificate, the other members would reject the member",
+            "If `imagegen certs renew` wrote a script for this member, check that it was run. If "
+            "the member still uses a revoked certificate, the others would reject it",
         )
 
 
@@ -256,9 +256,9 @@ def _list_shared_secrets(spec: Spec) -> Iterator[Problem]:
         yield warn("backup.client", f"the key of client {client}, which can write to etcd", remedy)
     if spec.backup:
         remedy = (
-            "use a new repository with a new password and new credentials, and cancel the old "
-            "credentials. A new password alone keeps restic's master key. The steps are in "
-            "`imagegen docs certificates`"
+            "use a new repository with a new password and new credentials, and revoke the old "
+            "credentials. Changing only the password does not change restic's master key. The "
+            "steps are in `imagegen docs certificates`"
         )
         yield warn("backup", "the repository's password and credentials", remedy)
 

@@ -218,7 +218,7 @@ def _choose_ca(pki: Pki, name: str | None, loaded: LoadedSpec, *, go_on: bool) -
             "imagegen cannot rotate a CA that you supply",
             where="pki.imports",
             hint="Replace it yourself: pki.imports accepts a CA file with both certificates. Put "
-            "the one that signs first",
+            "the signing CA first",
         )
     if pki.has_one_ca:
         return pki.ca.name

@@ -142,7 +142,7 @@ def choose_backup(
             "the repository has backups of several clusters with this name"
             if chosen
             else f"the repository has no backup {backup_id or f'of cluster ID {cluster_id}'}",
-            hint="Choose one that `imagegen backup list SPEC` shows, with --id ID",
+            hint="Choose a backup from `imagegen backup list SPEC`, and pass it with --id ID",
         )
     return chosen[-1]
 
@@ -180,7 +180,7 @@ def _run_restic(
     """Run restic with the spec's repository, and yield its output."""
     section = loaded.spec.backup
     if section is None:
-        raise ImagegenError("the spec has no section `backup`", where=str(loaded.path))
+        raise ImagegenError("the spec has no `backup` section", where=str(loaded.path))
     program = shutil.which("restic", path=environment.get("PATH"))
     if program is None:
         raise ImagegenError("restic is not installed", hint="install the package restic")
@@ -227,7 +227,7 @@ def _run_restic(
         if process.wait() > 0:
             raise ImagegenError(f"restic failed: {message}", where=section.repository) from None
         if timeout and process.returncode == -signal.SIGKILL:
-            message = f"restic has not answered within {timeout:.0f} s"
+            message = f"restic did not respond within {timeout:.0f} s"
             raise ImagegenError(message, where=section.repository) from None
         if failure:
             raise failure

@@ -26,7 +26,7 @@ def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
     """
     cluster = rollout.expected.cluster
     if not cluster.spec.backup:
-        raise ImagegenError("the spec has no section `backup`", where=cluster.name)
+        raise ImagegenError("the spec has no `backup` section", where=cluster.name)
     if not cluster.members:
         message = "has only old members, which do not make backups"
         hint = "Save a snapshot instead: imagegen snapshot save SPEC FILE"

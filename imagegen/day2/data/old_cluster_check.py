@@ -70,7 +70,7 @@ def check_old_cluster_stopped(
                 problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
         elif _is_for_member(certificates[0], name, url):
             message = (
-                f"a server at {url} has a certificate for this member from another CA: an old "
+                f"a server at {url} has a certificate for this member from another CA, so an old "
                 "cluster may still be running there"
             )
             problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
@@ -78,7 +78,7 @@ def check_old_cluster_stopped(
     notes = []
     if without_data:
         names = ", ".join(dict.fromkeys(without_data))
-        message = "has no data and waits in first boot; etcd has not started"
+        message = "has no data and is waiting in first boot; etcd has not started"
         hint = "Boot it with its new seed. With the old seed it keeps waiting for the old cluster"
         notes.append(create_note(names, message, hint))
     unreachable = [name for name in dict.fromkeys(unreachable) if name not in without_data]

@@ -128,7 +128,7 @@ def _check_sizes(view: ClusterState) -> None:
     raise_errors(
         Problem(
             where=probe.name,
-            what=f"its database still has {format_size(probe.status.db_size)}, so the next write "
+            what=f"its database is still {format_size(probe.status.db_size)}, so the next write "
             f"exceeds its quota of {format_size(probe.metrics.quota)}",
             hint="Delete keys, then run this command again. Or stop the clients, raise etcd.quota "
             "in the spec, and run `imagegen apply SPEC`",

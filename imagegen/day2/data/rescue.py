@@ -34,7 +34,7 @@ from imagegen.store.store import Store
 _USAGE = (
     "It makes a snapshot from a copy of etcd's data directory, and does not change the member.",
     "The copy and the snapshot are in /var/tmp. TMPDIR selects another directory.",
-    "`apply.sh before-restore` reads the data that the last restore has moved aside.",
+    "`apply.sh before-restore` reads the data that the last restore moved aside.",
 )
 
 
@@ -90,7 +90,7 @@ def fetch_rescued_snapshot(
 ) -> Snapshot:
     """Run the script over SSH, and move its snapshot to ``file``. ``owner`` locks the member."""
     name = script.name
-    manually = f"Copy {script.path} to the machine of {name}, and run it there as root"
+    manually = f"Copy {script.path} to {name}, and run it there as root"
     with SshHosts(script.cluster, owner=owner, interactive=interactive) as hosts:
         if name not in hosts:
             raise ImagegenError("has no address in the spec", where=name, hint=manually)
@@ -99,7 +99,7 @@ def fetch_rescued_snapshot(
         arguments = ("before-restore",) if before_restore else ()
         result = run_for_result(host, script.path.parent, say, arguments=arguments)
         if not (path := result.get("snapshot")):
-            raise ImagegenError("the script has not made a snapshot", where=name, hint=manually)
+            raise ImagegenError("the script did not produce a snapshot", where=name, hint=manually)
         pieces = report_pieces(host.read_file(path), say, time.monotonic)
         snapshot = write_snapshot(pieces, file, source=f"{name}:{path}")
         host.run(f"rm -- {shlex.quote(path)}")

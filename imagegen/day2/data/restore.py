@@ -110,10 +110,10 @@ def save_running_data(
         if not file.exists():
             save_snapshot(loaded.spec, options.pki, file, name=running.member, who=who, say=say)
     except ImagegenError as error:
-        say(f"warning: cannot save the present data: {error.problems[0].what}")
+        say(f"warning: cannot save the current data: {error.problems[0].what}")
     else:
         way_back = Task(command=RESTORE_COMMAND, arguments=(str(file),))
-        say(f"saved the present data. To return to it: {way_back}")
+        say(f"saved the current data. To return to it: {way_back}")
 
 
 def _render_script(cluster: Cluster, member: Member, templates: Templates) -> Artifact:
@@ -164,7 +164,7 @@ def restore_over_ssh(
     reached = rollout.connect(names)
     if len(reached) <= len(names) // 2:
         machines = format_count(len(names), "machine")
-        message = f"imagegen reaches only {len(reached)} of {machines}: too few for a quorum"
+        message = f"imagegen can reach only {len(reached)} of {machines}: too few for a quorum"
         hint = "start the others, or use new machines: see `imagegen docs restore new-machines`"
         raise ImagegenError(message, hint=hint)
     if not review.continues:  # otherwise the script checks this, and knows its own leftovers

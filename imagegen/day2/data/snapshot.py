@@ -144,7 +144,7 @@ def _probe_member(
             raise probe.error
         message = f"does not answer at {probe.client_url}: {describe_error(probe.error)}"
         hint = (
-            "After a start without a quorum, etcd does not serve clients. Save the data from the "
+            "If etcd starts without a quorum, it does not serve clients. Save the data from the "
             f"member's disk instead: {RESCUE.format(name=name)}"
         )
         raise ImagegenError(message, where=name, hint=hint)

@@ -31,7 +31,7 @@ def wait_for_agreement(
     is_known = any(member.name in record.current_members for member in cluster.members)
     if not (is_known or expected.adopted):
         raise ImagegenError(
-            "no member of the spec is in the store's member list",
+            "none of the members in the spec is in the store's member list",
             where=cluster.name,
             hint=f"Restore the recorded names in the spec: {', '.join(record.current_members)}. "
             "imagegen identifies members by name",

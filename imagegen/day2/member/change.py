@@ -60,7 +60,7 @@ from imagegen.store.record import ClusterRecord, Event, MemberAdded, MemberPromo
 from imagegen.store.store import StoreContents
 
 #: The hint for every failed step: each run starts by reading the state of the cluster.
-RETRY_HINT = "Run this command again. Completed steps are kept, and it continues from there"
+RETRY_HINT = "Run this command again. It keeps the completed steps and resumes where it stopped"
 
 #: Free bytes required: enough for a member's documents and one generation of the store.
 REQUIRED_SPACE = 2**20
@@ -312,7 +312,7 @@ def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> Membersh
     joining = subject.peer_url if is_new else ""
     view = wait_for_agreement(expected, request.executor.caller, joining)
     for old in find_returned_members(expected, view, request.options.now):
-        hint = "Record it, and see the next step: imagegen status SPEC"
+        hint = "To record this and see the next step: imagegen status SPEC"
         raise ImagegenError("is an old member again", where=old.name, hint=hint)
     steps = plan_add(view, subject) if is_new else plan_replace(view, subject, request.lost)
     return MembershipPlan(subject=subject, view=view, steps=steps)

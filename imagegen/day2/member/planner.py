@@ -150,7 +150,7 @@ def _find_successor(
             "is an old member, and the spec does not have a member with its name or address",
             where=name,
             hint=f"To replace it at the same address, add a member at {old.peer_url} to the spec. "
-            "For a machine with another address, see `imagegen docs adopt`",
+            "For a machine with a different address, see `imagegen docs adopt`",
         )
     if is_new:
         words = {"name": member.name, "id": format_id(old.member_id)}
@@ -184,7 +184,9 @@ def find_leaving_member(
     if known_id is None and name not in {member.name for member in view.members}:
         names = (member.name or format_id(member.member_id) for member in view.members)
         hint = f"Name one of its members: {', '.join(names)}"
-        raise ImagegenError("is not a member of the cluster, by name or ID", where=name, hint=hint)
+        raise ImagegenError(
+            "is not a member of the cluster: no member has this name or ID", where=name, hint=hint
+        )
     return PlannedMember(name=name, peer_url="", known_id=known_id, joined=False)
 
 

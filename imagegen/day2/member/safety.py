@@ -89,7 +89,8 @@ def find_down_members(view: ClusterState) -> Iterator[Problem]:
         yield Problem(
             where=member.name or format_id(member.member_id),
             what=f"is down: {view.explain_down(member)}",
-            hint="etcd does not accept a new member while this many are down. Start this one"
+            hint="etcd does not accept a new member while this many members are down. "
+            "Start this member"
             + (f", or replace it: {command}" if command else "")
             + ". Then run this command again",
         )
@@ -140,8 +141,8 @@ def explain_not_lost(view: ClusterState, name: str, member: ListedMember) -> Pro
         finding += {
             True: "; the other members are connected to it",
             False: "",
-            None: "; cannot check the other members' connections to it: their metrics are not "
-            "available",
+            None: "; cannot check the other members' connections to it, because their metrics are "
+            "not available",
         }[view.is_connected(member.member_id)]
     evidence = {*view.collect_evidence(member), Evidence.CHOSEN}
     fallback = "Start the other members first. Without this member there would be no quorum"
@@ -156,7 +157,7 @@ def explain_silent_learner(view: ClusterState, learner: ListedMember) -> Imagege
     evidence, member_id = view.collect_evidence(learner), format_id(learner.member_id)
     hint = "Start its etcd, then run this command again"
     if command := give_advice(Advice.REPLACE_LEARNER, evidence, name=learner.name, id=member_id):
-        hint += f". If its machine was created again or its disk is lost, replace it: {command}"
+        hint += f". If its machine was recreated or its disk is lost, replace it: {command}"
     return ImagegenError(f"{learner.name} does not answer: {view.explain_down(learner)}", hint=hint)
 
 
@@ -245,7 +246,7 @@ def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iter
         reason = f"the database has {format_size(size)}, so all members would reject writes"
     elif quotas and not 0 < limit <= quota:
         theirs = format_size(limit) if limit > 0 else "none"
-        reason = f"the other members have {theirs}, so all would reject writes at the smaller size"
+        reason = f"the other members have {theirs}, so all would reject writes at the lower quota"
     else:
         return
     if quotas and limit == NO_QUOTA:

@@ -45,7 +45,7 @@ _CONTINUE = """\
 ! systemctl is-active --quiet imagegen-keys.path ||
     systemctl start --no-block imagegen-firstboot.service
 """
-_NEW_MACHINE = "Create the machine again from the present seed, which `imagegen build SPEC` writes"
+_NEW_MACHINE = "Recreate the machine from the current seed, which `imagegen build SPEC` writes"
 
 
 def send_keys(rollout: Rollout, *, wait: float) -> None:
@@ -117,7 +117,7 @@ def _read_config(host: SshHost, sources: Sources) -> dict[str, Any]:
         raise NotUpError("cloud-init has not applied the member's seed yet", where=member.name)
     seed = f"the seed {config['instance_id']!r}" if "instance_id" in config else "another seed"
     raise ImagegenError(
-        f"the machine at {member.plan.address} has booted from {seed}, not {member.instance_id}",
+        f"the machine at {member.plan.address} booted from {seed}, not {member.instance_id}",
         where=member.name,
         hint="Nothing was sent. Check which machine has this address, and which user-data it got",
     )
@@ -155,9 +155,9 @@ def _select_missing(
             continue
         if compute_digest(programs.get(path, b"")) != digest:
             raise ImagegenError(
-                f"the machine needs {path} of another spec or another version of imagegen",
+                f"the machine needs {path} from a different spec or version of imagegen",
                 where=sources.member.name,
-                hint=f"Copy the files program-* of its build to {folder}. Or: {_NEW_MACHINE}",
+                hint=f"Copy the program-* files from that build to {folder}. Or: {_NEW_MACHINE}",
             )
         missing[f"{folder}/{guest.SEPARATE_PROGRAMS[path]}"] = programs[path]
     return missing | {

@@ -187,7 +187,7 @@ class Rollout:
             if view.leader:  # there is none during an election
                 leader = view.get_name(view.leader)
                 if leader in later and previous_leader not in (None, leader):
-                    self.report(leader, "has become the leader, so its turn is last")
+                    self.report(leader, "has become the leader, so it goes last")
                 previous_leader = leader
             self.report(name, "connected")
             attempts[name] += 1
@@ -196,7 +196,7 @@ class Rollout:
                     remaining.remove(name)
                     self.report(name, "done", Progress.DONE)
                 elif attempts[name] == ATTEMPTS:
-                    raise ImagegenError("the script has not finished its work", where=name)
+                    raise ImagegenError("the script has still not finished", where=name)
             except ImagegenError as error:
                 self.report(name, error.problems[0].what, Progress.FAILED)
                 raise
@@ -213,7 +213,7 @@ class Rollout:
         """Change a member, and record it once it is healthy. Return whether it has finished."""
         mark = once.read_mark(name) if once else ""
         if once and journal.run.has_changed(name, mark):
-            self.report(name, f"had its {once.name} in the interrupted run")
+            self.report(name, f"{once.name} already done in the interrupted run")
             change = once.instead
         journal.begin_turn(name, mark)
         self._confirmed = None

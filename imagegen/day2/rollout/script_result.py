@@ -41,8 +41,10 @@ def run_for_result(
     command = (*variables, RESULT_REQUEST, "sh", SCRIPT, *arguments)
     status = host.run_script(folder, command, receive, files)
     if status == LOST:
-        message = "the SSH connection was lost; a script that has started continues without it"
-        hint = "Run this command again. It continues where this run has stopped"
+        message = (
+            "the SSH connection was lost; if the script had started, it keeps running on the member"
+        )
+        hint = "Run this command again. It resumes where this run stopped"
         raise ImagegenError(message, where=name, hint=hint)
     result = results[-1] if results else _guess_result(lines, status)
     if result["state"] == "failed":
@@ -56,7 +58,7 @@ def _guess_result(lines: Sequence[str], status: int) -> ScriptResult:
         return {"state": "done" if lines[-1] == "done" else "waiting"}
     hints = (line.removeprefix("hint: ") for line in lines if line.startswith("hint: "))
     errors = [line for line in lines if line and not line.startswith("hint: ")]
-    error = errors[-1] if errors else f"the script has failed with exit status {status}"
+    error = errors[-1] if errors else f"the script failed with exit status {status}"
     return {"state": "failed", "error": error, "hint": next(hints, "")}
 
 

@@ -130,7 +130,7 @@ class SshHost:
         except LockedError as error:
             if not _is_abandoned(error.owner, self._owner):
                 raise
-            say(f"waiting for the lock of your interrupted run, at most {ALIVE_TIMEOUT} s")
+            say(f"waiting up to {ALIVE_TIMEOUT} s for your interrupted run to release its lock")
             self._lock(say, patience=ALIVE_TIMEOUT + ALIVE_INTERVAL)
 
     def _lock(self, say: Callable[[str], object], *, patience: int) -> None:
@@ -174,9 +174,7 @@ class SshHost:
         text, name = "\n".join(output), self.member.name
         if _BUSY in text:
             return LockedError(name, text.partition(_BUSY)[2])
-        message = (
-            f"cannot run programs as root over SSH: {output[-1] if output else 'ssh has ended'}"
-        )
+        message = f"cannot run programs as root over SSH: {output[-1] if output else 'ssh exited'}"
         return (NotUpError if may_be_booting(text) else SshError)(
             message, where=name, hint=suggest_remedy(text, self._options, self._address)
         )

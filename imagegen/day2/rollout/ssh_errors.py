@@ -6,20 +6,20 @@ import shlex
 import subprocess
 from collections.abc import Sequence
 
-_ALLOW_SUDO = "Allow this user to run sudo without a password, or set another ssh.user in the spec"
+_ALLOW_SUDO = "Allow this user to run sudo without a password, or change ssh.user in the spec"
 #: Messages of ssh and sudo, and what to do about them. The first one that matches counts.
 _HINTS = {
     "HOST IDENTIFICATION HAS CHANGED": "If this machine was replaced, remove its old key with "
-    "`ssh-keygen -R {known_host}`, then log in with `{login}` and compare the new one",
-    "Host key verification failed": "Log in once with `{login}`, and compare the host key",
+    "`ssh-keygen -R {known_host}`, then log in with `{login}` and verify the new key",
+    "Host key verification failed": "Log in once with `{login}`, and verify the host key",
     "must have a tty": "Add `Defaults:{user} !requiretty` to sudoers on the members, or set "
     "ssh.user to root",
     **dict.fromkeys(("sudo:", "sudo-rs:", "sudoers"), _ALLOW_SUDO),
 }
 _DENIED = "Permission denied"
 _JUMP_HINT = (
-    ". The connection goes through the jump host {jump}, to which imagegen's options do not apply: "
-    "without a terminal, it must not ask for a password"
+    ". The connection goes through the jump host {jump}. imagegen's SSH options do not apply "
+    "there, so if you have no terminal, the jump host must not ask for a password"
 )
 
 
