@@ -30,7 +30,7 @@ _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 PEM_TEXT = "-----BEGIN |LS0tLS1CRUdJTi"
 #: How other languages begin a comment.
 FOREIGN_COMMENT = r"(?://|;|/\*|<!--|--(?=\s)|REM(?=\s))"
-COMMENT_HINT = "comments begin with #, on each of their lines"
+COMMENT_HINT = "start each comment line with #"
 _COMMENT_LINES = rf"(?m)^[ \t]*(?:/\*(?s:.*?)\*/|<!--(?s:.*?)-->|{FOREIGN_COMMENT}.*)"
 _SEARCHED = 16 * 1024
 _COMMENTS = r"([ \t]*(#.*)?\n)*"
@@ -40,7 +40,7 @@ _FORMATS = (
     (
         r'(?m)^(-----BEGIN |PuTTY-User-Key-File)|\A\s*\{[^{}]*"(request|lease)_id":',
         "a file with a certificate or key",
-        "name the file under `pki.imports` in a spec",
+        "refer to this file under `pki.imports` in a spec",
     ),
     (
         r"\A\s*<[!?a-zA-Z]",
@@ -50,7 +50,7 @@ _FORMATS = (
     (
         rf"\A{_COMMENTS}(\[+[\w.-]+\]+\s*)?[a-z][\w-]* *= *([\"'\[{{]|true|false|\d+\s)",
         "TOML",
-        "convert it to JSON, which a spec may be: python3 -c 'import json, sys, tomllib; "
+        "convert it to JSON, which imagegen also accepts: python3 -c 'import json, sys, tomllib; "
         "print(json.dumps(tomllib.load(sys.stdin.buffer)))' < {source} > cluster.json",
     ),
     (rf"\A{_COMMENTS}\[[\w:. -]+\]\s*\n", "an INI file, such as an Ansible inventory", _START),
@@ -65,19 +65,19 @@ _FORMATS = (
     (
         r"\A\s*1[:|.)]?\s.*\n\s*2[:|.)]?\s",
         "text with line numbers",
-        "copy it again without them, or delete them",
+        "delete the line numbers, or copy the text again without them",
     ),
     (r"\A[^\s{]*\$ \w", "text from a terminal", "delete the lines with prompts and commands"),
     (r"\A\s*\{[%#]", "a Jinja template", "render the template, and use the result"),
     (r"(?m)^(<{7}|>{7}) ", "a file with merge conflicts", "resolve them with git"),
-    (r"\Aversion https://git-lfs", "a pointer of Git LFS", "run: git lfs pull"),
+    (r"\Aversion https://git-lfs", "a Git LFS pointer", "run: git lfs pull"),
     (
         r"\A\$ANSIBLE_VAULT;",
         "encrypted by Ansible",
         "decrypt it: ansible-vault view {source} > cluster.yaml",
     ),
     (r"(?m)^sops:$", "encrypted by SOPS", "decrypt it: sops --decrypt {source} > cluster.yaml"),
-    (r"\A\{\\rtf", "a document of a word processor", "save it as plain text"),
+    (r"\A\{\\rtf", "a word processor document", "save it as plain text"),
     (r'(?m)"terraform_version":|^(resource|module|variable|terraform) .*\{$', "Terraform", _START),
     (r"(?m)^apiVersion:", "a Kubernetes manifest", _START),
     (r"(?m)^(data-dir|initial-cluster):", "etcd's own configuration file", _START),
@@ -172,7 +172,7 @@ def _find_comment(text: str, line: int) -> TextFault | None:
     if earlier[0] > 0 and not _is_mapping(rest):
         return None
     number = 0 if earlier[0] == 0 else earlier[-1]
-    return TextFault(number, 0, "YAML does not have this kind of comment", COMMENT_HINT)
+    return TextFault(number, 0, "YAML does not support this kind of comment", COMMENT_HINT)
 
 
 def _is_mapping(text: str) -> bool:

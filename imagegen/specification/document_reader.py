@@ -47,7 +47,7 @@ def _list_printable_lines(text: str) -> list[str]:
 def compose_yaml(text: str, source: str) -> yaml.Node:
     """Return the node tree of a single YAML document."""
     if is_nested_too_deeply(text):
-        hint = "remove some levels: a spec does not need so many"
+        hint = "reduce the nesting: a spec needs only a few levels"
         raise _create_error("is nested too deeply", hint, source)
     try:
         node = yaml.compose(text, Loader=LOADER)

@@ -18,13 +18,15 @@ class FirstBoot(StrEnum):
 #: Features that need the first-boot program, and what the program does for them. A feature is a
 #: setting of the spec, with or without a value, or an option of the command line.
 NEEDS_PROGRAM: Mapping[str, str] = {
-    "secrets: split": "copies the private keys from their disk",
+    "secrets: split": "copies the private keys from the key disk",
     "secrets: external": "waits for the private keys",
     "after_boot: scrub": "deletes other copies of the private keys once the member is healthy",
-    "bootstrap_until": "checks the date before etcd starts",
-    "backup": "installs restic, and starts backups only after etcd",
-    "renewal": "fetches certificates only after it has let etcd start",
-    "data_disk": "formats the disk only if it is blank, and keeps etcd off while it is missing",
+    "bootstrap_until": "checks the deadline before etcd starts",
+    "backup": "installs restic, and starts backups only after etcd has started",
+    "renewal": "delays fetching certificates until etcd is allowed to start",
+    "data_disk": (
+        "formats the disk only if it is blank, and keeps etcd from starting without the disk"
+    ),
     "install.mode: bundle": "finds the files on the seed",
     "install.minimum_version": "checks the version before etcd starts",
     "--from-snapshot": "restores the snapshot, unless the cluster already has data",
@@ -34,6 +36,6 @@ NEEDS_PROGRAM: Mapping[str, str] = {
 GUARDED_HINT = "set first_boot to guarded"
 #: The hint about missing features without the first-boot program; see docs/concepts.md.
 PLAIN_LIMITS = (
-    "with plain, members do not retry a failed installation or report progress, get private keys "
-    "only in user-data, and rely on etcd alone to refuse a member that lost its data"
+    "with plain, members do not retry a failed installation or report progress. They get private "
+    "keys only in user-data, and rely on etcd alone to refuse a member that lost its data"
 )

@@ -108,7 +108,7 @@ class Nic:
     )
     accept_ra: bool | None = declare_setting(
         Boolean(),
-        "Accept more addresses and routes from router advertisements although this NIC has a "
+        "Accept more addresses and routes from router advertisements even if this NIC has a "
         "static IPv6 address.",
     )
 
@@ -176,14 +176,14 @@ class NetworkSpec:
     )
     accept_ra: bool | None = declare_setting(
         Boolean(),
-        "Accept more addresses and routes from router advertisements although the members have "
+        "Accept more addresses and routes from router advertisements even if the members have "
         "static IPv6 addresses.",
     )
     renderer: str | None = declare_setting(
         OneOf(tuple(map(str, Renderer))),
-        "Program that configures the network in the members' image. Set it if that is not netplan, "
-        "which the cloud images of Debian and Ubuntu have. imagegen then warns about settings that "
-        "the program would lose.",
+        "Program that configures the network in the members' image. Debian and Ubuntu cloud "
+        "images use netplan. If your image does not, set this so that imagegen can warn about "
+        "settings that would be lost.",
     )
     version: int | None = declare_setting(
         Integer(1, 2),
@@ -247,15 +247,18 @@ class EtcdSpec:
     listen: str = declare_setting(
         OneOf(("advertised", "any")),
         "Addresses to listen on. advertised: only those that clients and other members use; any: "
-        "all, including later ones. Use any if the address moves between machines (keepalived) "
-        "or is translated (NAT).",
+        "all addresses, including those added later. Use any if the address moves between "
+        "machines (keepalived) or is translated (NAT).",
         default="advertised",
     )
     heartbeat_interval_ms: int | None = declare_setting(
-        kinds.HEARTBEAT, "Heartbeat interval in ms: about the round trip between members."
+        kinds.HEARTBEAT,
+        "Heartbeat interval in ms. Use roughly the round-trip time between members.",
     )
     election_timeout_ms: int | None = declare_setting(
-        kinds.ELECTION, "Election timeout in ms: at least 5 heartbeats and 10 round trips."
+        kinds.ELECTION,
+        "Election timeout in ms. Use at least 5 times the heartbeat interval and 10 times the "
+        "round-trip time.",
     )
     quota: int | None = declare_setting(
         kinds.SIZE, "Maximum size of the database. etcd warns above 8GiB."
@@ -269,7 +272,9 @@ class EtcdSpec:
         Section(MetricsSpec), "A separate port for /metrics and /health."
     )
     metrics_url: str | None = declare_setting(
-        kinds.URL, "Metrics endpoint as a URL valid on all members; `metrics` is simpler."
+        kinds.URL,
+        "URL of the metrics endpoint. It must be valid on every member. The `metrics` setting is "
+        "a simpler alternative.",
     )
     settings: Mapping[str, str] = declare_setting(
         MappingOf(
@@ -371,7 +376,7 @@ class Release:
             description="a supported etcd release",
             pattern=r"3\.[0-9]+\.[0-9]+",
             parse=lambda text: str(parse_release(text)),
-            hint=f'write all three numbers in quotes, such as "{EXAMPLE_RELEASE}"',
+            hint=f'write the full version in quotes, such as "{EXAMPLE_RELEASE}"',
             suggest=kinds.find_version,
         ),
         "Version of the release.",
@@ -556,7 +561,8 @@ class DataDisk:
     device: str = declare_required(
         kinds.DEVICE,
         "Path of the disk. Use a persistent name: /dev/disk/by-id/... "
-        "If it differs for each member, end it with `*`, which must match only one disk.",
+        "If the name differs between members, end it with `*`. The pattern must match only one "
+        "disk.",
     )
     label: str = declare_setting(
         Text(
@@ -583,7 +589,7 @@ class User:
         Text(
             description="a user name",
             pattern=_ACCOUNT,
-            hint="use at most 32 letters, digits and ._-, not only digits or dots",
+            hint="use at most 32 letters, digits and ._-, with at least one letter or underscore",
         ),
         "Login name.",
     )
@@ -607,7 +613,7 @@ class SshSpec:
             pattern=r"[A-Za-z0-9_.][A-Za-z0-9_.@\\-]*",
             hint="such as debian",
         ),
-        "User to log in as: root, or a user with sudo without a password.",
+        "User to log in as: root, or a user with passwordless sudo.",
     )
     port: int | None = declare_setting(Integer(1, 65535), "Port of the SSH server.")
     jump_host: str | None = declare_setting(
@@ -646,8 +652,8 @@ class ImportedCa:
     )
     key: str | None = declare_setting(
         kinds.LOCAL_FILE,
-        "PEM file of the CA's private key, which is needed only to sign. Without this setting, the "
-        "program in `--ca-signer` signs.",
+        "PEM file of the CA's private key, which is needed only for signing. If it is not set, "
+        "the program given with `--ca-signer` signs certificates.",
     )
 
 
@@ -667,7 +673,8 @@ class ImportedMember:
 
     server: ImportedCredential = declare_required(
         Section(ImportedCredential),
-        "Certificate for the client port, and with layout lab or shared for both ports.",
+        "Certificate for the client port. With layout lab or shared, it is also used for the peer "
+        "port.",
     )
     peer: ImportedCredential | None = declare_setting(
         Section(ImportedCredential), "Certificate for the peer port (layout separate)."
@@ -688,7 +695,8 @@ class Import:
         kinds.LOCAL_FILE, "PEM file of the CA that signed the existing certificates."
     )
     peer_ca_certificate: str | None = declare_setting(
-        kinds.LOCAL_FILE, "PEM file of the CA of existing peer certificates (layout separate)."
+        kinds.LOCAL_FILE,
+        "PEM file of the CA that signed the existing peer certificates (layout separate).",
     )
     members: Mapping[str, ImportedMember] = declare_setting(
         MappingOf(kinds.HOST_LABEL, Section(ImportedMember)),
@@ -737,7 +745,7 @@ class PkiSpec:
     ca_days: int = declare_setting(kinds.DAYS, "Lifetime of a new CA, in days.", default=3650)
     leaf_days: int = declare_setting(
         kinds.DAYS,
-        "Lifetime of other certificates, in days, limited by that of the CA.",
+        "Lifetime of leaf certificates, in days. They never outlast their CA.",
         default=1095,
     )
     directory: str = declare_setting(
@@ -763,7 +771,7 @@ class Grant:
 
     prefix: str = declare_required(
         Text(description="the beginning of a key", pattern=r"[^\x00-\x1f\x7f]*", hint="use text"),
-        "Beginning of the keys, such as /service/. An empty prefix means all keys.",
+        "Key prefix, such as /service/. An empty prefix matches all keys.",
     )
     access: str = declare_required(
         OneOf(("read", "write", "readwrite")), "What the client may do with these keys."
@@ -798,21 +806,23 @@ class Client:
     days: int | None = declare_setting(kinds.DAYS, "Lifetime.")
     for_: str | None = declare_setting(
         OneOf(tuple(ACCESS_PRESETS)),
-        "Grant what this program needs: patroni has a password and may change keys below "
-        "/service/, kube-apiserver has the role root. If `grants` is set, it replaces the "
-        "permissions of patroni.",
+        "Permission preset for a program. patroni: a password, and read-write access to keys "
+        "under /service/; kube-apiserver: the root role. `grants`, if set, replaces the patroni "
+        "permissions.",
     )
     access: str | None = declare_setting(
         OneOf(("root",)), "root: the client may read and change everything, including users."
     )
     grants: tuple[Grant, ...] = declare_setting(
         ListOf(Section(Grant)),
-        "Keys that the client may use. Without them, it can only read the members' status.",
+        "Keys that the client may use. Without any grants, the client can only read the members' "
+        "status.",
     )
     password: bool = declare_setting(
         Boolean(),
         "Create a password, in client/NAME-password, for programs that use etcd's JSON gateway. "
-        "The certificate then has no common name, because the gateway would reject it.",
+        "The certificate then has no common name, because the gateway rejects certificates that "
+        "have one.",
         default=False,
     )
 
@@ -865,7 +875,8 @@ class BackupSpec:
             parse=kinds.check_url,
             hint="use an address such as s3:https://s3.example.org/etcd-backups, or a full path",
         ),
-        "Repository, as restic names it. The first member creates it if it does not exist.",
+        "Repository location, in restic's syntax. The first member creates it if it does not "
+        "exist.",
     )
     password_file: str = declare_required(
         kinds.LOCAL_FILE, "File with the repository's password, relative to the spec."
@@ -875,7 +886,7 @@ class BackupSpec:
         "File with variables for restic, such as AWS_ACCESS_KEY_ID=..., one on each line.",
     )
     ca_file: str | None = declare_setting(
-        kinds.LINE, "File with the CA of the repository's server, in PEM, if it has a private one."
+        kinds.LINE, "PEM file of the CA certificate, if the repository's server uses a private CA."
     )
     ssh_key_file: str | None = declare_setting(
         kinds.LOCAL_FILE, "Private SSH key for a repository that begins with `sftp:`."
@@ -890,8 +901,8 @@ class BackupSpec:
     )
     client: str | None = declare_setting(
         kinds.CLIENT_NAME,
-        "Name of one of `clients`, whose certificate the backups use. Required if authentication "
-        "is enabled in etcd; the client's user then needs the role root.",
+        "Name of the entry in `clients` whose certificate is used for backups. Required if "
+        "authentication is enabled in etcd; the client's user then needs the role root.",
     )
     every: str = declare_setting(
         Text(
@@ -925,7 +936,8 @@ class Renewal:
     url: str | None = declare_setting(
         kinds.DIRECTORY_URL,
         "URL from which the members fetch new certificates. `imagegen certs renew SPEC --publish "
-        "DIR` writes its files. Without it, the members only report when certificates expire.",
+        "DIR` writes the files to serve there. Without a URL, the members only report when "
+        "certificates expire.",
     )
 
 
@@ -984,13 +996,13 @@ class Spec:
                 hint="use a name that `imagegen targets` lists",
             )
         ),
-        "Platforms that the members run on, by their names in `imagegen targets`. The option "
+        "Platforms that the members run on, as listed by `imagegen targets`. The option "
         "`--target` overrides this. Default: a seed ISO, which works with any hypervisor.",
     )
     first_boot: str = declare_setting(
         OneOf(tuple(map(str, FirstBoot))),
-        "guarded: a program of imagegen installs and starts etcd, and checks each step; plain: "
-        "user-data has only ordinary cloud-config, which you can read from top to bottom.",
+        "guarded: imagegen's first-boot program installs and starts etcd, and checks each step; "
+        "plain: user-data has only ordinary cloud-config, which you can read from top to bottom.",
         default=str(FirstBoot.GUARDED),
     )
     after_boot: str = declare_setting(
@@ -1031,7 +1043,7 @@ class Spec:
     )
     authentication: bool = declare_setting(
         Boolean(),
-        "Use etcd's authentication: each of `clients` is a user with its own permissions. "
+        "Use etcd's authentication: each entry in `clients` is a user with its own permissions. "
         "`imagegen auth apply` enables it on the running cluster.",
         default=False,
     )

@@ -19,7 +19,9 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(("backup",), message, "use ubuntu-24.04 or newer")
     if re.search(r"://[^/@]*:[^/@]*@", backup.repository):
         # This password would be in user-data even if `secrets` is split or external.
-        hint = "remove it here, and set RESTIC_REPOSITORY with the password in `environment_file`"
+        hint = (
+            "remove the password, and put the full URL in `environment_file` as RESTIC_REPOSITORY"
+        )
         yield SettingProblem(("backup", "repository"), "contains a password", hint)
     clients = [name for _, name in draft.iterate(str, "clients", int, "name")]
     if backup.client and backup.client not in clients:

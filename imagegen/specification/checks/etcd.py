@@ -106,8 +106,8 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(
             ("authentication",),
             f"etcd {version} has known authentication bypasses",
-            f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older ones: install a release, as "
-            "`imagegen docs etcd-versions use-a-release` describes",
+            f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older versions, so install a release "
+            "instead; see `imagegen docs etcd-versions use-a-release`",
         )
     section = draft.get(BackupSpec, "backup")
     clients = [client for _, client in draft.iterate(Client, "clients", int)]
@@ -135,7 +135,7 @@ def check_limited_clients(draft: Draft) -> Iterator[SettingProblem]:
         yield create_seed_error(
             path,
             f"its permissions would not limit this client, because {cause}",
-            f"{hint}. If it needs all rights, write only `access: root`",
+            f"{hint}. If it needs full access, use only `access: root`",
         )
 
 
@@ -186,8 +186,8 @@ def check_client_certificates(draft: Draft) -> Iterator[SettingProblem]:
             allowed_hostname.path,
             "imagegen's client certificates do not contain host names, so etcd would reject all "
             "of them",
-            "identify clients by clients[].common_name and etcd's users, or supply certificates "
-            "in pki.imports",
+            "remove this setting and use etcd users that match clients[].common_name, or supply "
+            "client certificates with host names in pki.imports",
         )
     # Imported keys are checked when their files are read.
     if imports is None or not (imports.members or imports.shared):
@@ -219,7 +219,7 @@ def check_conflicting_settings(draft: Draft) -> Iterator[SettingProblem]:
         if first.value != source.value:
             yield create_warning(
                 source.path,
-                f"is {source.value} and replaces {first.value}, the value of "
+                f"is {source.value}, which replaces the value {first.value} set by "
                 f"{format_path(first.path)} on line {draft.get_line(first.path)}",
                 "remove one of them",
             )
@@ -267,7 +267,7 @@ def check_data_directory_on_disk(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(
             ("etcd", "data_directory"),
             f"{directory} is not below {disk.mount_point}, the mount point of the data disk",
-            f"use {disk.mount_point}/data, because the top directory of a disk contains lost+found",
+            f"use {disk.mount_point}/data, because the root of a file system contains lost+found",
         )
 
 
@@ -304,7 +304,11 @@ def check_wal_directory(draft: Draft) -> Iterator[SettingProblem]:
     mounts = [entry for _, entry in draft.iterate(list, "extra_user_data", "mounts", int)]
     if str(wal) in [point for mount in mounts for point in mount[1:2]]:
         message = "etcd replaces its WAL directory, which fails if a disk is mounted there"
-        yield SettingProblem(path, message, f"mount it on {data}, or use a `data_disk` for both")
+        yield SettingProblem(
+            path,
+            message,
+            f"mount the disk on {data}, or use a `data_disk` for both the data and the WAL",
+        )
     elif member in (wal, *wal.parents):
         yield SettingProblem(path, f"etcd keeps other data in {member}", hint)
     elif str(wal.parent) not in etcd_directories or str(wal) == data:

@@ -39,7 +39,7 @@ NOT_IN_MODE: Mapping[str, tuple[tuple[str, ...], str]] = {
     ),
     "preinstalled": (
         ("packages", "hold", "extra_packages", "release", "bundle"),
-        "remove it: first boot does not install anything; add it to the image instead",
+        "remove it, and put the software in the image: first boot does not install anything",
     ),
 }
 
@@ -61,7 +61,7 @@ def check_install_mode(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(
             ("install",),
             f"mode {install.mode} requires `{install.mode}`",
-            "download an archive or packages, check that they are genuine, run "
+            "download an archive or packages, verify them, run "
             "`imagegen pin FILE...`, and add the lines that it prints",
         )
     yield from _check_bundle(install.bundled_files)
@@ -148,8 +148,8 @@ def check_time_client(draft: Draft) -> Iterator[SettingProblem]:
         if name in ("ntp", "ntpsec", "openntpd"):
             yield create_warning(
                 path,
-                f"{name} replaces the image's NTP client, and cloud-init cannot configure it with "
-                "`ntp`",
+                f"{name} replaces the image's NTP client, and cloud-init cannot apply the `ntp` "
+                f"settings to {name}",
                 f"install chrony instead; or remove `ntp` and configure {name} with "
                 "extra_user_data.write_files",
             )
@@ -172,7 +172,7 @@ def check_source_components(draft: Draft) -> Iterator[SettingProblem]:
     for path, source in draft.iterate(AptSource, "install", "apt", "sources", int):
         is_path = source.suite.endswith("/")
         if is_path and source.components:
-            message = "cannot be combined with a path as suite; apt would not read any source"
+            message = "cannot be used if `suite` is a path; apt would not read any source"
             yield SettingProblem((*path, "components"), message, "remove it")
         elif not is_path and not source.components:
             message = "requires `components`; without them, apt would not read any source"
@@ -191,7 +191,7 @@ def check_source_keys(draft: Draft) -> Iterator[SettingProblem]:
                 path,
                 "apt in Debian 13 and newer rejects this key: it uses DSA, RSA with less than 2048 "
                 "bits, or SHA-1",
-                "ask the publisher of the source for a newer key",
+                "ask the repository's maintainer for a newer key",
             )
 
 
@@ -208,8 +208,8 @@ def check_mirrors(draft: Draft) -> Iterator[SettingProblem]:
     elif (draft.get(str, "distribution") or "").startswith("debian"):
         yield create_warning(
             (*path, "mirror"),
-            "cloud-init also looks for security updates on this mirror, but mirrors of Debian do "
-            "not have them",
+            "cloud-init also looks for security updates on this mirror, but regular Debian "
+            "mirrors do not carry them",
             "add security_mirror: http://deb.debian.org/debian-security, or a mirror of it",
         )
 
@@ -300,7 +300,7 @@ def _check_bundle(files: Sequence[BundledFile]) -> Iterator[SettingProblem]:
             yield SettingProblem((*path, index), f"{name} is listed twice", "remove one of them")
     releases = {file.release for file in files}
     if len(releases) > 1:
-        message = "must contain either archives of one release or packages"
+        message = "must contain either packages or the archives of a single release"
         yield SettingProblem(path, message, f"choose between {', '.join(sorted(names))}")
     elif releases == {None} and not any(name.startswith("etcd-server_") for name in names):
         message = "none of the packages contains the etcd server"

@@ -27,7 +27,9 @@ def check_cluster_size(draft: Draft) -> Iterator[SettingProblem]:
     if count == 1:
         message, hint = ("one member cannot tolerate any failure", "use 3 or 5 members")
     elif count and count % 2 == 0:
-        message = f"{count} members tolerate as many failures as {count - 1}: {(count - 1) // 2}"
+        message = (
+            f"{count} members tolerate no more failures ({(count - 1) // 2}) than {count - 1} would"
+        )
         hint = f"use {count - 1} or {count + 1} members"
     elif count > 7:
         message, hint = (f"{count} members slow down every write", "etcd recommends at most 7")
@@ -137,7 +139,7 @@ def check_address_families(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(
                 path,
                 f"connects to other members over IPv{version}, but its certificate does not have "
-                f"an IPv{version} address: they would reject it",
+                f"an IPv{version} address, so they would reject the connection",
                 f"add its IPv{version} address to extra_addresses",
             )
 
@@ -159,7 +161,7 @@ def check_host_names(draft: Draft) -> Iterator[SettingProblem]:
     for path, name in draft.iterate(str, "hosts", int, "names", int):
         if name.startswith("*."):
             hint = "list each name; only a DNS server supports wildcards"
-            yield create_warning(path, "has no effect: /etc/hosts does not have wildcards", hint)
+            yield create_warning(path, "has no effect: /etc/hosts does not support wildcards", hint)
         elif name in members:
             message = f"{name} is already the name of {format_path(members[name])}"
             yield create_warning(path, message, "remove it, or use another name")

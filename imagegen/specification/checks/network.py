@@ -37,7 +37,7 @@ def check_nics(draft: Draft) -> Iterator[SettingProblem]:
     for path, nic in draft.iterate(Nic, "members", int, "nics", int):
         if not nic.mac and not nic.interface:
             message = "requires `mac` or `interface`"
-            yield SettingProblem(path, message, "set the one that identifies the NIC")
+            yield SettingProblem(path, message, "set one of them to identify the NIC")
         if not nic.addresses and not nic.dhcp:
             hint = 'write `addresses: ["10.1.0.11/24"]` or `dhcp: true`'
             yield SettingProblem(path, "has neither `addresses` nor `dhcp`", hint)
@@ -64,8 +64,8 @@ def _check_routers(path: Path, nic: Nic) -> Iterator[SettingProblem]:
             yield SettingProblem(
                 router_path,
                 f"{router} is outside the NIC's networks: {', '.join(map(str, networks))}",
-                f"use a router in one of them; a gateway elsewhere requires prefix length "
-                f"{router.max_prefixlen}",
+                "use a router in one of these networks; a gateway outside them requires an "
+                f"address with prefix length {router.max_prefixlen}",
             )
 
 
@@ -83,7 +83,7 @@ def check_route_destinations(draft: Draft) -> Iterator[SettingProblem]:
             yield create_seed_error((*path, "to"), fault.what, hint)
         elif fault:
             hint = (
-                f'add the prefix length, as in `to: "{fault.meant}"`; for this one address, write '
+                f'add the prefix length, as in `to: "{fault.meant}"`; for a host route, write '
                 f"{route.to}"
             )
             yield create_warning((*path, "to"), fault.what, hint)
@@ -168,8 +168,11 @@ def check_duplicate_routes(draft: Draft) -> Iterator[SettingProblem]:
             hint = "remove one of them, or give them different metrics"
             if route.to.prefixlen == 0:
                 target = "default route"
-                hint = "list the networks behind it in this NIC's `routes` instead"
-            message = f"{route.via} is a second {target} besides {first}; either may be used"
+                hint = "instead, list the networks behind this gateway in the NIC's `routes`"
+            message = (
+                f"{route.via} adds a second {target} (the first is via {first}); which gateway is "
+                "used is unpredictable"
+            )
             yield create_warning(route_path, message, hint)
 
 
@@ -202,7 +205,8 @@ def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[S
         if not (member.mac or member.interface or matches_any_nic(network, member)):
             yield SettingProblem(
                 path,
-                "requires `mac` or `interface`. Only a single NIC that netplan configures does not",
+                "requires `mac` or `interface`, unless the member has a single NIC and uses "
+                "netplan",
                 'set `mac` (quoted, "52:54:00:12:34:56") or `interface` to identify the NIC',
             )
     if not members:
@@ -261,7 +265,7 @@ def _check_host(path: Path, address: Address, lan: Network) -> Iterator[SettingP
     ends = {lan.network_address, lan.broadcast_address if lan.version == 4 else None}
     if lan.num_addresses > 2 and address in ends:
         message = f"{address} is the first or last address of {lan}, which a host cannot use"
-        yield SettingProblem(path, message, "use an address between them")
+        yield SettingProblem(path, message, "use another address in this network")
 
 
 def check_renderer_losses(draft: Draft) -> Iterator[SettingProblem]:

@@ -53,7 +53,7 @@ def check_loopback_addresses(draft: Draft) -> Iterator[SettingProblem]:
     for path, host in filter(lambda item: _is_local(item[1]), hosts):
         yield create_warning(
             path,
-            f"{host} is a loopback address: on a member, it is the member itself",
+            f"{host} is a loopback address, so each member would connect to itself",
             "use an address that the members can reach"
             + ("; to find it, run `resolvectl dns`" if path[0] == "network" else ""),
         )
@@ -68,8 +68,9 @@ def check_renewal_directory(draft: Draft) -> Iterator[SettingProblem]:
     for hidden in filter(directory.is_relative_to, _HIDDEN_FROM_RENEWAL):
         yield create_seed_error(
             ("renewal", "url"),
-            f"members would never renew their certificates: their unit cannot see {hidden}",
-            "mount the directory elsewhere on the members, and write for example file:///mnt/etcd",
+            "members would never renew their certificates: the renewal service cannot see "
+            f"{hidden}",
+            "mount the directory elsewhere on the members, and use a URL such as file:///mnt/etcd",
         )
 
 

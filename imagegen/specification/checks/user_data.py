@@ -68,8 +68,8 @@ def check_extra_keys(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(
                 path,
                 "contains a private key",
-                "copy the key to the members in another way: anyone who can read the user-data "
-                "could read it",
+                "copy the key to the members some other way: anyone with access to the user-data "
+                "can read the key",
             )
 
 
@@ -98,7 +98,7 @@ def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
                 yield SettingProblem(path, message, _UNQUOTED)
         for path, word in draft.iterate(object, "extra_user_data", key, int, int):
             if isinstance(word, dict | list):
-                yield SettingProblem(path, "must be one word of a command", _UNQUOTED)
+                yield SettingProblem(path, "must be a single command argument", _UNQUOTED)
 
 
 def check_planned_reboot(draft: Draft) -> Iterator[SettingProblem]:
@@ -108,8 +108,9 @@ def check_planned_reboot(draft: Draft) -> Iterator[SettingProblem]:
         if draft.get(object, *path) and draft.get(str, "first_boot") != FirstBoot.PLAIN:
             yield create_warning(
                 path,
-                "after this reboot, cloud-init repeats all its steps as after a power cut: the "
-                "machine gets new SSH host keys, and files with `append` get their lines twice",
+                "after this reboot, cloud-init repeats all its steps, as it would after a power "
+                "cut: the machine gets new SSH host keys, and files with `append` get duplicate "
+                "lines",
                 "remove it, and run `imagegen reboot SPEC --ssh --if-required` once the cluster is "
                 "healthy",
             )
@@ -149,14 +150,16 @@ def check_extra_files(draft: Draft) -> Iterator[SettingProblem]:
     for path, file in draft.iterate(object, "extra_user_data", "write_files", int):
         if not isinstance(file, dict) or not isinstance(file.get("path"), str):
             hint = 'write, for example, {path: /etc/motd, content: "..."}'
-            yield SettingProblem(path, "must be a mapping in which `path` is text", hint)
+            yield SettingProblem(path, "must be a mapping with a file name in `path`", hint)
             continue
         for key in ("content", "encoding", "owner"):
             value = file.get(key)
             # cloud-init treats 0 as an owner or encoding that is not set.
             if not isinstance(value, str | None) and (value or key == "content"):
                 message = "must be text; cloud-init would write neither this file nor any later one"
-                yield SettingProblem((*path, key), message, "quote it, or write a block with |")
+                yield SettingProblem(
+                    (*path, key), message, "quote it, or use a YAML block scalar (|)"
+                )
         names = str(file.get("owner")).split(":")
         if "etcd" in names and draft.get(str, "install", "mode") != "preinstalled":
             message = (
@@ -199,7 +202,10 @@ def check_extra_users(draft: Draft) -> Iterator[SettingProblem]:
         name = user.get("name", "default") if isinstance(user, dict) else user
         names: list[Any] = user if isinstance(user, list) else [name]
         if not all(isinstance(name, str) for name in names):
-            message = "must be or contain a name; cloud-init would not install any SSH key"
+            message = (
+                "must be a user name or a mapping with `name`; cloud-init would not install any "
+                "SSH key"
+            )
             yield SettingProblem(path, message, "write, for example, {name: ops, groups: [adm]}")
         elif duplicates := user_names.intersection(names):
             message = f"{min(duplicates)} is already listed in `users`"

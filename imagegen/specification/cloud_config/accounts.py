@@ -27,8 +27,8 @@ class GroupConflict(NamedTuple):
         user = "user" if self.user else "default user"
         origin = "cloud-init creates the group" if self.group else "the image has a group"
         return (
-            f"{origin} {self.name} before the {user} {self.name} exists: useradd then fails, and "
-            "this user and its SSH keys are missing"
+            f"{origin} {self.name} before the {user} {self.name} exists: useradd then fails, so "
+            "the user and its SSH keys are not set up"
         )
 
     @property
@@ -36,7 +36,7 @@ class GroupConflict(NamedTuple):
         """Return a way to resolve the conflict."""
         if self.user:
             return f"add `primary_group: {self.name}` to the user {self.name}"
-        return f"remove {self.name} from these groups, or use a group with another name"
+        return f"remove {self.name} from these groups, or use a different group name"
 
 
 def find_group_conflicts(

@@ -61,8 +61,10 @@ def find_command_fault(commands: Sequence[object]) -> CommandFault | None:
         starts = [index for index, text in enumerate(entries[:-1]) if "<<" in text]
         for index in starts[:_MOST_TRIES]:
             if _is_open(entries[: index + 1]) and _is_open(entries[index:]):
-                what = "has a here-document without an end, which swallows all later commands"
-                return CommandFault(index, what, "write its last word alone, without indentation")
+                what = "has an unterminated here-document, which swallows all later commands"
+                return CommandFault(
+                    index, what, "put the closing delimiter on its own line, without indentation"
+                )
     return None
 
 

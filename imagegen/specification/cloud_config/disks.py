@@ -14,7 +14,7 @@ from imagegen.specification.draft import SettingProblem, create_seed_error, crea
 from imagegen.specification.model import DataDisk
 from imagegen.specification.yaml_nodes import Path
 
-_LOSS = "each new instance-id, such as after a change of `generation`, can erase etcd's data"
+_LOSS = "each new instance-id (for example, after `generation` changes) can erase etcd's data"
 
 
 class _Erasure(NamedTuple):
@@ -46,8 +46,11 @@ def check_erased_disks(
         elif any(_may_be_same(erasure.device, holder) for holder in holders) and not any(
             _overlap(name, mounted) for name in names for mounted in mounts
         ):
-            message = f"if {erasure.device} is another name of etcd's disk, {_LOSS}"
-            hint = f"name both disks in the same way, such as by /dev/disk/by-id; or {erasure.hint}"
+            message = f"if {erasure.device} is another name for etcd's disk, {_LOSS}"
+            hint = (
+                "use the same kind of path for this disk and etcd's disk, such as "
+                f"/dev/disk/by-id/ID. Alternatively, {erasure.hint}"
+            )
             yield create_warning(path, message, hint)
 
 

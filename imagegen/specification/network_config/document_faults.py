@@ -82,9 +82,9 @@ class DocumentNode:
         if isinstance(self.value, kind):
             return True
         if kind is dict:
-            message, hint = "a mapping", "write it as lines of key: value"
+            message, hint = "a mapping", "write it as `key: value` lines"
         else:
-            message, hint = "a list", "write each item after a dash and a space"
+            message, hint = "a list", "start each item with a dash and a space"
         self.report(f"{self.name} is not {message}", hint, renderers)
         return False
 
@@ -188,9 +188,13 @@ def check_references(
         if missing is not None:
             is_bridge = "bridges" in device.path or "bridge_interfaces" in device.value
             renderers = NETPLAN | IFUPDOWN if is_bridge and missing in members else NETPLAN
-            message = f"the device refers to {missing}, which is not described"
-            device.report(message, "add that device; its name is enough", renderers)
+            message = (
+                f"the device refers to {missing}, which is not described in this network-config"
+            )
+            device.report(
+                message, "add that device; an entry with only its name is enough", renderers
+            )
         if not used_members.isdisjoint(members):
-            message = "one of its devices is also in another bond or bridge"
+            message = "one of its interfaces already belongs to another bond or bridge"
             device.report(message, "list each device once", NETPLAN)
         used_members.update(members)

@@ -148,7 +148,7 @@ _NIC: dict[str, Rule] = {
     "match": {
         "name": _TEXT,
         "macaddress": _MAC,
-        "driver": ("text without spaces, or a list of such texts", _is_driver),
+        "driver": ("a driver name without spaces, or a list of driver names", _is_driver),
     },
     "set-name": _TEXT,
     **_set_rule(

@@ -92,8 +92,8 @@ def check_version1(config: DocumentNode) -> list[bool]:
         elif kind == "nameserver":
             _check_servers(entry.get("address"))
             if "interface" in entry.value and str(entry.value["interface"]) not in names:
-                message = "the DNS server is for a device that is not listed before it"
-                hint = "remove interface, or use the name of a device listed before it"
+                message = "this nameserver entry refers to a device that is not defined above it"
+                hint = "remove `interface`, or name a device that is defined earlier"
                 entry.get("interface").report(message, hint)
         else:
             names.add(str(entry.value["name"]))
@@ -154,14 +154,14 @@ def _check_subnet(subnet: DocumentNode) -> None:
         kind.report("a subnet requires a type", "write type: static or type: dhcp")
     elif kind.value not in _TYPES:
         kind.report(
-            "cloud-init does not know this type of subnet; with netplan, it does not get an "
-            "address",
+            "cloud-init does not recognize this type of subnet; with netplan, the device does not "
+            "get an address from it",
             f"use one of: {', '.join((*_STATIC, *_DYNAMIC))}",
             IFUPDOWN,
         )
     elif kind.value in _DYNAMIC and subnet.value.get("dns_nameservers"):
-        message = "cloud-init drops DNS servers from a subnet with DHCP for netplan and networkd"
-        hint = "use network-config version 2, or let the DHCP server provide them"
+        message = "with netplan or networkd, cloud-init ignores the DNS servers of a DHCP subnet"
+        hint = "use network-config version 2, or let DHCP provide the DNS servers"
         subnet.get("dns_nameservers").report(message, hint, frozenset())
     elif kind.value in _STATIC:
         _check_static(subnet)
@@ -186,7 +186,7 @@ def _check_static(subnet: DocumentNode) -> None:
     _check_servers(subnet.get("dns_nameservers"))
     gateway = subnet.get("gateway")
     if gateway.value and not is_address(gateway.value):
-        gateway.report("the gateway is not an address", "write an IP address", NETPLAN)
+        gateway.report("the gateway is not an IP address", "write an IP address", NETPLAN)
 
 
 def _check_route(route: DocumentNode) -> None:
