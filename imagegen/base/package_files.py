@@ -44,7 +44,7 @@ def export_files(
     targets = [directory / name for name in files]
     existing = [name for name, path in zip(files, targets, strict=True) if os.path.lexists(path)]
     if existing:
-        message = "is not empty: these files already exist: " + ", ".join(existing[:3])
+        message = "is not empty; these files already exist: " + ", ".join(existing[:3])
         raise ImagegenError(message, where=str(directory), hint="choose an empty directory")
     written: list[Path] = []
     try:

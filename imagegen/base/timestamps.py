@@ -25,4 +25,4 @@ def parse_timestamp(text: str) -> datetime:
     try:
         return instant.astimezone(UTC)
     except OverflowError:
-        raise ValueError("in UTC, the year is not from 1 to 9999") from None
+        raise ValueError("the year in UTC must be between 1 and 9999") from None

@@ -47,14 +47,15 @@ def adopt(
         Path | None, typer.Option(metavar="FILE", help="Required: private key of that certificate.")
     ] = None,
     peer_ca: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="CA of peers, if they have their own.")
+        Path | None,
+        typer.Option(metavar="FILE", help="Peer CA certificate, if peers use a separate CA."),
     ] = None,
     peer_ca_key: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Private key of the CA of peers.")
+        Path | None, typer.Option(metavar="FILE", help="Private key of the peer CA.")
     ] = None,
     user: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="Connect as this etcd user, which needs the role root."),
+        typer.Option(metavar="NAME", help="Connect as this etcd user, which needs the root role."),
     ] = None,
     password_file: parameters.PasswordFile = None,
     config: Annotated[
@@ -75,7 +76,7 @@ def adopt(
     """Take over a running cluster, to move it to new machines one member at a time.
 
     This tests that the members accept new certificates, and lists what will change for clients.
-    It writes a spec, and a store with the keys of the CAs. It does not change the cluster, and no
+    It writes a spec, and a store with the CA keys. It does not change the cluster, and no
     command changes a file on its old members.
 
     Afterwards, `imagegen status` shows the next step. See `imagegen docs adopt`.
@@ -106,7 +107,7 @@ def adopt(
         print_message(DRY_RUN)
         return
     adopting.save_adoption(adoption, request)
-    print_message(f"wrote {output}, and {pki / name} with the keys of the CAs")
+    print_message(f"wrote {output}, and {pki / name} with the CA keys")
     _print_next_steps(adoption, request, password_file)
 
 
@@ -165,5 +166,5 @@ Next:
   2. Prepare the clients as the warnings and notes above describe.
   3. Save the cluster's data:
        {format_command("snapshot", "save", spec, "before-move.db", *login, pki=pki)}
-  4. Move one member at a time. This shows the next command:
+  4. Move one member at a time. To see which command to run next:
        {format_command("status", spec, *login, pki=pki)}""")

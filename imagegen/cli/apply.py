@@ -68,7 +68,7 @@ def apply(
         return
     print_message(f"""
 Next:
-  1. Copy each directory in {delivery.directory} to its member, and run there as root:
+  1. Copy each directory in {delivery.directory} to its member. In that directory, run as root:
        sh {SCRIPT}
      Update one member at a time: wait until the script prints "done". It restarts etcd if a
      setting changed. If etcd does not start with the new settings, it restores the old ones.

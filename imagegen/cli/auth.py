@@ -117,12 +117,14 @@ def rotate(
 def _confirm_loss_of_access(made: "AccessPlan") -> None:
     clients = list(made.without_access)
     if made.may_lock_out_old_clients:
-        clients.append("every client from before `imagegen adopt` that is not in the spec")
+        clients.append("every client that predates `imagegen adopt` and is not in the spec")
     if not clients:
         return
     message = f"these users would lose access to all keys: {', '.join(clients)}"
     if not sys.stdin.isatty():
-        hint = "List these clients in the spec, with `grants`. If they need no keys, pass --yes"
+        hint = (
+            "List these clients in the spec, with `grants`. If they do not need access, pass --yes"
+        )
         raise ImagegenError(message, hint=hint)
     typer.confirm(f"{message}. Continue?", abort=True, err=True)
 
@@ -139,6 +141,6 @@ def _print_plan(made: "AccessPlan") -> None:
     if made.unknown_users:
         print_message(f"not in the spec, and not changed: {', '.join(made.unknown_users)}")
     if made.removal_commands:
-        print_message("They keep their access. To delete those that are no longer needed, run:")
+        print_message("These users keep their access. To delete any that you no longer need, run:")
         for command in made.removal_commands:
             print_message(f"  {command}")

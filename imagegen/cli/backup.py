@@ -55,7 +55,7 @@ def now(
     ] = False,
     pki: parameters.Pki = PKI,
 ) -> None:
-    """Let a member make a backup now, even if a recent one exists."""
+    """Make a backup now on one of the members, even if a recent one exists."""
     from imagegen.cli.rollout import open_rollout
     from imagegen.day2.data.backup_request import request_backup
 
@@ -97,9 +97,9 @@ def restore(
     print_message(
         f"  backup {backup.id} of {backup.created:%Y-%m-%d %H:%M %Z}, from {backup.member}"
     )
-    print_message("To put this data onto the running machines:")
+    print_message("To restore this data to the running machines:")
     print_message(f"  imagegen snapshot restore SPEC {quote(str(file))} --ssh")
     print_message(
-        "To start a new cluster with it on new machines, stop etcd on all members, then run:"
+        "To start a new cluster from it on new machines, stop etcd on all members, then run:"
     )
     print_message(f"  imagegen build SPEC --from-snapshot {quote(str(file))} --new-cluster --force")

@@ -46,12 +46,12 @@ def build(
     seed_url: Annotated[
         str | None,
         typer.Option(
-            help="URL where you will serve the directory nocloud-dir, such as https://..."
+            help="URL where you will serve the nocloud-dir directory, such as https://..."
         ),
     ] = None,
     encoding: Annotated[
         Encoding | None,
-        typer.Option(help="Encoding of user-data for target generic. Default at first: plain."),
+        typer.Option(help="Encoding of user-data for target generic. Initial default: plain."),
     ] = None,
     limit: Annotated[
         int | None,
@@ -67,7 +67,7 @@ def build(
     templates: parameters.Templates = None,
     forget: Annotated[
         list[Remembered] | None,
-        typer.Option(help="Do not repeat this option of earlier builds; repeatable."),
+        typer.Option(help="Stop reusing this option from earlier builds; repeatable."),
     ] = None,
     reissue: parameters.Reissue = False,
     force: Annotated[
@@ -96,7 +96,7 @@ def build(
     ] = False,
     from_snapshot: Annotated[
         Path | None,
-        typer.Option(help="With --new-cluster: start every member with the data of this snapshot."),
+        typer.Option(help="With --new-cluster: start every member from this snapshot."),
     ] = None,
     bump_revision: parameters.BumpRevision = None,
     now: parameters.Now = None,
@@ -241,7 +241,9 @@ def _check_old_clusters_stopped(
 
 def _announce_requests(urls: Iterable[str]) -> None:
     hosts = ", ".join(dict.fromkeys(urlsplit(url).netloc for url in urls))
-    print_message(f"asking {hosts} for an old cluster; --offline prevents this", file=sys.stderr)
+    print_message(
+        f"checking {hosts} for an old cluster; --offline skips this check", file=sys.stderr
+    )
 
 
 def _read_start(
@@ -254,7 +256,10 @@ def _read_start(
         raise ImagegenError("--bump-revision requires --from-snapshot")
     if not options.new_cluster or options.members or len(loaded) != 1:
         hint = "pass one spec and --new-cluster, without --member"
-        raise ImagegenError("--from-snapshot can only create one complete new cluster", hint=hint)
+        raise ImagegenError(
+            "--from-snapshot works only when you build a single new cluster with all its members",
+            hint=hint,
+        )
     chosen = choose_start(Session(loaded[0], options), path, bump)
     print_problems(chosen.problems)
     return chosen.start
@@ -267,6 +272,6 @@ def _check_seed_url(url: str | None) -> str | None:
     if url and (not re.fullmatch(str(URL.pattern), url) or re.search("[?#;]", url)):
         raise ImagegenError(
             f"--seed-url: {url!r} is not the URL of a directory",
-            hint="pass a URL without ?, # and ;, such as https://seeds.example.org/etcd",
+            hint="pass a URL without '?', '#' or ';', such as https://seeds.example.org/etcd",
         )
     return url

@@ -213,7 +213,9 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
 
     print_problems(plan.problems)
     if plan.continues:
-        print_message(f"continuing an interrupted renewal of {plan.continues}, with its keys")
+        print_message(
+            f"continuing an interrupted renewal from {plan.continues}, with the same keys"
+        )
     for line in plan.signed:
         print_message(f"sign {line}")
     if not plan.signed:
@@ -222,7 +224,7 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
         keys = " and private keys" if name in plan.with_keys or plan.with_token_key else ""
         print_message(f"write {plan.directory / name / SCRIPT}{keys}")
     if plan.with_cas and plan.pki.ca.issuers_pem:
-        print_message(f"copy to all clients: {CLIENT}/ca.pem of the next build, if the CA is new")
+        print_message(f"copy to all clients: {CLIENT}/ca.pem from the next build, if the CA is new")
     elif plan.with_cas:
         ca = pki / plan.cluster.name / name_certificate_file(plan.pki.ca.name)
         print_message(f"copy to all clients: {ca}, the renewed CA certificate")
@@ -264,7 +266,7 @@ def _print_steps_after_renewal(plan: "RenewalPlan", options: "Options") -> None:
      Update one member at a time, because the script may restart etcd."""
     print_message(f"""
 Next:
-  1. Copy each directory in {plan.directory} to its member, and run there as root:
+  1. Copy each directory in {plan.directory} to its member. In that directory, run as root:
        sh {SCRIPT}
      It prints "done" when etcd uses the new certificates. You can run it again safely.{order}
   2. Rebuild the seeds and {options.output / plan.cluster.name / CLIENT} with the new certificates:
@@ -355,7 +357,7 @@ def revoke(
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(revocation.describe_revocation(request), plan.directory, names)
         restart = "imagegen apply SPEC --ssh --restart"
-        print_message(f"etcd does not check open connections again. To close them, run: {restart}")
+        print_message(f"etcd does not recheck open connections. To close them, run: {restart}")
         print_rebuild()
         return
     _print_steps_after_revocation(plan, options)
@@ -375,9 +377,7 @@ def _print_revocation(plan: "RevocationPlan") -> None:
         verb = "revoke" if entry in plan.added else "already revoked:"
         print_message(f"{verb} {entry.of}: serial {entry.serial:x}")
     if plan.own:
-        print_message(
-            "imagegen itself uses the client `client`: a new certificate is issued for it"
-        )
+        print_message("imagegen itself connects as `client`, so that client gets a new certificate")
     for member in plan.cluster.members:
         print_message(f"write {plan.directory / member.name / SCRIPT}")
     sys.stdout.flush()
@@ -390,11 +390,11 @@ def _print_steps_after_revocation(plan: "RevocationPlan", options: "Options") ->
      Until then, members reject the certificate in {options.output / plan.cluster.name / CLIENT}."""
     print_message(f"""
 Next:
-  1. Copy each directory in {plan.directory} to its member, and run there as root:
+  1. Copy each directory in {plan.directory} to its member. In that directory, run as root:
        sh {SCRIPT}
      Update one member at a time: wait until the script prints "done". It restarts etcd if the
      member has no CRL yet. Later revocations only replace the CRL file.
-  2. etcd does not check open connections again. To close them, run `sh {SCRIPT} restart`.
+  2. etcd does not recheck open connections. To close them, run `sh {SCRIPT} restart`.
   3. Rebuild the seeds, so that they contain the CRLs. This also issues a new certificate with a
      new key for each revoked client that is still in the spec:
        {REBUILD}{client_note}""")

@@ -20,7 +20,7 @@ COMMANDS: dict[str, Command | Group] = {
     ),
     "targets": Command("List the platforms that `build --target` supports."),
     "adopt": Command(
-        "Take over a running cluster that imagegen has not built.",
+        "Take over a running cluster that imagegen did not build.",
         "prod --endpoint https://10.0.0.11:2379 --ca ca.crt --ca-key ca.key --cert client.crt "
         "--key client.key",
     ),
@@ -42,7 +42,7 @@ COMMANDS: dict[str, Command | Group] = {
         "Export the templates of the cloud-init documents.",
         {
             "export": Command(
-                "Copy the shipped templates, so that you can change them.", "templates"
+                "Copy the built-in templates so that you can edit them.", "templates"
             ),
         },
     ),
@@ -69,7 +69,7 @@ COMMANDS: dict[str, Command | Group] = {
                 "Replace a CA in three steps.", "cluster.yaml --peer", module="rotate_ca"
             ),
             "request": Command(
-                "Print the request for an intermediate CA.",
+                "Print the CSR for an intermediate CA.",
                 "cluster.yaml --key my-ca-key.pem",
                 module="ca_request",
             ),
@@ -93,10 +93,10 @@ COMMANDS: dict[str, Command | Group] = {
                 "cluster.yaml demo-3 --wait 10m",
             ),
             "add": Command(
-                "Add a member that is new in the spec.", "cluster.yaml demo-6 --wait 10m"
+                "Add a new member from the spec to the cluster.", "cluster.yaml demo-6 --wait 10m"
             ),
             "send-keys": Command(
-                "Send private keys over SSH to new machines that wait for them.", "cluster.yaml"
+                "Send private keys over SSH to waiting new machines.", "cluster.yaml"
             ),
             "remove": Command("Remove a member from the cluster.", "cluster.yaml demo-3"),
         },
@@ -122,7 +122,7 @@ COMMANDS: dict[str, Command | Group] = {
                 module="snapshot_restore",
             ),
             "rescue": Command(
-                "Save the data on the disk of a member that does not answer.",
+                "Recover the data from an unresponsive member's disk.",
                 "cluster.yaml demo.db --from demo-3 --ssh",
             ),
         },
@@ -130,7 +130,7 @@ COMMANDS: dict[str, Command | Group] = {
     "backup": Group(
         "Request, list and restore the backups that the members make.",
         {
-            "now": Command("Let a member make a backup now.", "cluster.yaml --ssh"),
+            "now": Command("Make a backup now, on one of the members.", "cluster.yaml --ssh"),
             "list": Command("List the backups in the repository.", "cluster.yaml"),
             "restore": Command("Write a backup to a file.", "cluster.yaml demo.db"),
         },
@@ -138,7 +138,7 @@ COMMANDS: dict[str, Command | Group] = {
     "lab": Group(
         "Run a test cluster in virtual machines on this machine.",
         {
-            "up": Command("Boot the cluster of a spec in virtual machines.", "cluster.yaml"),
+            "up": Command("Boot a spec's cluster in virtual machines.", "cluster.yaml"),
             "images": Command("List download URLs of cloud images."),
             "status": Command("Check the health of the lab's cluster."),
             "console": Command("Connect to the console of a machine.", "demo-1"),

@@ -28,15 +28,13 @@ def docs(
         list[str] | None,
         typer.Argument(
             metavar="[PAGE [SECTION]]",
-            help="Name of a page or an example file, and the heading of a section.",
+            help="Name of a page or example file, optionally followed by a section heading.",
             autocompletion=_complete_pages,
         ),
     ] = None,
     search: Annotated[
         bool,
-        typer.Option(
-            "-s", "--search", help="List the sections that contain all arguments as words."
-        ),
+        typer.Option("-s", "--search", help="List the sections that contain all the given words."),
     ] = False,
 ) -> None:
     """List the pages of the manual, print one, or search them.
@@ -79,11 +77,11 @@ def _print_long_text(text: str) -> None:
 
 def _print_matches(query: str, width: int) -> None:
     if not query.strip():
-        raise typer.BadParameter("name the words to search for", param_hint="--search")
+        raise typer.BadParameter("specify the words to search for", param_hint="--search")
     matches = manual.search_pages(map(manual.load_page, manual.find_pages()), query)
     if not matches:
         raise ImagegenError(
-            f"the manual does not have a section with all words of {query!r}",
+            f"no section of the manual contains all the words in {query!r}",
             hint="search for fewer words, or list the pages with `imagegen docs`",
         )
     for match in matches:

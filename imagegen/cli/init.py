@@ -25,18 +25,18 @@ from imagegen.specification.software import Software
 KEYS = ("id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub")
 #: The question to ask on a terminal if an option is missing, by the option's name.
 QUESTIONS = {
-    "cluster": "Name of the cluster, and the first part of its members' names",
-    "members": "Number of members: 5 tolerate the loss of two, 3 of one",
+    "cluster": "Name of the cluster, also used as the prefix of member names",
+    "members": "Number of members (5 tolerate two failures, 3 tolerate one)",
     "first_address": "IP address of the first member. The other members get the addresses after it",
-    "distribution": "Operating system of the VMs, by default the stable Debian",
-    "for": "Program that will use the cluster: kubeadm, patroni, or none for any other",
+    "distribution": "Operating system of the VMs; the default is Debian stable",
+    "for": "Program that will use the cluster: kubeadm, patroni, or none for anything else",
 }
 #: The default of the question. That of --cluster has to stay, because scripts rely on it.
 SUGGESTED_NAME = "etcd"
 #: Printed if the user has not said which program will use the cluster.
 OTHER_PROGRAMS = (
     "For Kubernetes or Patroni, delete this file and repeat the command with `--for kubeadm` or "
-    "`--for patroni`. kubeadm rejects the etcd of most distributions."
+    "`--for patroni`. Most distributions ship an etcd that is too old for kubeadm."
 )
 
 
@@ -203,7 +203,7 @@ def _warn_of_missing_key(spec: Path) -> Problem:
     keys = _list_public_keys(Path.home() / ".ssh")
     hint = "Create a key with `ssh-keygen -t ed25519`, and add it to ssh_authorized_keys"
     if keys:
-        hint = f"Add the line in {keys[0]} to ssh_authorized_keys, or pass --ssh-key next time"
+        hint = f"Add the contents of {keys[0]} to ssh_authorized_keys, or pass --ssh-key next time"
     message = "does not have an SSH key, so you cannot log in to maintain the members"
     return create_warning(str(spec), message, hint)
 
@@ -212,7 +212,7 @@ def _find_own_key() -> list[Path]:
     """Return the file of the user's own SSH public key, if there is one."""
     found = _list_public_keys(Path.home() / ".ssh")[:1]
     if found:
-        print_message(f"{found[0]} may log in to the members")
+        print_message(f"the key {found[0]} may log in to the members")
     return found
 
 

@@ -44,8 +44,8 @@ def parse_now(text: str | None) -> datetime:
         raise ImagegenError(f"{message} is not a time", hint=hint) from None
     if now - chosen > CA_LIFETIME:
         raise ImagegenError(
-            f"SOURCE_DATE_EPOCH is {chosen:%Y-%m-%d}: certificates issued then have already "
-            "expired",
+            f"SOURCE_DATE_EPOCH is {chosen:%Y-%m-%d}: certificates issued on that date would "
+            "already have expired",
             hint="unset SOURCE_DATE_EPOCH (Nix shells set it), or pass the time with --now",
         )
     return chosen

@@ -28,14 +28,14 @@ def inspect(
         typer.Option(
             metavar="PATH",
             help="Print only this file: a file on the seed, or one that the seed writes to the "
-            "machine. Files with private keys are refused.",
+            "machine. Files with private keys are not printed.",
         ),
     ] = None,
     as_json: parameters.Json = False,
     with_cloud_init: Annotated[
         bool,
         typer.Option(
-            "--with-cloud-init", help="Also check the seed with the cloud-init on this machine."
+            "--with-cloud-init", help="Also check the seed with the locally installed cloud-init."
         ),
     ] = False,
 ) -> None:

@@ -74,10 +74,10 @@ def up(
     ] = False,
     architecture: Annotated[
         Literal["amd64", "arm64"] | None,
-        typer.Option(help="CPU architecture of the image. Default: that of this machine."),
+        typer.Option(help="CPU architecture of the image. Default: same as this machine."),
     ] = None,
     offline: Annotated[
-        bool, typer.Option("--offline", help="Give the machines no access to outside networks.")
+        bool, typer.Option("--offline", help="Block the machines' access to outside networks.")
     ] = False,
     wait: Annotated[
         str, typer.Option(metavar="DURATION", help="Wait this long for all members to be healthy.")

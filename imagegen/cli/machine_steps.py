@@ -98,7 +98,9 @@ def format_creation(build: Build) -> str:
     if len(parts) > 1:
         parts.insert(0, "Follow the steps of one target.")
     if build.options.new_cluster:
-        parts.insert(0, "Create new machines: those that have booted belong to the old cluster.")
+        parts.insert(
+            0, "Create new machines. Any that have already booted belong to the old cluster."
+        )
     return LINE.join(parts)
 
 
@@ -152,7 +154,7 @@ def _list_attachments(build: Build, target: Target, secrets: Secrets) -> Iterato
         )
     if secrets == Secrets.SPLIT and target.keys_disk is KeysDisk.BY_OPERATOR:
         keys = build.format_path(f"{get_member_folder(build.any_member)}/{KEYS_DISC}")
-        yield f"Also attach {keys} as another disk, if the platform can."
+        yield f"Also attach {keys} as another disk, if the platform allows it."
     if start and start.snapshot.fits_a_disc and target.attaches_disks:
         yield f"Also attach {build.format_path(SNAPSHOT_DISC)} to every machine; {waits}."
     elif start:
@@ -196,8 +198,8 @@ def format_key_delivery(build: Build) -> str:
     ]
     if not build.spec.ssh.user:
         lines.append(
-            "It logs in at each member's address with your ssh configuration. `ssh.user` and "
-            "`ssh.jump_host` in the spec change the user and the way there."
+            "The command connects to each member's address with your SSH configuration. To use a "
+            "different user or a jump host, set `ssh.user` or `ssh.jump_host` in the spec."
         )
     if Secrets.EXTERNAL in build.secrets_by_target.values():
         keys = build.format_path(f"{get_member_folder(build.any_member)}/{KEYS}")

@@ -84,7 +84,7 @@ class Page:
         anchors = [section.anchor for section in self.sections]
         if make_anchor(heading) not in anchors:
             raise ImagegenError(
-                f"page {self.name} does not have the section {heading!r}",
+                f"page {self.name} does not have a section named {heading!r}",
                 hint=f"choose one of: {', '.join(anchors)}",
             )
         first, *later = self.sections[anchors.index(make_anchor(heading)) :]
@@ -153,7 +153,7 @@ def find_sections(name: str, heading: str) -> tuple[Page, list[Section]]:
         return page, page.select(heading if make_anchor(heading) in anchors else anchor)
     if known_name not in find_pages():
         hint = _suggest_page(known_name)
-        raise ImagegenError(f"the manual does not have the page {name!r}", hint=hint)
+        raise ImagegenError(f"the manual does not have a page named {name!r}", hint=hint)
     if moved := MOVED_SECTIONS.get((known_name, make_anchor(heading))):
         known_name, heading = moved
     page = load_page(known_name)

@@ -26,7 +26,7 @@ PromotionOption = Annotated[
     typer.Option(
         "--wait",
         metavar="DURATION",
-        help="Wait this long for the new machine, such as 10m, then promote its member.",
+        help="Wait up to this long (such as 10m) for the new machine, then promote the member.",
     ),
 ]
 
@@ -36,7 +36,9 @@ def replace(
     name: parameters.MemberName,
     lost: Annotated[
         str | None,
-        typer.Option("--id", help="ID of the member to replace; required if it still answers."),
+        typer.Option(
+            "--id", help="ID of the member to replace; required if that member still responds."
+        ),
     ] = None,
     wait: PromotionOption = None,
     dry_run: parameters.DryRun = False,
@@ -257,7 +259,7 @@ def _suggest_cleanup(plan: "MembershipPlan", spec: Path) -> str:
     subject = plan.subject
     if not subject.is_adopted:
         condition = " once its data is saved" if plan.warnings else ""
-        return f"You can delete its machine{condition}; also remove it from {spec}."
+        return f"You can delete its machine{condition}. Also remove the member from {spec}."
     entry = subject.names.get(subject.peer_url)
     return (
         "Its machine is unchanged, and may run other services, such as a control plane. Keep its "

@@ -77,13 +77,13 @@ def format_steps_for_new_member(build: Build, *, is_replacement: bool, is_waitin
     if is_replacement:
         steps.insert(
             0,
-            "Free the name and the address of the old machine, but keep its disks until the new "
+            "Release the old machine's name and IP address, but keep its disks until the new "
             f"member is healthy. Forget its SSH host key:{COMMAND}{_format_keygen(build, member)}",
         )
     if not is_waiting:
         steps.append(
             "When its console reports a learner or a healthy member, run the same command again. "
-            "This gives a learner its vote."
+            "This promotes a learner to a voting member."
         )
     heading = "Next, in another terminal:" if is_waiting else "Next:"
     return "\n".join(("", heading, *_number((*steps, format_key_removal(build)))))
@@ -202,7 +202,7 @@ def _list_key_steps(build: Build, key_files: list[str], joining: list[str]) -> I
     if unused:
         yield (
             "The build wrote the members' private keys to these files. Only new machines need "
-            "them, and a build writes them again. To delete them:"
+            "them, and the next build recreates them. To delete them:"
             + "".join(f"{COMMAND}rm {paths}" for paths in _group_by_folder(build, unused))
         )
     if of_clients:

@@ -110,7 +110,7 @@ CaSigner = Annotated[
         metavar="PROGRAM",
         envvar="IMAGEGEN_CA_SIGNER",
         show_envvar=False,
-        help="Program that signs for imported CAs without a key; or set IMAGEGEN_CA_SIGNER.",
+        help="Signing program for CAs imported without their key; or set IMAGEGEN_CA_SIGNER.",
     ),
 ]
 
@@ -154,7 +154,7 @@ Targets = Annotated[
 KeyDelivery = Annotated[
     Secrets | None,
     typer.Option(
-        help="How private keys reach the members. Default: as set in the spec, or by the target."
+        help="How private keys reach the members. Default: from the spec, or else the target."
     ),
 ]
 Reissue = Annotated[
@@ -176,9 +176,7 @@ def _redirect_text(context: typer.Context, as_json: bool) -> bool:
 Ssh = Annotated[
     bool, typer.Option("--ssh", help="Run the scripts on the members over SSH, in a safe order.")
 ]
-Yes = Annotated[
-    bool, typer.Option("--yes", help="With --ssh: do not ask before members are changed.")
-]
+Yes = Annotated[bool, typer.Option("--yes", help="With --ssh: do not ask before changing members.")]
 JsonEvents = Annotated[
     bool,
     typer.Option(

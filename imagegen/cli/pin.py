@@ -19,7 +19,8 @@ def pin(
     bundle: Annotated[
         bool,
         typer.Option(
-            "--bundle", help="Put the archives on the seeds, for members without a mirror."
+            "--bundle",
+            help="Put the archives on the seeds, for members that cannot reach a mirror.",
         ),
     ] = False,
 ) -> None:

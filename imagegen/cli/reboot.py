@@ -22,12 +22,14 @@ def reboot(
         typer.Option(
             "--if-required",
             help="Reboot only machines with a newer kernel, /run/reboot-required, or an etcd that "
-            "uses a replaced library.",
+            "still uses a library that has since been replaced.",
         ),
     ] = False,
     defrag: Annotated[
         bool,
-        typer.Option("--defrag", help="Let etcd defragment its database before it starts again."),
+        typer.Option(
+            "--defrag", help="Defragment each member's database before etcd starts again."
+        ),
     ] = False,
     yes: parameters.Yes = False,
     dry_run: parameters.DryRun = False,

@@ -23,9 +23,10 @@ if TYPE_CHECKING:
 
 #: What clients need after each step, before the next one.
 _CLIENT_TASKS = {
-    1: "give each client ca.pem, which has both CAs. Restart clients that read it only at startup",
+    1: "copy ca.pem, which contains both CAs, to each client. Restart clients that read it only "
+    "at startup",
     2: "give each client its new certificate",
-    3: "give each client ca.pem, which has only the new CA",
+    3: "copy ca.pem, which contains only the new CA, to each client",
 }
 _API_SERVER_TASKS = {
     1: "copy ca.crt, and restart the API server",
@@ -36,7 +37,8 @@ _API_SERVER_TASKS = {
 _QUESTIONS = {
     1: "Clients that do not trust the new CA will reject the members. Do all clients use the new "
     "ca.pem?",
-    2: "Members will reject certificates of the old CA. Do all clients use their new certificates?",
+    2: "Members will reject certificates from the old CA. Do all clients use their new "
+    "certificates?",
 }
 
 
@@ -58,7 +60,7 @@ def rotate_ca(
     ssh: parameters.Ssh = False,
     yes: Annotated[
         bool,
-        typer.Option("--yes", help="Do not ask whether clients are ready, or before changes."),
+        typer.Option("--yes", help="Do not ask whether clients are ready; do not confirm changes."),
     ] = False,
     as_json: parameters.JsonEvents = False,
     dry_run: parameters.DryRun = False,
@@ -143,12 +145,14 @@ def _print_scripts(plan: "RotationPlan") -> None:
     restart = " Each script restarts etcd."
     if plan.step == 2:
         restart = " A script restarts etcd if the member's key is new." if plan.with_keys else ""
-    print_message(f"Run these scripts, each on its member and one at a time.{restart}")
+    print_message(f"Run these scripts one at a time, each on its member.{restart}")
     for name in plan.order:
         remark = "  (leader: run it last)" if name == plan.leader else ""
         print_message(f"  {plan.directory / name / SCRIPT}{remark}")
     if plan.with_keys:
-        print_message("Copy the whole directory to the member: it also has private keys.")
+        print_message(
+            "Copy the whole directory to the member, because it also contains private keys."
+        )
     if plan.leader is None and plan.step != 2:
         print_message("The leader is unknown. Find it with `imagegen status`, and update it last.")
 

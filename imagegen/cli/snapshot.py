@@ -66,7 +66,7 @@ def save(
     if data.is_bad:
         print_message(f"warning: {data.why}", file=sys.stderr)
     elif not (data.is_known or saved.source.as_recorded or is_alone):
-        print_message(f"  the data of the members was not compared: {data.why}")
+        print_message(f"  the members' data was not compared: {data.why}")
     print_message(f"  revision {status.revision} or later; members: {names}")
 
 
@@ -81,9 +81,7 @@ def rescue(
     ] = False,
     before_restore: Annotated[
         bool,
-        typer.Option(
-            "--before-restore", help="Save the data that the last restore has moved aside."
-        ),
+        typer.Option("--before-restore", help="Save the data that the last restore moved aside."),
     ] = False,
     output: parameters.Output = OUT,
     pki: parameters.Pki = PKI,
@@ -117,7 +115,7 @@ def rescue(
         return
     print_message(f"""wrote {script.path}; the data is not saved yet
 
-Next, or run this command again with --ssh:
+Next, run this command again with --ssh, or follow these steps:
   1. Copy the script to the machine of {source}.
   2. Run it there: sudo sh {script.path.name}{" before-restore" if before_restore else ""}
      It prints the path of the snapshot, and the term and index of its last entry.

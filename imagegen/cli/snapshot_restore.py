@@ -109,19 +109,23 @@ def _format_row(
 def _describe_loss(review: "RestoreReview") -> str:
     names = ", ".join(review.members)
     if review.continues and not names:
-        return "This continues an unfinished restore. All members have its data, and keep it."
+        return (
+            "This continues an unfinished restore. All members have the restored data and keep it."
+        )
     if review.continues:
         return (
             f"This continues an unfinished restore, and replaces the data only on {names}. Clients "
-            "lose what they have written to the old cluster after the snapshot."
+            "lose everything written to the old cluster since the snapshot."
         )
     text = f"This replaces the data on {names}. Clients lose all writes after the snapshot."
     if review.repeats:
         text = f"This is a new restore of a file that was restored before. {text}"
     if not review.running:
-        return f"{text} No member answers, so imagegen cannot count them."
+        return f"{text} No member answers, so imagegen cannot count the lost writes."
     if (lost := review.running.revision - review.contents.revision) > 0:
-        return f"{text} The running cluster is {format_count(lost, 'revision')} ahead of it."
+        return (
+            f"{text} The running cluster is {format_count(lost, 'revision')} ahead of the snapshot."
+        )
     return text
 
 
@@ -132,8 +136,8 @@ def _print_next_steps(scripts: "RestoreScripts", review: "RestoreReview") -> Non
     print_message(f"""
 The store now describes the new cluster. This command has not changed the members.
 Next:
-  1. Copy each of these directories to its member, and {file} into it as snapshot.db.
-  2. On one member after another, run there as root:
+  1. Copy each of these directories to its member. Copy {file} into each one as snapshot.db.
+  2. On each member in turn, run as root in that directory:
        sh {SCRIPT}
   3. Wait for the new cluster:
        imagegen status SPEC --wait 10m""")

@@ -41,7 +41,7 @@ def status(
         str | None,
         typer.Option(
             metavar="DURATION",
-            help="Repeat the check until the clusters are healthy, at most this long: 5m, 1h.",
+            help="Wait up to this long (such as 5m or 1h) for the clusters to become healthy.",
         ),
     ] = None,
     accept: Annotated[

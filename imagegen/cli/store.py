@@ -112,7 +112,7 @@ def backup(
         typer.Option(
             metavar="FILE",
             help="Include this spec; repeatable. Default: search for each cluster's spec in and "
-            "below the current directory, and beside the directory of the stores.",
+            "below the current directory, and in the parent of the --pki directory.",
         ),
     ] = None,
     with_ca_keys: Annotated[
@@ -127,7 +127,7 @@ def backup(
     from imagegen.store.backup import write_backup
 
     if file == PIPE and sys.stdout.isatty():
-        raise typer.BadParameter("a backup is not written to a terminal", param_hint="FILE")
+        raise typer.BadParameter("cannot write a backup to a terminal", param_hint="FILE")
     result = write_backup(
         pki,
         file,
@@ -149,7 +149,7 @@ def restore(
     file: FileArgument,
     pki: parameters.Pki = PKI,
     directory: Annotated[
-        Path, typer.Option(help="Directory for the specs and the files that they name.")
+        Path, typer.Option(help="Directory for the specs and the files that they refer to.")
     ] = Path(),
 ) -> None:
     """Restore missing stores and specs from a backup. Existing stores and files are not changed.
@@ -202,7 +202,7 @@ def passphrase(
     keys = format_count(len(change.files), "CA key file")
     print_message(f"{store.path}: {'decrypted' if remove else 'encrypted'} {keys}")
     print_message(
-        "Earlier backups keep the old protection. Make a new one: imagegen store backup FILE"
+        "This change does not apply to earlier backups. Make a new one: imagegen store backup FILE"
     )
 
 

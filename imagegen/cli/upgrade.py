@@ -24,7 +24,7 @@ def upgrade(
     via: Annotated[
         list[Path] | None,
         typer.Option(
-            help="With --ssh: archive of a release that all members must run before the one in "
+            help="With --ssh: archive of an intermediate release to install before the release in "
             "the spec; repeatable.",
             metavar="FILE",
         ),
@@ -104,7 +104,7 @@ def _print_plan(plan: "UpgradePlan") -> None:
         remark = "  (leader: upgrade it last)" if name == plan.leader else ""
         print_message(f"  {name} runs {plan.running.get(name, 'an unknown version')}{remark}")
     if len(plan.way) > 1:
-        print_message("All members must run each of these versions before the next one:")
+        print_message("All members must go through these versions, in this order:")
         for number, step in enumerate(plan.way, 1):
             source = f" ({step.source})" if step.source else ""
             print_message(f"  {number}. {step}: {step.why}{source}")
@@ -115,14 +115,14 @@ def _print_next_steps(plan: "UpgradePlan") -> None:
     bundle = ""
     if plan.cluster.spec.install.mode == "bundle":
         bundle = (
-            f"\n     First attach the member's new seed or {BUNDLE_DISC}, written by: {REBUILD}"
+            f"\n     First attach the member's new seed or {BUNDLE_DISC}. To build it: {REBUILD}"
         )
     print_message(f"""wrote {plan.directory}
 
 Next:
   1. Save a snapshot. If authentication is enabled in etcd, pass a --user with the root role.
        imagegen snapshot save SPEC FILE
-  2. Copy each directory in {plan.directory} to its member, and run there as root:
+  2. Copy each directory in {plan.directory} to its member. In that directory, run as root:
        sh apply.sh{bundle}
      Upgrade one member at a time, in the order above: wait until the script prints "done".
      If the new version does not start, the script restores the old one. If the script is

@@ -160,7 +160,10 @@ def save_adoption(adoption: Adoption, request: AdoptionRequest) -> None:
 
 def _check_spec_is_new(path: Path) -> None:
     if path.exists():
-        hint = "Choose another file with -o. If this cluster is adopted: imagegen status SPEC"
+        hint = (
+            "Choose another file with -o. If you already adopted this cluster, run: "
+            "imagegen status SPEC"
+        )
         raise ImagegenError("already exists", where=str(path), hint=hint)
 
 
@@ -181,8 +184,8 @@ def _check_store_is_new(spec: Spec, record: ClusterRecord, store: Store) -> None
         raise ImagegenError("is the store of another cluster", where=str(store.path), hint=hint)
     if stored.record.built_members or stored.record.current_members != record.current_members:
         hint = (
-            "Continue the move with the spec of that adoption: `imagegen status SPEC`. To adopt "
-            "the cluster again, pass an empty directory with --pki"
+            "Continue the move with the spec from the earlier adoption: `imagegen status SPEC`. "
+            "To adopt the cluster again, pass an empty directory with --pki"
         )
         raise ImagegenError("already has this cluster", where=str(store.path), hint=hint)
 
@@ -276,7 +279,9 @@ def _choose_quota(survey: Survey, settings: dict[str, str]) -> tuple[int, list[P
     if survey.quota or QUOTA in settings:
         return quota, []
     quota = max(quota, 2 * survey.database_size)
-    message = f"is {format_quota(quota)}, a guess: the members do not serve /metrics to imagegen"
+    message = (
+        f"{format_quota(quota)} is a guess, because imagegen cannot read the members' /metrics"
+    )
     hint = "Set it to the old members' ETCD_QUOTA_BACKEND_BYTES, if they have that setting"
     return quota, [create_warning("etcd.quota", message, hint)]
 

@@ -155,7 +155,7 @@ def _check_port(caller: Caller, name: str, role: Role, url: str) -> Problem | No
             if uses_auto_tls(url, caller.timeout):
                 return explain_auto_tls(f"{name} {url}")
             return Problem(where=f"{name} {url}", what=reason, hint=_UNTRUSTED_HINTS[role])
-        message = f"it is unknown whether this port accepts new certificates: {reason}"
+        message = f"cannot tell whether this port accepts new certificates: {reason}"
         hint = "Start the member if it is down. New members must be able to reach both its ports"
         return create_warning(f"{name} {url}", message, hint)
     message = "rejects a new certificate, so it would reject new members"

@@ -19,7 +19,7 @@ def explain_auto_tls(where: str) -> Problem:
     """Describe a port whose certificate does not have a CA."""
     return Problem(
         where=where,
-        what="uses auto-tls, so its certificate does not have a CA that new members could trust",
+        what="uses auto-tls, so its certificate is not signed by a CA that new members could trust",
         hint='Give the members certificates from a CA first. See "auto-tls" in `imagegen docs '
         "adopt`",
     )

@@ -73,11 +73,11 @@ def _check_client_certificates(
         yield create_warning(
             names,
             "clients can connect without a certificate, but new members will require one",
-            "Give every client a certificate before the move, also health checks and Prometheus. "
-            + _SEE_PAGE.format("Clients with a password"),
+            "Give every client a certificate before the move, including health checks and "
+            "Prometheus. " + _SEE_PAGE.format("Clients with a password"),
         )
     elif not any(is_issued_by(item, ca) for item in old.client_chain for ca in cas):
-        message = "new members will reject this certificate, because --ca does not have its CA"
+        message = "new members will reject this certificate, because its CA is not in the --ca file"
         hint = "Append the CAs of all clients to the --ca file, and adopt the cluster again"
         yield create_warning("--cert", message, hint)
 
@@ -88,14 +88,14 @@ def _check_logins(old: OldService) -> Iterator[Problem]:
     if names := old.name_members(lambda port: port.serves_gateway):
         yield create_warning(
             names,
-            "the JSON gateway serves certificates with a common name, but new members will "
-            "reject them there",
+            "the JSON gateway serves certificates with a common name, but on new members it will "
+            "reject them",
             "Before the move, give Patroni and other clients of the gateway a certificate without "
             f"a common name. {_SEE_PAGE.format('Clients with a password')}",
         )
     yield create_note(
         "clients with a password",
-        "a new member may reject the token of an earlier login",
+        "a new member may reject a token from an earlier login",
         "Patroni and etcd's Go client log in again by themselves. Restart clients that do not",
     )
 
@@ -107,20 +107,22 @@ def _check_server_certificates(
         lambda port: port.certificate and not is_issued_by(port.certificate, signer)
     ):
         message = "another CA will sign the server certificates of new members"
-        hint = "Before the move, make sure that every client trusts all CAs of the --ca file"
+        hint = "Before the move, make sure that every client trusts all CAs in the --ca file"
         yield create_warning(names, message, hint)
     addresses = {urlsplit(port.member.client_url).hostname for port in old.ports}
     addresses |= {urlsplit(port.member.peer_url).hostname for port in old.ports}
     for port in old.ports:
         successor = new.find_successor(port.member)
         if successor is None:
-            message = "has another peer port than the others, so the spec does not list it"
+            message = (
+                "uses a different peer port from the other members, so the spec does not list it"
+            )
             yield create_warning(port.member.name, message, "Move it to a new address")
         elif port.certificate:
             kept = {*successor.server_names, *map(str, successor.server_addresses)}
             names_before = set(map(str, get_sans(port.certificate)))
             if lost := sorted(names_before - kept - addresses - UNSPECIFIED):
-                message = f"a spec cannot have these names of its certificate: {lost}"
+                message = f"a spec cannot have these names from its certificate: {lost}"
                 yield create_warning(port.member.name, message, "Give its clients another name")
 
 
@@ -171,13 +173,13 @@ def _list_unknown(old: OldService) -> Iterator[Problem]:
     if not old.settings:
         yield create_warning(
             "--config",
-            "not known: further listeners, and settings such as compaction and timeouts. New "
-            "members will have etcd's defaults, which never compact the database",
+            "imagegen cannot detect extra listeners, or settings such as compaction and timeouts. "
+            "New members will have etcd's defaults, which never compact the database",
             "Pass a member's configuration with --config, or add its settings to the spec",
         )
     yield create_note(
         "clients",
-        "not known: whether other CAs have signed their certificates, and which proxies, DNS "
-        "records and firewall rules lead them to the members",
-        "The --ca file must have every CA of the members' ETCD_TRUSTED_CA_FILE",
+        "imagegen cannot tell whether other CAs signed any client certificates, or which "
+        "proxies, DNS records and firewall rules the clients depend on",
+        "The --ca file must contain every CA in the members' ETCD_TRUSTED_CA_FILE",
     )
