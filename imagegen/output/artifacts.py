@@ -31,7 +31,7 @@ PUBLIC_DIRECTORY = 0o755
 _explain_errors = partial(
     explain_access_errors,
     action="cannot write",
-    hint="check free space and permissions of --output. Existing files were kept",
+    hint="check the free space and permissions of the --output directory. Existing files were kept",
 )
 
 

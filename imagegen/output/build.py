@@ -129,8 +129,8 @@ def check_choices(session: Session, names: Iterable[str]) -> None:
 def _warn_of_read_only_store(session: Session, build: LastBuild) -> Iterator[Problem]:
     last = session.last_build
     if session.store.is_read_only and last.members and last.members != build.members:
-        message = "is read-only, so it does not remember the options and settings of this build"
-        hint = "Repeat this build with a store that you can write"
+        message = "is read-only, so the options and settings of this build were not saved"
+        hint = "Repeat this build with a writable store"
         yield create_warning(str(session.store.path), message, hint)
 
 

@@ -52,7 +52,7 @@ class ChangeEffect(StrEnum):
     FIRST_START = (
         "no effect on members that already have data: etcd reads this only on its first start"
     )
-    UNKNOWN = "not known: an earlier version of imagegen has built the seed, and it is gone"
+    UNKNOWN = "not known: the seed was built by an earlier version of imagegen and is now gone"
 
 
 @frozen

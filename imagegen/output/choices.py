@@ -137,8 +137,8 @@ def choose_templates(loaded: LoadedSpec, options: Options, last: LastBuild) -> C
         warning = create_warning(
             str(directory),
             "is missing, so imagegen uses the store's copy of your templates",
-            "Pass their new place with --templates DIR. To return to the shipped templates, run: "
-            "imagegen build SPEC --forget templates --force",
+            "Pass their new location with --templates DIR. To return to the shipped templates, "
+            "run: imagegen build SPEC --forget templates --force",
         )
         templates = Templates.from_texts(last.templates.files)
         return ChosenTemplates(templates=templates, copy=last.templates, problems=(warning,))

@@ -115,7 +115,7 @@ def check_kubeadm_minimum(spec: Spec) -> Iterator[Problem]:
         )
     yield create_warning(
         f"{CLIENT}/{Software.KUBEADM}",
-        f"`kubeadm init` of Kubernetes 1.33.6, 1.34.2 and newer requires etcd "
+        f"`kubeadm init` in Kubernetes 1.33.6, 1.34.2 and newer requires etcd "
         f"{_KUBEADM_MINIMUM} or later, and {finding}",
         f"{condition}install a release of the etcd project: run `curl -LO {EXAMPLE_URL}`, then "
         f"`imagegen pin {EXAMPLE_URL.rpartition('/')[2]}`, and add the printed section to the spec",
@@ -134,7 +134,7 @@ def _build_variables(cluster: Cluster, software: Software) -> dict[str, Any]:
     urls = [url for member in cluster.members if (url := cluster.http_url(member))]
     if len(urls) < len(cluster.members):
         raise ImagegenError(
-            f"{software} cannot reach etcd: it needs HTTP, which members serve only to themselves",
+            f"{software} cannot reach etcd: it needs HTTP, which members serve only locally",
             where="etcd.settings.ETCD_LISTEN_CLIENT_HTTP_URLS",
             hint="remove this setting, or use an address that other machines can reach",
         )

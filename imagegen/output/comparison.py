@@ -57,8 +57,8 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
     stored, last, directory = session.stored, session.last_build, session.directory
     if not last.members and not directory.is_dir():
         raise ImagegenError(
-            f"{loaded.spec.cluster} was not built into this directory, and its store does not know "
-            "the last build",
+            f"{loaded.spec.cluster} was not built into this directory, and its store has no record "
+            "of the last build",
             where=str(directory),
             hint="pass the parent of the cluster directory as OUT (default: out), and the same "
             "--pki as for the build",

@@ -156,7 +156,7 @@ def _note_valid_certificates(cluster: Cluster, pki: Pki, session: Session) -> It
             hint = f"revoke it: imagegen certs revoke SPEC --{kind} {name}"
             keep = f"if it is still in use, add `{{name: {name}}}` to `clients` in the spec"
             if kind == "client" and f"{CLIENT}/{name}.pem" in session.last_build.client_files:
-                hint = f"{keep}. If you have removed it on purpose, {hint}"
+                hint = f"{keep}. If you removed it on purpose, {hint}"
             elif kind == "client":
                 message, hint = f"is in the store, but not in the spec; {accepted}", keep
             yield create_note(f"{kind} {name}", message, hint)
@@ -188,5 +188,7 @@ def _list_notes(
         yield from note_unbuilt_members(cluster)
     if options.start and not options.start.bump_revision:
         bump = " or add --bump-revision 1000000000" if cluster.spec.etcd_version.minor > 4 else ""
-        message = f"clients that watch keys, such as Kubernetes, miss changes: restart them{bump}"
+        message = (
+            f"clients that watch keys, such as Kubernetes, will miss changes: restart them{bump}"
+        )
         yield create_note(cluster.name, message)

@@ -101,7 +101,7 @@ class Session:
         authorities = self.existing.pki.authorities if self.existing else ()
         keys = [authority.key_pem for authority in authorities if authority.key_pem]
         if self.options.passphrase and not all(map(is_encrypted, keys)):
-            message = "has CA keys that are not encrypted, although you have given a passphrase"
+            message = "has CA keys that are not encrypted, although you provided a passphrase"
             hint = "Encrypt them: imagegen store passphrase SPEC"
             yield create_warning(str(self.store.path), message, hint)
 

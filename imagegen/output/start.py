@@ -82,7 +82,7 @@ def _serves(session: Session, contents: Contents | None, software: Software) -> 
 def _warn_of_lower_revision(session: Session, revision: int, highest: int) -> Problem:
     return create_warning(
         session.spec.cluster,
-        f"the revision goes back from {highest} to {revision}, so Kubernetes misses changes",
+        f"the revision goes back from {highest} to {revision}, so Kubernetes will miss changes",
         "Restart all API servers, controllers and kubelets after the restore",
     )
 
@@ -90,7 +90,7 @@ def _warn_of_lower_revision(session: Session, revision: int, highest: int) -> Pr
 def _warn_of_patroni(session: Session) -> Problem:
     return create_warning(
         session.spec.cluster,
-        "serves Patroni. The snapshot brings back an old leader key, with which a replica can "
-        "promote itself, and PostgreSQL can lose committed rows",
+        "serves Patroni. The snapshot brings back an old leader key, so a replica could "
+        "promote itself and PostgreSQL could lose committed rows",
         "Stop Patroni first, and follow `imagegen docs restore patroni`",
     )

@@ -72,7 +72,7 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
         raise ImagegenError(message, where=str(store.path), hint=hint)
     if options.members:
         raise ImagegenError(
-            "there is no store yet, and a build of single members cannot create one",
+            "there is no store yet, and a build of individual members cannot create one",
             where=str(store.path),
             hint="build the whole cluster once, then use that store for every member. If the "
             "cluster was built elsewhere, pass the directory that contains its store: --pki DIR",
@@ -156,7 +156,7 @@ def _find_earlier_builds(loaded: LoadedSpec, options: Options) -> Iterator[str]:
                 yield f"{manifest.parent} has the output of an earlier build"
         is_beside_store = os.path.realpath(spec.parent) == os.path.realpath(options.pki.parent)
         if is_beside_store and _is_in_git(spec):
-            yield f"{spec} is committed in git, and may have been built in another checkout"
+            yield f"{spec} is committed to git, and may have been built in another checkout"
 
 
 def _is_in_git(spec: Path) -> bool:

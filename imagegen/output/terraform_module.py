@@ -79,8 +79,8 @@ def _warn_about_changed_documents(where: str, names: Sequence[str]) -> Problem:
 def _warn_about_new_instance_ids(where: str, names: Sequence[str]) -> Problem:
     return create_warning(
         where,
-        f"new instance_id for {', '.join(names)}. Terraform replaces the machine of each, and "
-        "etcd's data on it is lost",
+        f"new instance_id for {', '.join(names)}. Terraform will replace these machines, and "
+        "their etcd data will be lost",
         "after `member replace` or --new-cluster, check that `terraform plan` replaces exactly "
         "these machines; if it keeps one, pass -replace=ADDRESS. If you raised `generation` to "
         "run first boot again, restore its value and build again before `terraform apply`",

@@ -35,8 +35,8 @@ def list_unapplied(
 def note_unapplied(changes: Sequence[Change]) -> Iterator[Problem]:
     """Yield a note on the settings that `imagegen apply` would change."""
     hint = (
-        "run imagegen apply SPEC to update them, unless you have run their scripts already; it "
-        "also lists files that you have to delete"
+        "run imagegen apply SPEC to update them, unless you have run their scripts already. "
+        "That command also lists files that you must delete"
     )
     return _note(changes, ChangeEffect.RESTART, "may still use", hint)
 
@@ -54,7 +54,8 @@ def warn_of_moved_endpoints(changes: Sequence[Change]) -> Iterator[Problem]:
     ]:
         yield create_warning(
             ", ".join(names),
-            "the client URL changes, so clients with the old one lose each member when it restarts",
+            "the client URL changes, so clients that use the old URL cannot reach a member after "
+            "it restarts",
             "Give all clients the old and the new endpoints before you run the scripts",
         )
 
@@ -66,7 +67,7 @@ def note_unknown_settings(members: Iterable[Received]) -> Iterator[Problem]:
             ", ".join(names),
             "it is not known which settings these members have: the store does not record their "
             "seeds",
-            "The scripts of `imagegen apply SPEC` set those of the spec, and list all others",
+            "The scripts from `imagegen apply SPEC` apply the spec's settings and list any others",
         )
 
 

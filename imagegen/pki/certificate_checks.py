@@ -101,7 +101,7 @@ def check_leaf(
             for fault in check_key_size(root)
         )
     if key is not None and key.public_key() != certificate.public_key():
-        faults.append(make_error("does not belong to its private key", "provide the matching key"))
+        faults.append(make_error("does not match its private key", "provide the matching key"))
     # A rejected signature algorithm is reported once; the signature cannot be verified further.
     if roots and not unsigned:
         faults += check_chain(certificate, intermediates, roots, usages=leaf.usages, now=now)
@@ -131,7 +131,7 @@ def check_authority(
         ca_name = format_ca_name(issuer)
         if names := ", ".join(map(str, list_forbidden_names(optional, issuer))):
             message = (
-                f"{ca_name} is not allowed to sign for {names}: certificates will not have them"
+                f"{ca_name} is not allowed to sign for {names}: certificates will omit these names"
             )
             hint = "the cluster works without them; connect to the members' own addresses"
             faults.append(make_warning(message, hint))
@@ -154,7 +154,7 @@ def _check_usages(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem
     if missing := list_missing_usages(certificate, leaf.usages):
         reason = "clients need it to connect to etcd"
         if leaf.role is not Role.CLIENT:
-            reason = "members and etcd's JSON gateway also use it as clients"
+            reason = "members and etcd's JSON gateway also use it as a client certificate"
         hint = f"reissue it with {format_usages(leaf.usages)}: {reason}"
         yield make_error(f"lacks {missing} in its extended key usage", hint)
     if missing := list_missing_netscape_usages(certificate, leaf.usages):
@@ -202,7 +202,8 @@ def _check_sans(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem]:
     if optional := [str(san) for san in missing if san not in leaf.required_sans]:
         yield make_warning(
             f"lacks {', '.join(optional)} in its subject alternative names",
-            "the cluster works without them, but clients cannot use them to connect to the member",
+            "the cluster works without them, but clients cannot connect to the member by these "
+            "names",
         )
 
 
@@ -234,7 +235,7 @@ def find_differences(
     if (key_algorithm := pem.get_key_algorithm(key.public_key())) != algorithm:
         yield f"has an {key_algorithm} key instead of {algorithm}"
     if key.public_key() != certificate.public_key():
-        yield "does not belong to its private key"
+        yield "does not match its private key"
     if not is_issued_by(certificate, issuer):
         yield f"was not signed by {format_ca_name(issuer)}"
 

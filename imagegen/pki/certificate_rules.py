@@ -148,7 +148,7 @@ def check_release_support(certificate: x509.Certificate, spec: Spec) -> Iterator
             yield report(
                 f"has the critical extension {type(extension.value).__name__}, which an etcd built "
                 "with Go 1.23 or older does not support",
-                "install an etcd built with Go 1.24 or newer, such as that of Debian 13, or use "
+                "install an etcd built with Go 1.24 or newer, such as Debian 13's package, or use "
                 "a CA without the extension",
             )
 
@@ -164,7 +164,7 @@ def _check_alternative_names(certificate: x509.Certificate) -> Iterator[Problem]
         if not name.isascii() or (name in uris and not _can_parse_uri(name)):
             yield make_error(
                 f"has the alternative name {name!r}, which is not valid: etcd exits when it reads "
-                "this",
+                "this certificate",
                 "reissue it without the name, or correct it: use the ASCII form, which begins with "
                 "xn--, and brackets around IPv6 addresses in a URI, as in https://[::1]/",
             )
@@ -190,8 +190,8 @@ def check_key_size(certificate: x509.Certificate) -> Iterator[Problem]:
     key = certificate.public_key()
     if isinstance(key, rsa.RSAPublicKey) and key.key_size > _MAX_RSA_SIZE:
         yield make_error(
-            f"has an RSA key with {key.key_size} bits: etcd rejects connections with more than "
-            f"{_MAX_RSA_SIZE}",
+            f"has an RSA key with {key.key_size} bits: etcd rejects keys with more than "
+            f"{_MAX_RSA_SIZE} bits",
             "use a CA or certificate with an ECDSA key, or with an RSA key of 4096 bits",
         )
 

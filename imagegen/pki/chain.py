@@ -147,8 +147,8 @@ def check_chain(
             continue
         yield make_error(
             f"was signed by another CA with the name {issuer.subject.rfc4514_string()}",
-            "provide the CA that signed it; if two CAs have the same name, put that one first in "
-            "the file",
+            "provide the CA that signed it; if two CAs have the same name, put the signing CA "
+            "first in the file",
         )
         return
     if chain[-1] not in trusted:
@@ -171,8 +171,8 @@ def _explain_missing_issuer(
     hint = "provide the CA that signed it, and append intermediates to the certificate's file"
     if any(is_issued_by(last, authority) for authority in authorities):
         return make_error(
-            f"was signed with the key of CA {name}, but refers to another certificate of this CA, "
-            "which was renewed",
+            f"was signed with the key of CA {name}, but refers to a different certificate of that "
+            "CA, because the CA was renewed",
             "reissue it with the renewed CA. Until then, if the CA's old certificate has not "
             "expired, append it to the CA file",
         )
@@ -202,15 +202,20 @@ def check_issuers(
             *check_readable(authority),
             *(() if is_self_issued(authority) else check_key_size(authority)),
             *(() if anchor else check_signature_algorithm(authority)),
-            *check_dates(authority, now, "prepare a new CA: its certificates expire with it"),
+            *check_dates(
+                authority, now, "prepare a new CA: certificates stop working when their CA expires"
+            ),
         ]
         if missing := list_missing_usages(authority, usages):
             message = f"does not allow {missing} in its extended key usage"
-            hint = "use a CA that allows this, or that does not limit it"
+            hint = (
+                f"use a CA whose extended key usage includes {missing}, or a CA without that "
+                "extension"
+            )
             faults.append(make_error(message, hint))
         if outside := format_names(list_forbidden_names(names, authority)):
             message = f"is not allowed to sign for {outside}: its name constraints forbid it"
-            hint = "permit them in the name constraints, or use a CA without constraints"
+            hint = "allow these names in the name constraints, or use a CA without constraints"
             faults.append(make_error(message, hint))
         yield from (replace(fault, what=f"{name} {fault.what}") for fault in faults)
 

@@ -48,10 +48,11 @@ def open_key(source: ExternalKey, public_key: object, passphrase: bytes | None) 
     where = source.where
     if not source.program:
         hint = (
-            "set `key`, or name a program that signs with --ca-signer or IMAGEGEN_CA_SIGNER. If "
-            f"you supply finished certificates, write `{source.setting}_certificate` instead"
+            "set `key`, or specify a signing program with --ca-signer or IMAGEGEN_CA_SIGNER. If "
+            "you supply certificates that are already signed, set "
+            f"`{source.setting}_certificate` instead"
         )
-        raise ImagegenError("has to sign, but has no key", where=where, hint=hint)
+        raise ImagegenError("is needed for signing, but has no key", where=where, hint=hint)
     for kind, key_class in _KEY_CLASSES.items():
         if isinstance(public_key, kind):
             return cast("PrivateKey", key_class(source, cast("PublicKey", public_key)))
@@ -140,10 +141,10 @@ def _run_signer(command: list[str], data: bytes, cluster: str) -> bytes:
             command, input=data, capture_output=True, env=environment, timeout=TIMEOUT, check=False
         )
     except OSError as error:
-        hint = "name an executable file, without arguments. Write ./NAME for one in this directory"
+        hint = "specify an executable, without arguments. Use ./NAME if it is in this directory"
         raise ImagegenError(f"cannot be run: {error.strerror}", where=where, hint=hint) from None
     except subprocess.TimeoutExpired:
-        hint = "check that it can reach its key, and that it does not wait for a PIN"
+        hint = "check that the program can access its key and is not waiting for a PIN"
         raise ImagegenError(f"has not signed within {TIMEOUT} s", where=where, hint=hint) from None
     if done.returncode:
         one_line = " ".join(done.stderr.decode(errors="replace").split())

@@ -198,7 +198,7 @@ class _ImportReader:
             return None
         if not os.path.lexists(self.folder / name):
             where, message = f"pki.imports.{setting}.key ({name})", "does not exist"
-            hint = f"it is needed only to sign; paths are relative to {self.folder}"
+            hint = f"the key is needed only to sign; paths are relative to {self.folder}"
             self.report(where, message, hint, Severity.WARNING)
             return None
         # Without a passphrase, an encrypted key is checked only when it has to sign.
@@ -258,7 +258,7 @@ class _ImportReader:
                     "pki.imports",
                     f"the members' common name {name!r} contains a comma: etcd {SPLITS_NAMES} and "
                     "later read it as several names, so members would reject each other",
-                    "reissue their certificates with a common name without a comma",
+                    "reissue their certificates with a common name that has no comma",
                     Severity.ERROR if is_split else Severity.WARNING,
                 )
             return
@@ -278,8 +278,8 @@ class _ImportReader:
                 self.report(
                     f"pki.imports.{key}",
                     "also signs client certificates, so the peer port accepts every client",
-                    "use a CA that signs only peers, or set layout: lab, with which etcd "
-                    "recognizes members by their common name",
+                    "use a CA that signs only peer certificates, or set layout: lab, so that "
+                    "etcd recognizes members by their common name",
                     Severity.WARNING,
                 )
                 return

@@ -174,7 +174,9 @@ class _Issuer:
             return self.prepare_imported_authority(replace(imported, name=name), stored)
         if stored is not None:
             signer = Signer(stored, self.passphrase)
-            hint = "renew it with its key and all its certificates: imagegen certs renew SPEC"
+            hint = (
+                "renew the CA and all its certificates, keeping its key: imagegen certs renew SPEC"
+            )
             faults = check_dates(signer.certificate, self.now, hint)
             self.problems += (replace(fault, where=name) for fault in faults)
             return signer
@@ -242,7 +244,9 @@ class _Issuer:
         """Refuse an imported certificate that is revoked."""
         certificate = pem.parse_certificates(imported.certificate_pem)[0]
         if certificate.serial_number in self.revoked:
-            hint = "import another one, or remove the setting to have one signed"
+            hint = (
+                "import a different certificate, or remove the setting so that imagegen signs one"
+            )
             self.report(str(slot.leaf), "the certificate in pki.imports is revoked", hint)
 
     def check_stored(self, slot: _Slot, stored: Credential) -> None:
@@ -349,7 +353,7 @@ class _Issuer:
             if common_name is None:
                 self.report(
                     "pki.imports",
-                    "members do not have a common name that clients lack, so the peer port accepts "
+                    "no common name distinguishes members from clients, so the peer port accepts "
                     "every client certificate",
                     "reissue the members' certificates with one common name that no client has, or "
                     "set layout: separate",

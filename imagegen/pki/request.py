@@ -78,6 +78,6 @@ def _open_key_file(file: Path, source: ExternalKey, passphrase: bytes | None) ->
         message, hint = "contains a public key that cannot be decoded", "export it again, as PEM"
         raise ImagegenError(message, where=where, hint=hint) from None
     if not source.program:
-        hint = "name the program that has the private key, with --ca-signer or IMAGEGEN_CA_SIGNER"
+        hint = "set --ca-signer or IMAGEGEN_CA_SIGNER to the program that holds the private key"
         raise ImagegenError("is a public key, which cannot sign", where=where, hint=hint)
     return open_key(replace(source, file=None), public_key, passphrase)

@@ -8,11 +8,11 @@ from imagegen.on_member.common.system import run_program
 
 #: Advice for the operator, by a part of the last message that etcd logged before it exited.
 ADVICE = {
-    "no space left": "free space on the data disk",
+    "no space left": "free up data disk space",
     "too many learner members": "run `imagegen upgrade` again to fix this",
-    "disallowed v2 WAL": "the WAL contains requests of the v2 API",
-    "unmarshal should never fail": "the WAL contains requests of the v2 API",
-    "unexpected non-metadata legacy v2 request": "the WAL contains requests of the v2 API",
+    "disallowed v2 WAL": "the WAL contains v2 API requests",
+    "unmarshal should never fail": "the WAL contains v2 API requests",
+    "unexpected non-metadata legacy v2 request": "the WAL contains v2 API requests",
     "failed to unmarshal raft entry": "the WAL contains a damaged entry",
 }
 

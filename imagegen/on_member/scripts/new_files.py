@@ -87,8 +87,7 @@ def check_new_files(files: Sequence[NewFile], staged: dict[str, str], member: st
             check_new_crl(file)
         elif file.kind == "token-key" and file.content is None and not file.path.exists():
             raise FailedError(
-                f"{file.path.name} is missing next to this script, and etcd could not start "
-                "without it"
+                f"{file.path.name} is missing next to this script, and etcd cannot start without it"
             )
 
 
@@ -110,7 +109,7 @@ def check_new_certificate(file: NewFile, staged: dict[str, str], member: str) ->
         raise FailedError(
             f"the new certificate for {file.path} does not match {key}: this is another machine, "
             "or its key was replaced, for example from another copy of the store",
-            "if it was replaced, create a new key: "
+            "if the key changed, create a new one: "
             f"imagegen certs renew SPEC --member {member} --new-keys",
         )
     if is_issued_earlier(new, installed):
@@ -153,6 +152,6 @@ def check_new_crl(file: NewFile) -> None:
         options = " ".join(f"--serial {serial}" for serial in missing)
         raise FailedError(
             f"this script's CRL lacks certificates that {file.path} revokes",
-            "use the newest script. If this is the newest one, the store is an older copy; revoke "
-            f"them there too: imagegen certs revoke SPEC {options}",
+            "use the newest script. If this is the newest, the store is outdated; add the "
+            f"revocations to it: imagegen certs revoke SPEC {options}",
         )

@@ -58,7 +58,7 @@ def rescue(config: ScriptConfig, _folder: Path, before_restore: bool) -> ScriptR
     announce(config, f"keys: {'not known' if contents.keys is None else contents.keys}")
     if position:
         announce(config, f"last entry: term {position['term']}, index {position['index']}")
-        announce(config, "among several members, the highest term counts first, then the index")
+        announce(config, "if you rescue several members, pick the highest term, then index")
     announce(config, f"wrote {snapshot} with revision {contents.revision}")
     return {"state": "done", "snapshot": snapshot, "position": position}
 

@@ -33,8 +33,8 @@ def find_unsafe_alarm(url: str, tls: Any) -> str:
         return ""
     alarm = "".join(re.findall("NOSPACE|CORRUPT", health.decode())) or "NOSPACE or CORRUPT"
     return (
-        f"the alarm {alarm} is raised, and restarting etcd {release} now could make the members' "
-        "data differ. Disarm it as `imagegen status SPEC` describes, then run this script again"
+        f"the {alarm} alarm is active, and restarting etcd {release} now could make members' "
+        "data diverge. Disarm it as `imagegen status SPEC` describes, then run this script again"
     )
 
 

@@ -54,7 +54,7 @@ def restore_in_place(config: RestoreConfig, folder: Path, _: bool) -> ScriptResu
     Path(config["snapshot"]["file"]).unlink(missing_ok=True)
     start_etcd(config)
     for kept in filter(Path.exists, list_kept_folders(config)):
-        announce(config, f"warning: the old data is in {kept}; delete it once you do not need it")
+        announce(config, f"warning: the old data is in {kept}; delete it when no longer needed")
     announce(config, "done")
     return {"state": "done"}
 

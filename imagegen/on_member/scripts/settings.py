@@ -29,7 +29,7 @@ def check_named_files(config: ApplyConfig) -> None:
     """Check that the files exist that the new settings name."""
     for name, path in config["named_files"].items():
         if not Path(path).exists():
-            raise FailedError(f"cannot set {name}: {path} does not exist, so etcd could not start")
+            raise FailedError(f"cannot set {name}: {path} does not exist, so etcd would not start")
 
 
 def change_settings(config: SettingsConfig, changes: dict[str, str]) -> None:
@@ -81,8 +81,8 @@ def report_unknown_settings(config: ApplyConfig) -> None:
             continue
         if name.endswith("_CRL_FILE"):
             advice = (
-                "but the store does not have this CRL. Keep the setting, or etcd accepts the "
-                "revoked certificates again. Revoke them in the store too: "
+                "but the store does not have this CRL. Keep the setting, or etcd will accept "
+                "revoked certificates again. Revoke them in the store: "
                 "imagegen certs revoke SPEC --serial SERIAL"
             )
         else:

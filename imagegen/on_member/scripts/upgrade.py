@@ -145,7 +145,7 @@ def switch(etcd: Etcd, running: str, release: str, packages: list[str] | None) -
     try:
         etcd.restart(release)
     except FailedError as trouble:
-        say(f"etcd {release} does not start: {trouble}")
+        say(f"etcd {release} did not start: {trouble}")
         revert(etcd, running, previous)
         raise FailedError(
             f"etcd {release} did not start, and {running} is running again: {trouble}",

@@ -25,7 +25,7 @@ ALLOW_DOWNGRADES = "--allow-downgrades"  # the spec may have an older version
 #: How apt and dpkg report that another program, such as the daily update, holds one of their locks.
 APT_LOCKED = re.compile("Could not get lock|locked by another")
 APT_LOCK_TIMEOUT = 600
-APT_HINT = "fix this error of apt, then run this script again"
+APT_HINT = "fix this apt error, then run this script again"
 
 
 def run_apt(*command: str) -> str:
@@ -36,7 +36,7 @@ def run_apt(*command: str) -> str:
     deadline = time.monotonic() + APT_LOCK_TIMEOUT
     status, output = run_program(*command)
     if status and APT_LOCKED.search(output):
-        say("waiting for another program that uses apt")
+        say("waiting for another program's apt lock")
     while status and APT_LOCKED.search(output) and time.monotonic() < deadline:
         time.sleep(2)
         status, output = run_program(*command)

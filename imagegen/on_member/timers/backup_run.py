@@ -53,7 +53,7 @@ class BackupRun:
             listing = self.back_up()
         else:
             age = round((time.time() - listing.backups[-1].time) / 60)
-            print(f"the newest backup is {age} min old; for another one, run: {sys.argv[0]} now")
+            print(f"the newest backup is {age} min old; to back up now, run: {sys.argv[0]} now")
         proven = listing.find_proven()
         if listing.backups and (
             "failed_test" in self.memory or is_due(proven[1:] if proven else (), WEEK)

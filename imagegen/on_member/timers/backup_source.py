@@ -67,7 +67,7 @@ def check_majority(status: dict[str, Any]) -> None:
     different = [name for name, is_same in answers.items() if is_same is False]
     agreeing = 1 + list(answers.values()).count(True)
     if different and agreeing <= len(voters) // 2:
-        finding = f"this member has other data than {', '.join(different)}"
+        finding = f"this member's data differs from {', '.join(different)}"
         raise BackupError("data", f"{finding}; run: imagegen status SPEC --compare-data")
 
 

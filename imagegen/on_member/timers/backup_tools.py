@@ -41,4 +41,4 @@ def check_space(folder: Path, needed: int) -> None:
     """Check that a tenth of the disk would remain free."""
     disk = shutil.disk_usage(folder)
     if disk.free - needed < disk.total / 10:
-        raise BackupError("disk", f"{disk.free:,} bytes are free, and {needed:,} bytes are needed")
+        raise BackupError("disk", f"{disk.free:,} bytes free; needs {needed:,} + 10% of the disk")
