@@ -179,7 +179,7 @@ def _expire_certificates(lab: Lab, _: list[int]) -> Iterator[str]:
     )
     if _write(lab):
         raise ImagegenError("the cluster accepted a write with expired certificates")
-    yield f"etcd runs on all members, but accepts no write for {_ELECTION_TIMEOUT} s"
+    yield f"etcd is running on all members, but accepted no writes for {_ELECTION_TIMEOUT} s"
     for machine in lab.machines:
         machine.power_off()
         machine.power_on()
@@ -207,8 +207,9 @@ DRILLS: Mapping[str, Drill] = {
     "expire": Drill(
         1,
         _expire_certificates,
-        "run `imagegen certs renew SPEC` and its script on each member before the date that "
-        "`imagegen certs list` shows. This also recovers a cluster with expired certificates.",
+        "run `imagegen certs renew SPEC` and then its script on each member, before the date "
+        "that `imagegen certs list` shows. This also recovers a cluster with expired "
+        "certificates.",
     ),
 }
 

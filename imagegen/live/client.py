@@ -150,7 +150,8 @@ class Caller:
             raise ImagegenError(
                 f"cannot load these credentials: {error.strerror or error}",
                 where=f"{self.certificate}, {self.key}, {self.ca}",
-                hint="create missing files: imagegen build SPEC; check others: imagegen check SPEC",
+                hint="if a file is missing, run `imagegen build SPEC`; otherwise run `imagegen "
+                "check SPEC`",
             ) from None
         return context
 
@@ -222,7 +223,9 @@ def caller_as(user: str, password: bytes | None) -> CallerFactory:
             if not file.name.endswith(pem.KEY_ENDING) and caller.user == user:
                 return caller
         message = f"no client in the store has the common name {user}"
-        hint = "pass --password-file FILE, or add the client to the spec: imagegen build SPEC"
+        hint = (
+            "pass --password-file FILE, or add the client to the spec and run: imagegen build SPEC"
+        )
         raise ImagegenError(message, where=str(store / CLIENTS), hint=hint)
 
     return create

@@ -331,8 +331,8 @@ class ClusterState:
         status, lowest = self.statuses[member_id], self.lowest_counters
         reason = "its data differs" if is_different else "it does not follow the others' leader"
         return (
-            f"{reason}; it has revision {status.revision} at raft index {status.raft_index}, and "
-            f"the cluster {lowest['revision']} at {lowest['raft_index']}"
+            f"{reason}; it has revision {status.revision} at raft index {status.raft_index}, while "
+            f"the cluster has revision {lowest['revision']} at index {lowest['raft_index']}"
         )
 
     def explain_down(self, member: ListedMember) -> str:
@@ -407,7 +407,7 @@ class ClusterState:
             return bad(describe_error(error))
         if probe.status and probe.quorum_read.is_good:
             return good("all requests were permitted")
-        return unknown("no request that needs a permission was answered")
+        return unknown("etcd did not answer any request that needs a permission")
 
     def _get_member_alarms(self, probe: MemberProbe) -> Fact:
         if not self.own_probes:
@@ -430,7 +430,7 @@ class ClusterState:
         absent = {probe.name: why for probe in voters if (why := self._explain_absence(probe))}
         if self.voter_count - len(absent) < self.quorum_size:
             why = _group_by_reason(absent)
-            return bad(f"{len(absent)} of {self.voter_count} voters do not take part: {why}")
+            return bad(f"{len(absent)} of {self.voter_count} voters are not participating: {why}")
         reasons = {p.name: describe_error(p.error) or p.quorum_read.why for p in voters}
         return unknown(_group_by_reason(reasons | absent))
 

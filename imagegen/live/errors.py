@@ -86,7 +86,7 @@ _DENIAL_REASONS = {
     "user not found": "permission denied for user {}, which does not exist",
     "user name not found": "permission denied for user {}, which does not exist",
     "user name is empty": "permission denied: imagegen's client certificate has no common name",
-    "invalid user ID or password": "user {} does not exist or has another password",
+    "invalid user ID or password": "user {} does not exist, or the password is wrong",
 }
 
 
@@ -109,9 +109,9 @@ def classify_refusal(
     if unchecked_user:
         reason += f"; without quorum, etcd cannot check the password of {unchecked_user}"
         hint = (
-            f"This request needs {right}. Omit the password: --user {unchecked_user} then uses "
-            "the client certificate with that common name. If the store has none, add the "
-            "client to the spec and run `imagegen build SPEC`."
+            f"This request needs {right}. Omit the password, so that --user {unchecked_user} uses "
+            "the client certificate with that common name. If the store has none, add the client "
+            "to the spec and run `imagegen build SPEC`."
         )
     error = DeniedError(message, where=url, code=code)
     error.problems = (Problem(where=url, what=f"etcd rejected the request: {reason}", hint=hint),)

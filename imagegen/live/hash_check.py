@@ -35,7 +35,9 @@ def hash_members(
     statuses = [view.statuses[member_id] for member_id in member_ids]
     size = max(status.db_size_in_use or status.db_size for status in statuses)
     if size > max_size:
-        hint = "To compare it, which delays writes: imagegen status SPEC --compare-data"
+        hint = (
+            "To compare the data anyway (this delays writes): imagegen status SPEC --compare-data"
+        )
         problem = Problem(where="", what=f"the database has {format_size(size)}", hint=hint)
         return replace(view, hash_problem=problem)
     patient = replace(caller, timeout=caller.timeout + size / SLOWEST)

@@ -75,7 +75,10 @@ def _check_expiry(path: Path, pem: str, now: datetime) -> Iterator[Problem]:
     expiry = x509.load_pem_x509_crl(pem.encode()).next_update_utc
     if expiry and expiry - now < SOON:
         tense = "expired" if expiry < now else "expires"
-        message = f"{tense} on {expiry:%Y-%m-%d}; etcd still uses it, other programs may not"
+        message = (
+            f"{tense} on {expiry:%Y-%m-%d}; etcd still uses an expired CRL, but other programs may "
+            "reject it"
+        )
         hint = "renew it together with its CA: imagegen certs renew SPEC"
         yield create_warning(str(path), message, hint)
 
@@ -106,5 +109,5 @@ def _check_members(revoked: Caller, urls: Mapping[str, str], port: Role) -> Iter
             hint = "Repeat `imagegen certs revoke`, then run its script on this member."
             yield create_warning(member, message, hint)
         elif is_accepted is None:
-            message = f"did not answer the check of its {crl}"
+            message = f"did not answer, so its {crl} was not checked"
             yield create_note(member, message, "run `imagegen status SPEC` again")

@@ -121,7 +121,7 @@ def _read_volume(layout: _Layout) -> SeedVolume:
                 (size,) = struct.unpack("<I", entry[28:32])
                 total += size
                 if total > SIZE_LIMIT:
-                    raise create_limit_error(f"its files have more than {SIZE_LIMIT >> 20} MiB")
+                    raise create_limit_error(f"its files total more than {SIZE_LIMIT >> 20} MiB")
                 data = _read_chain(layout, first_cluster, size) if size else b""
                 if len(data) < size:
                     raise create_damaged_error()

@@ -125,7 +125,7 @@ class Volume(NamedTuple):
             if directory.content_length > len(self.image):
                 raise IndexError("inconsistent image")
             raise create_limit_error(
-                f"a directory is larger than {_DIRECTORY_LIMIT >> 10} KiB, which is some 500 files"
+                f"a directory is larger than {_DIRECTORY_LIMIT >> 10} KiB (about 500 files)"
             )
         offset, end = directory.content_start, directory.content_start + directory.content_length
         while offset < end:

@@ -140,7 +140,7 @@ def _list_files(
             if record.content_length and end > len(image):
                 raise create_damaged_error()
             if total > SIZE_LIMIT:
-                raise create_limit_error(f"its files have more than {SIZE_LIMIT >> 20} MiB")
+                raise create_limit_error(f"its files total more than {SIZE_LIMIT >> 20} MiB")
             # A large file has several records; all except the last have the flag CONTINUES.
             extents = (*extents, (record.content_start, end))
             if record.flags & iso9660.CONTINUES:

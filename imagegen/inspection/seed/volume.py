@@ -32,7 +32,8 @@ def check_volume(seed: SeedVolume, findings: Findings, labels: Sequence[str] = L
     check_required(present, [file.name for file in seed.files], findings, is_plain=is_plain)
     if is_plain:
         findings.add_warning(
-            "the volume has neither Rock Ridge nor Joliet, which names such as user-data need",
+            "the volume has neither Rock Ridge nor Joliet, so it cannot store names such as "
+            "user-data",
             f"build the seed with both: {_WITH_EXTENSIONS}",
         )
     _check_versions(seed, findings)
@@ -78,6 +79,6 @@ def _check_versions(seed: SeedVolume, findings: Findings) -> None:
         joliet_content = joliet.get(file.name)
         if joliet_content and joliet_content != file.content:  # Joliet stores links as empty files
             findings.at(sanitize_text(file.name)).add_warning(
-                "different content in Rock Ridge and Joliet; Linux uses Rock Ridge",
+                "its Rock Ridge and Joliet versions differ; Linux uses the Rock Ridge version",
                 "rebuild the seed",
             )

@@ -73,7 +73,7 @@ def _check_certificates(context: FindingContext) -> Iterator[Finding]:
 
 def _report_remaining(context: FindingContext, remaining: list[MemberAdopted]) -> Iterator[Finding]:
     where, names = context.known.cluster.name, ", ".join(old.name for old in remaining)
-    message = f"old members, which imagegen has not built and does not change: {names}"
+    message = f"old members, which imagegen did not build and does not change: {names}"
     yield note("old-members", where, message, _suggest_next_step(context, remaining))
     if context.known.stored.pki.crl_pem:
         message = "old members do not get the CRL, and still accept revoked certificates"

@@ -24,8 +24,8 @@ from imagegen.store.program_faults import list_outdated_members
 #: A member reports the start of its etcd only in whole seconds.
 _TOLERANCE = timedelta(seconds=2)
 _HINT = (
-    "Run `imagegen certs renew SPEC --before 0`, then the members' scripts, or add --ssh. Each "
-    "member restarts once if it lacks the new certificate."
+    "Run `imagegen certs renew SPEC --before 0`, then run the members' scripts (or add --ssh). "
+    "Each member restarts once if it lacks the new certificate."
 )
 
 

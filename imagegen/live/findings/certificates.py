@@ -33,9 +33,9 @@ FETCHED_WITHIN = timedelta(days=1, hours=1)
 #: copy of the store may have certificates that the other lacks.
 COMPARE_COPIES = (
     "This certificate is newer than the one in the store, so another copy or generation of the "
-    "store has signed it. Keep all copies: each may have keys that the others lack. `imagegen "
-    "store history SPEC` lists the generations. To continue with this one, run: imagegen certs "
-    "renew SPEC --member {name} --new-keys"
+    "store signed it. Keep all copies: each may have keys that the others lack. `imagegen store "
+    "history SPEC` lists the generations. To continue with this store, run: imagegen certs renew "
+    "SPEC --member {name} --new-keys"
 )
 #: The hint if only this member has a certificate of another CA.
 IDENTIFY_MACHINE = "Find out which machine has this address before you change anything on it."
@@ -71,7 +71,7 @@ def _check_client_certificate(context: FindingContext) -> Iterator[Finding]:
     hint = "renew it: imagegen certs renew SPEC --client client"
     authorities = [certificate for file, certificate in certificates.items() if file != where]
     if any(authority.not_valid_after_utc - context.at < SOON for authority in authorities):
-        hint = "renew all certificates, because a CA expires: imagegen certs renew SPEC"
+        hint = "renew all certificates, because a CA is expiring: imagegen certs renew SPEC"
     for fault in context.known.find_client_certificate_faults(context.at):
         message = f"imagegen's client certificate {fault}"
         yield error("client-certificate", where, message, _choose_remedy(fault, hint))
@@ -179,7 +179,7 @@ def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> 
             yield error(port.kind, port.where, message, "set the member's clock")
     if not faults and (deadline := _find_fetch_deadline(context, port)):
         message = f"was renewed: the member fetches the new one by {deadline:%Y-%m-%d %H:%M} UTC"
-        yield note(port.kind, port.where, message, "Nothing to do, if you have published it.")
+        yield note(port.kind, port.where, message, "No action is needed if you have published it.")
         return
     yield from warn_before_expiry(context.at, port.where, port.presented[0], remedy)
     if port.is_newer and not faults:
@@ -249,9 +249,9 @@ def _compare_with_store(context: FindingContext, port: _Port, remedy: str) -> It
         yield warning(port.kind, port.where, message, remedy)
     elif owners:
         hint = f"Check which machine has this address: {owners[0]}, or one built from its seed"
-        yield error(port.kind, port.where, f"belongs to the key of {owners[0]}", hint)
+        yield error(port.kind, port.where, f"uses the key of {owners[0]}", hint)
     else:
-        yield warning(port.kind, port.where, "belongs to a key that is not in the store", remedy)
+        yield warning(port.kind, port.where, "uses a key that is not in the store", remedy)
 
 
 def _describe_differences(presented: x509.Certificate, stored: x509.Certificate) -> str:
@@ -262,7 +262,7 @@ def _describe_differences(presented: x509.Certificate, stored: x509.Certificate)
         for name in actual
         if actual[name] != expected[name]
     )
-    return "; ".join(differences) or "it has other extensions or another signature"
+    return "; ".join(differences) or "its extensions or signature differ"
 
 
 def _describe_fields(certificate: x509.Certificate) -> dict[str, str]:

@@ -25,7 +25,7 @@ from imagegen.live.findings.context import (
 )
 from imagegen.live.probe import MemberProbe
 
-CORRECT_SETTINGS = "Run `imagegen apply SPEC`, then run the script that it writes on the member."
+CORRECT_SETTINGS = "Run `imagegen apply SPEC`, then run the generated script on the member."
 #: The cluster ID that etcd computes from the default settings of its package: one member,
 #: http://localhost:2380, the default token. Every machine gets the same ID (etcd-io/etcd#8169,
 #: #11562).
@@ -54,7 +54,7 @@ def _report_other_machine(context: FindingContext, probe: MemberProbe, owner: st
     other = next((other for other in context.view.probes if other.name == owner), None)
     if other and context.identify_machine(other) == probe.name:
         message += f": {probe.name} and {owner} have swapped their addresses"
-        hint = "Give both machines their own addresses again, then restart etcd on them."
+        hint = "Give each machine its original address, then restart etcd on both."
     else:
         hint = f"Check which machine has this address: {owner}, or one built from its seed."
     return error("wrong-machine", probe.name, message, f"{hint} Keep their disks.")
@@ -107,7 +107,10 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
     if context.has_invalid_peer_certificate(probe):
         return FIX_CERTIFICATE_FIRST
     if probe.peer.certificates and cause is Cause.CLOSED:
-        hint = f"etcd may use another client port than the spec. {CORRECT_SETTINGS}"
+        hint = (
+            "etcd may be using a different client port from the one in the spec. "
+            f"{CORRECT_SETTINGS}"
+        )
     elif probe.peer.certificates:
         # etcd opens both ports at startup, but serves clients only after it has joined.
         hint = (
@@ -116,7 +119,10 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
             or _explain_not_joined(context)
         )
     elif is_connected:
-        hint = "The other members reach it: check the network and firewall to its client port."
+        hint = (
+            "The other members can reach it. Check the route and firewall rules for its client "
+            "port."
+        )
     elif old := context.known.adopted.get(probe.name):
         hint = f"Start etcd on its machine.{_suggest_giving_up(context, probe, old)}"
     else:
@@ -128,8 +134,8 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
         )
         if cause is Cause.CLOSED:
             hint += (
-                f" If the machine at this address is not {probe.name}, correct its address: etcd "
-                "can listen only on its own."
+                f" If the machine at this address is not {probe.name}, correct the address: etcd "
+                "can listen only on its own machine's addresses."
             )
         if cause is Cause.UNREACHABLE:
             hint = f"If the machine is running, {_suggest_firewall(probe)} {hint}"
@@ -145,7 +151,7 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
 def _suggest_firewall(probe: MemberProbe) -> str:
     member = probe.member
     ports = f"ports {member.client_port} and {member.peer_port}" if member else "etcd's ports"
-    return f"a firewall on it or in front of it may block {ports}: see `imagegen docs network`."
+    return f"a host or network firewall may be blocking {ports}: see `imagegen docs network`."
 
 
 def _suggest_giving_up(context: FindingContext, probe: MemberProbe, old: MemberAdopted) -> str:
@@ -182,7 +188,10 @@ def _explain_rejection(context: FindingContext, probe: MemberProbe) -> str:
         return "The client certificate in the store is invalid. Fix that error first."
     if skew := context.get_clock_skew(probe):
         return f"Synchronise the clocks: {format_clock_skew(skew)}"
-    return "On the member, check the clock, CRL and ETCD_TRUSTED_CA_FILE, which needs a restart."
+    return (
+        "On the member, check the clock, the CRL and ETCD_TRUSTED_CA_FILE. etcd reads CA files "
+        "only at startup."
+    )
 
 
 def _check_permissions(context: FindingContext) -> Iterator[Finding]:
@@ -202,7 +211,7 @@ def _check_permissions(context: FindingContext) -> Iterator[Finding]:
     for probe in context.view.probes:
         if probe.authentication_error:
             [problem] = probe.authentication_error.problems
-            hint = f"Changing members and saving snapshots need this permission. {problem.hint}"
+            hint = f"This permission is needed to change members and save snapshots. {problem.hint}"
             yield note("authentication", where, problem.what, hint)
             return
 
@@ -214,7 +223,10 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
     if advice := context.advise(Advice.REPLACE, probe, Evidence.OTHER_CLUSTER):
         replacement = f"If its data is not needed, stop its etcd, and {advice}"
     if probe.cluster_id == ACCIDENTAL:
-        message = f"runs as a separate cluster ({foreign_id}) since its etcd package was installed"
+        message = (
+            f"has been running as a separate cluster ({foreign_id}) since its etcd package was "
+            "installed"
+        )
         return error("accidental-cluster", name, message, replacement)
     urls = {url for member in probe.known_members for url in member.peer_urls}
     recorded = (*record.members, *record.current_members.values())
@@ -255,5 +267,5 @@ def _check_id(context: FindingContext, probe: MemberProbe, specified: Member) ->
     if name := context.member_names.get(member_id):
         message += f", which is {name}"
     message += f", instead of {format_id(recorded_id)}" if recorded_id else ""
-    hint = f"Check which machine has the address of {probe.client_url}."
+    hint = f"Check which machine answers at {probe.client_url}."
     yield error("member-id", probe.name, message, hint)

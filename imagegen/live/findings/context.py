@@ -25,10 +25,10 @@ MEASURABLE_SKEW = timedelta(seconds=5)
 #: The hint of all findings that can be fixed only with a quorum.
 RESTORE_QUORUM_FIRST = "Restore quorum first: without it this member cannot be replaced"
 FIX_CERTIFICATE_FIRST = (
-    "Fix the error `peer-certificate` first: members reject a peer whose certificate is invalid."
+    "Fix the `peer-certificate` error first: members reject a peer whose certificate is invalid."
 )
 RECLAIM = (
-    "Delete old revisions, and defragment one member after another: `imagegen reclaim SPEC`. Each "
+    "Delete old revisions, and defragment one member at a time: `imagegen reclaim SPEC`. Each "
     "disk needs space for a second copy of the data."
 )
 

@@ -51,7 +51,7 @@ def _report_different_member(view: ClusterState, member_id: int) -> Finding:
     message = f"its data differs from that of {join_names(view, view.majority)}"
     entries = (view.statuses[other].raft_index for other in view.majority)
     if member_id == view.leader and view.statuses[member_id].raft_index < max(entries):
-        message += "; it leads with an older log, so the cluster cannot write"
+        message += "; it is the leader but has an older log, so the cluster cannot accept writes"
     [member] = (member for member in view.members if member.member_id == member_id)
     evidence, number = view.collect_evidence(member), format_id(member_id)
     hint = give_advice(
@@ -64,7 +64,7 @@ def _explain_difference(view: ClusterState) -> tuple[str, str]:
     """Return the message and the hint if members differ, and no majority has the same data."""
     if view.data.is_complete:
         groups = "; ".join(join_names(view, group) for group in view.data.groups)
-        message = f"the members have different data, and no majority has the same: {groups}"
+        message = f"the members have different data, and no majority has the same data: {groups}"
         evidence = {Evidence.NO_MAJORITY} if len(view.serving) == view.voter_count else ()
         return message, give_advice(Advice.CHOOSE_DATA, evidence, otherwise=CHECK_AGAIN)
     positions = ", ".join(

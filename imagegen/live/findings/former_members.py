@@ -25,8 +25,9 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     serving = [probe for probe in running if probe.quorum_read.is_good]
     if serving:
         message = (
-            f"former members run as a second cluster with ID {format_id(serving[0].cluster_id)}. "
-            "Clients with the old endpoints write to it, and this cluster lacks these writes"
+            "former members are running as a second cluster with ID "
+            f"{format_id(serving[0].cluster_id)}. Clients with the old endpoints write to it, and "
+            "those writes never reach this cluster"
         )
         save = SAVE.format(name=urlsplit(serving[0].client_url).hostname)
         hint = (
@@ -35,7 +36,10 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         )
         yield error("second-cluster", _join_names(running), message, hint)
     elif running:
-        message = "etcd is running on former members, and may form a second cluster with others"
+        message = (
+            "etcd is running on former members, and may form a second cluster with other former "
+            "members"
+        )
         rescue = RESCUE.format(name=running[0].name if len(running) == 1 else "NAME")
         hint = (
             f"Save their data, because it may have writes that this cluster lacks: `{rescue}`. "

@@ -27,9 +27,9 @@ from imagegen.store.record import DataLost
 WRITES_REJECTED = "the cluster rejects writes until the alarm is disarmed"
 START_MEMBERS = "Start the members that are down. They keep their data and rejoin the cluster."
 CHECK_LINKS = (
-    "If there is still no quorum, check whether the members reach each other's peer ports, and "
-    "connect from the addresses in their certificates. If their addresses have changed, put the "
-    "new ones into the spec, and check the status again."
+    "If there is still no quorum, check that the members can reach each other's peer ports and "
+    "that they connect from the addresses in their certificates. If their addresses have changed, "
+    "put the new ones in the spec, and check the status again."
 )
 
 
@@ -55,8 +55,8 @@ def _list_alarms(context: FindingContext) -> Iterator[Finding]:
             if alarm == "NOSPACE":
                 reason = f"its database has reached its quota, and {WRITES_REJECTED}"
                 hint = (
-                    f"{RECLAIM} This also disarms the alarm. Restart members, or raise etcd.quota, "
-                    "only after that."
+                    f"{RECLAIM} This also disarms the alarm. Restart members or raise etcd.quota "
+                    "only after it has finished."
                 )
                 if context.view.facts.authentication.is_bad:
                     hint += " The command needs a --user with the root role."
@@ -81,8 +81,8 @@ def _warn_of_missing_checks(context: FindingContext) -> str:
     is_enabled = context.view.facts.authentication.is_bad
     condition = "Authentication is enabled, so" if is_enabled else "If authentication is enabled,"
     return (
-        f". {condition} etcd {min(affected)} does not check permissions until then, and restarting "
-        "a member can make the members' data diverge"
+        f". {condition} etcd {min(affected)} does not check permissions while the alarm is active, "
+        "and restarting a member can make the members' data diverge"
     )
 
 
@@ -94,7 +94,7 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
     view, disarm = context.view, context.format_etcdctl("alarm disarm")
     if view.different_ids:
         # etcd compares only with the leader, so its alarm may name the wrong member.
-        hint = "First fix the error `data-differs`, then disarm the alarm."
+        hint = "First fix the `data-differs` error, then disarm the alarm."
         return f"the data of the members differs, and {WRITES_REJECTED}", hint
     if describe_data(view).is_good and len(view.serving) == view.voter_count:
         return f"the members have the same keys, but {WRITES_REJECTED}", disarm
@@ -139,8 +139,8 @@ def _suggest_quorum(context: FindingContext) -> str:
             return _explain_awaited_voter(context, voter)
         if view.newest_member and _needs_new_voter(context):
             return (
-                "The quorum needs a member that has never started, and can start only when the "
-                f"others have a quorum. So {explain_survivors(view)}"
+                "The quorum needs a member that has never started, but that member can start only "
+                f"when the others already have a quorum. So {explain_survivors(view)}"
             )
     if any(map(context.has_invalid_peer_certificate, view.probes)):
         return FIX_CERTIFICATE_FIRST
@@ -157,9 +157,9 @@ def _suggest_quorum(context: FindingContext) -> str:
         hints.append(f"If their disks are lost, {explain_survivors(view)}")
     else:
         hints.append(
-            "If etcd fails at each start, `journalctl --unit=etcd` has the reason. If its data is "
-            "damaged, run `imagegen snapshot rescue` for each member, and see "
-            "`imagegen docs restore`."
+            "If etcd keeps failing to start, `journalctl --unit=etcd` shows the reason. If its "
+            "data is damaged, run `imagegen snapshot rescue` for each member, and see `imagegen "
+            "docs restore`."
         )
         if not view.facts.quorum.is_bad:
             hints.append("Fix the other errors, then check again: imagegen status SPEC --wait 30s")
@@ -206,16 +206,16 @@ def _find_separate_members(context: FindingContext) -> Iterator[Finding]:
         if context.view.is_split_off(probe):
             message = (
                 "split brain: this member and the others run as two separate clusters with the "
-                "same ID, as after ETCD_FORCE_NEW_CLUSTER"
+                "same ID, as happens after ETCD_FORCE_NEW_CLUSTER is used"
             )
             hint = context.advise(Advice.REUNITE, probe)
             hint = hint or "Stop all clients, then decide which data to keep."
             yield error("split", probe.name, message, hint)
         elif probe.quorum_read.is_bad:
-            message = f"serves no reads, but other members do: {probe.quorum_read.why}"
-            hint = "Check on the member why it cannot reach the others: journalctl --unit=etcd"
+            message = f"does not serve reads, but other members do: {probe.quorum_read.why}"
+            hint = "On the member, check why it cannot reach the others: journalctl --unit=etcd"
             if any(probe.member_id in link for link in context.view.broken_links):
-                hint = "Fix the error `link` first."
+                hint = "Fix the `link` error first."
             hint = context.explain_peer_rejection(probe) or hint
             if context.has_invalid_peer_certificate(probe):
                 hint = FIX_CERTIFICATE_FIRST
@@ -237,14 +237,14 @@ def _report_data_loss(context: FindingContext) -> Iterator[Finding]:
     restore = give_advice(Advice.RESTORE, {Evidence.DATA_WENT_BACK})
     if loss := find_data_loss(context):
         message = (
-            f"has lost data: on {loss.at:%Y-%m-%d} it was behind revision {loss.revision} and raft "
-            f"index {loss.raft_index}, which it had reached before"
+            f"has lost data: on {loss.at:%Y-%m-%d} it was found to have fallen back from revision "
+            f"{loss.revision} and raft index {loss.raft_index}"
         )
         hint = f"{restore}. To continue without the lost data: imagegen status SPEC --accept-loss"
         yield error("data-lost", where, message, hint)
     elif events and isinstance(accepted := events[-1], DataLost):
         message = (
-            f"continues without the data that it had at revision {accepted.revision} and raft "
-            f"index {accepted.raft_index}, as accepted on {accepted.at:%Y-%m-%d}"
+            f"is running without the data that it had at revision {accepted.revision} and raft "
+            f"index {accepted.raft_index}; this loss was accepted on {accepted.at:%Y-%m-%d}"
         )
         yield warning("data-lost", where, message, f"To restore the data after all: {restore}")

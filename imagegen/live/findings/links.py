@@ -21,8 +21,9 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         if is_mutual:
             message += f", and {target.name} does not reach {source.name} at {peer_urls[source_id]}"
         hint = (
-            f"Check routes and firewalls between these machines. `journalctl --unit=etcd` on "
-            f"{source.name} shows the failed connections, and on {target.name} rejected ones."
+            "Check routes and firewalls between these machines. `journalctl --unit=etcd` on "
+            f"{source.name} shows failed connections; on {target.name}, it shows rejected "
+            "connections."
         )
         if any(map(context.has_invalid_peer_certificate, (source, target))):
             hint = FIX_CERTIFICATE_FIRST

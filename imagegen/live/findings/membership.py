@@ -23,7 +23,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report learners, unstarted members, and members missing from the spec or the cluster."""
     if not context.view.members:
         if moved := context.known.moved_names:
-            message = "the spec has other addresses than the store's record"
+            message = "the addresses in the spec differ from those in the store's record"
             hint = suggest_move(moved, context.known.record.current_members)
             yield error("not-listed", ", ".join(moved), message, hint)
         return
@@ -80,7 +80,7 @@ def suggest_first_start(context: FindingContext, name: str, entry: ListedMember)
     if recorded is None and (context.view.facts.quorum.is_good or context.view.awaited_voter):
         return f"create its seed: imagegen member add SPEC {name}"
     if recorded is None:
-        return "Restore quorum first: a new machine starts only when the others have one"
+        return "Restore quorum first: a new machine starts only when the others have a quorum"
     if recorded.member_id == entry.member_id:
         return "boot its machine from its seed"
     evidence = context.view.collect_evidence(entry)

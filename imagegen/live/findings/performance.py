@@ -37,7 +37,10 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     for probe in context.view.probes:
         if skew := context.get_clock_skew(probe):
             create = error if abs(skew) >= BACKDATED else warning
-            hint = "Synchronise the clocks. Members an hour behind reject new certificates."
+            hint = (
+                "Synchronise the clocks. A member whose clock is an hour behind rejects new "
+                "certificates."
+            )
             yield create("clock-skew", probe.name, format_clock_skew(skew), hint)
         if probe.status and not context.view.is_foreign(probe):
             yield from _check_size(context, probe, probe.status)
@@ -70,7 +73,9 @@ def _check_disk(probe: MemberProbe) -> Iterator[Finding]:
         if seconds is not None and seconds > recommended:
             create, limit = warning if seconds > critical else note, format_duration(recommended)
             message = f"{operation} takes {format_duration(seconds)} (99th percentile)"
-            hint = f"Use a faster disk, or a separate one for etcd: it needs {limit} or less."
+            hint = (
+                f"Use a faster disk, or a dedicated one. etcd needs a latency of {limit} or less."
+            )
             yield create("slow-disk", probe.name, message, hint)
 
 
@@ -80,8 +85,10 @@ def _check_delays(
     seconds = probe.response_seconds or 0.0
     if seconds - fastest > SLOW:
         shortest = format_duration(fastest)
-        message = f"answers in {format_duration(seconds)}, the fastest member in {shortest}"
-        hint = "Check the load of its machine, and whether the hypervisor pauses it."
+        message = (
+            f"answers in {format_duration(seconds)}, while the fastest member answers in {shortest}"
+        )
+        hint = "Check the load on its machine, and whether the hypervisor is pausing the machine."
         yield warning("slow", probe.name, message, hint)
     behind = context.view.count_entries_behind(status) or 0
     if behind > FAR_BEHIND and not status.is_learner:

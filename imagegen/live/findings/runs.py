@@ -58,7 +58,7 @@ def _explain(finding: Finding, run: Run, context: FindingContext) -> str:
     authorities = (authority.name for authority in context.known.stored.pki.authorities)
     is_affected = places & {*run.remaining, context.known.cluster.name, *authorities}
     if finding.kind in _SYMPTOMS.get(run.task.command, ()) and is_affected:
-        return f"First continue the unfinished run, which explains this: {run.task}"
+        return f"First continue the unfinished run, which is the cause: {run.task}"
     if finding.kind in _DOWN and places & run.begun.keys():
         return (
             "The unfinished run was changing this member, so it may still be starting. When it is "

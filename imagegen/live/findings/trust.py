@@ -52,11 +52,11 @@ def find_unknown_cas(expected: ExpectedCluster, view: ClusterState) -> Iterator[
     if not is_same_cluster and (
         other := next(find_other_names(expected.cluster.spec, store), None)
     ):
-        message += f"; the store of {other.cluster} beside it has the same members"
+        message += f"; the store of {other.cluster} in the same directory has the same members"
         hint = explain_old_name(other.cluster)
     elif all(_is_newer(expected, role, chains[0]) for role, chains in unknown.items()):
         cause = "is older than the cluster" if is_same_cluster else "may be older than the cluster"
-        message = f"{cause}, as after a CA rotation that it lacks: {message}"
+        message = f"{cause} (it may have missed a CA rotation): {message}"
     yield Problem(where=str(store.path), what=message, hint=hint)
 
 

@@ -118,7 +118,7 @@ class Answers:
         """Return why this member must wait for another member, or an empty text."""
         absent = next((member for member in self.config["others"] if member["name"] == name), None)
         if not absent:
-            return f"the seed does not list another member {name}"
+            return f"{name} is not a peer listed in the seed"
         if not may_bootstrap(self.config):
             return "this member is waiting to be added to a running cluster"
         for witness, answer in self.heard.items():

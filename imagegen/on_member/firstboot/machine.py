@@ -65,7 +65,7 @@ def wait_for_addresses(config: FirstBootConfig, progress: Progress) -> None:
         progress.report(
             "waiting",
             f"no interface has {', '.join(missing)}; found: {present}",
-            "compare network-config with the MAC addresses; on a cloud, set the private IP address",
+            "check the MAC addresses in network-config; on a cloud, set the private IP address",
         )
         time.sleep(ASK_EVERY)
 
