@@ -110,7 +110,9 @@ class Templates:
         except (TemplateError, TypeError, yaml.representer.RepresenterError) as error:
             line = f":{error.lineno}" if isinstance(error, TemplateSyntaxError) else ""
             raise ImagegenError(
-                getattr(error, "message", "uses a variable that is undefined or of another type"),
+                getattr(
+                    error, "message", "uses a variable that is undefined or has the wrong type"
+                ),
                 where=f"{name}{line}",
                 hint=COMPARE,
             ) from None
@@ -187,7 +189,7 @@ def _escape_unit_word(value: str) -> str:
 def _check_here_document(value: str) -> str:
     """Return a text for a shell's here-document that ends at a line with END."""
     if "END" in value.splitlines() or not value.endswith("\n"):
-        raise ValueError("text for a here-document needs a final newline and no line END")
+        raise ValueError("a here-document must end with a newline and not contain the line END")
     return value
 
 

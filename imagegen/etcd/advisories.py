@@ -164,7 +164,7 @@ def check_release(
     ended = f"etcd {version.branch} has not been supported upstream since {since}"
     if tracker and (missing or since):
         backports = (
-            f"the distribution package etcd {version} may lack the fixes for {', '.join(names)} "
+            f"the distribution's etcd {version} package may lack fixes for {', '.join(names)} "
             f"(fixed upstream in {fixed}). Distributions often backport fixes without changing the "
             "upstream version."
         )

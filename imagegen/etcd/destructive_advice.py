@@ -16,20 +16,20 @@ from enum import Enum, StrEnum
 class Evidence(StrEnum):
     """Observations that can justify a destructive step, as a hint lists them."""
 
-    DATA_WENT_BACK = "the cluster answered reads with older data than it had before"
+    DATA_WENT_BACK = "the cluster now returns older data than it did before"
     NEVER_RAN = "the store has no record of this cluster running"
     OTHERS_SERVE = "the other members have a quorum without this one"
     CORRUPT = "etcd raised a CORRUPT alarm for this member"
     SOME_CORRUPT = "etcd raised a CORRUPT alarm without naming a member"
-    DIFFERENT = "a majority of the members has the same data, and that of this one differs"
-    NO_MAJORITY = "no majority of the members has the same data"
+    DIFFERENT = "this member's data differs from the majority's"
+    NO_MAJORITY = "no majority of the members agrees on the data"
     OTHER_CLUSTER = "the data on this machine belongs to another cluster"
     EMPTY = "this member reports that it has lost its data"
     MOST_EMPTY = "too many members have lost their data: the others cannot form a quorum"
     GONE = "neither imagegen nor the other members can reach etcd on this member"
     STUCK = "this member is connected to the others but has not joined them"
-    ALONE = "etcd on this member waits for the others, which do not keep a leader"
-    NO_LEADER = "etcd runs on the members, but they do not keep a leader"
+    ALONE = "etcd on this member is waiting for the others, which have no stable leader"
+    NO_LEADER = "etcd is running on the members, but they have no stable leader"
     APART = "this member has formed a separate cluster with its own quorum"
     LEARNER = "this member is a learner and has no vote"
     NEVER_STARTED = "this member has never started"
@@ -41,7 +41,7 @@ class Evidence(StrEnum):
     SAME_CA = "the cluster uses a CA from this store"
     GOOD_PAIR = "the store has a valid certificate and key for this member"
     IN_PLACE = "the other members are connected to it, or it has a certificate from this store"
-    NOTHING_NEWER = "the other members have all data of this member"
+    NOTHING_NEWER = "the other members have all of this member's data"
     ADOPTED = "this is an old member of an adopted cluster"
     SUCCEEDED = "a new member has joined in its place"
     ANSWERS = "this member can send a snapshot of its data"
@@ -110,24 +110,25 @@ class Advice(Enum):
     )
     REPLACE_STUCK = (
         "Wait a few minutes if etcd has just started there. If the member was restored from a "
-        "backup, its log does not match that of the others: stop its etcd, and {save}run imagegen "
-        "member replace SPEC {name} --id {id}",
+        "backup, its log does not match the others' logs, so stop its etcd. To replace it, "
+        "{save}run imagegen member replace SPEC {name} --id {id}",
         {_E.OTHERS_SERVE, _E.STUCK},
     )
     #: Destroys writes that only this member has. From etcd 3.6 on, each leader panics when a member
     #: with a newer log answers.
     STOP_NEWER = (
         "If etcd stops again with `need non-empty snapshot` in its log, the members were restored "
-        "from different backups, and that of {name} is newer. Stop etcd on {name}, and {save}wait "
-        "until the others have a quorum, and run `imagegen member replace SPEC {name}`",
+        "from different backups, and {name}'s backup is newer. Stop etcd on {name}. To replace "
+        "it, {save}wait until the others have a quorum, and run `imagegen member replace "
+        "SPEC {name}`",
         {_E.ALONE},
     )
     #: The same, if it is unknown which member has the newer log.
     STOP_NEWEST = (
         "If `journalctl --unit=etcd` shows `need non-empty snapshot` on some members, they were "
-        "restored from different backups. The member without this line has the newest. Stop etcd "
-        "on that member, and {save}wait until the others have a quorum, and run `imagegen member "
-        "replace SPEC {name}`",
+        "restored from different backups. The member without this line has the newest backup. "
+        "Stop etcd on that member. To replace it, {save}wait until the others have a quorum, and "
+        "run `imagegen member replace SPEC {name}`",
         {_E.NO_LEADER},
     )
     #: Destroys writes that only the other members have.
@@ -139,7 +140,7 @@ class Advice(Enum):
     )
     #: Destroys everything that was written to this member after it separated from the others.
     REUNITE = (
-        "decide whose data to keep. To discard that of {name}, first back it up with `imagegen "
+        "decide whose data to keep. To discard {name}'s data, first back it up with `imagegen "
         "snapshot save SPEC FILE --from {name}` and stop its etcd, then replace the member: "
         "imagegen member replace SPEC {name}",
         {_E.OTHERS_SERVE, _E.APART},
@@ -230,7 +231,7 @@ def suggest_rescue_of_all(names: Collection[str]) -> str:
     if len(names) == 1:
         return f"save the data of {min(names)} from its disk: `{RESCUE.format(name=min(names))}`"
     return (
-        f"save the data of each of {', '.join(sorted(names))} whose disk is readable: "
+        f"save the data of each member ({', '.join(sorted(names))}) whose disk is readable: "
         f"`{RESCUE.format(name='NAME')}`. {CHOOSE_RESCUE}"
     )
 

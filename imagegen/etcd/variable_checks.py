@@ -95,7 +95,7 @@ _STREAMS = ("default", "stdout", "stderr", "systemd/journal")
 def _check_integer(value: str, setting: VariableRule) -> Mismatch:
     if re.fullmatch(r"0|-?[1-9][0-9]{0,19}", value) and _is_within(int(value), setting):
         return None
-    hint = "write a plain decimal number; etcd reads one with a leading zero as octal"
+    hint = "write a plain decimal number; a leading zero makes etcd read it as octal"
     return f"an integer {setting.limits}", hint
 
 
@@ -115,7 +115,7 @@ def _is_within(number: int, setting: VariableRule) -> bool:
 def _check_retention(value: str, setting: VariableRule) -> Mismatch:
     integer_setting = setting._replace(bounds=(0, 2**63 - 1))
     if _check_integer(value, integer_setting) and (mismatch := _check_duration(value, setting)):
-        return f"a number of hours or revisions, or {mismatch[0]}", "write for example 1h or 1000"
+        return f"a number of hours or revisions, or {mismatch[0]}", "for example, 1h or 1000"
     return None
 
 
@@ -135,7 +135,7 @@ def _check_gates(value: str, setting: VariableRule) -> Mismatch:
 def _check_listen_urls(value: str, setting: VariableRule) -> Mismatch:
     urls = [(scheme, is_loopback(host)) for scheme, host, _ in split_urls(value)]
     if setting.kind == "listen" and ("http", False) in urls:
-        return "https URLs; http only on loopback addresses", "use https, or 127.0.0.1"
+        return "https URLs (http is allowed only on loopback)", "use https, or 127.0.0.1"
     if any(is_local is None for _, is_local in urls):
         return "URLs with IP addresses", "the only host name that etcd can listen on is localhost"
     return None if urls else _EXPECTED_URLS
@@ -191,7 +191,7 @@ def _is_auth_token(value: str) -> bool:
 
 #: Checks that need only the value: a function that accepts it, the expected values, and a hint.
 _PLAIN_CHECKS: Mapping[str, tuple[Callable[[str], object], str, str]] = {
-    "boolean": (BOOLEANS.__contains__, "true or false", "etcd exits if it is yes, no, on or off"),
+    "boolean": (BOOLEANS.__contains__, "true or false", "etcd rejects yes, no, on and off"),
     "advertise": (split_urls, *_EXPECTED_URLS),
     "origins": (lambda value: value == "*" or split_urls(value), *_EXPECTED_URLS),
     "path": (lambda value: value.startswith("/"), "an absolute path", ""),
@@ -209,12 +209,12 @@ _PLAIN_CHECKS: Mapping[str, tuple[Callable[[str], object], str, str]] = {
     "token": (
         _is_auth_token,
         "simple, or jwt with its options",
-        "write for example jwt,priv-key=/FILE,sign-method=ES256",
+        "for example, jwt,priv-key=/FILE,sign-method=ES256",
     ),
     "json": (
         _is_log_rotation,
-        "a JSON object with integers, true or false, without quotes",
-        """write for example '{"maxsize": 100, "compress": true}'""",
+        "a JSON object whose values are unquoted integers or booleans",
+        """for example, '{"maxsize": 100, "compress": true}'""",
     ),
     "text": (lambda _: True, "", ""),
 }

@@ -74,7 +74,7 @@ def _check_timing(settings: Variables, _version: Version) -> Iterator[Finding]:
         yield (
             ("ETCD_ELECTION_TIMEOUT", "ETCD_HEARTBEAT_INTERVAL"),
             f"the election timeout ({election} ms) is less than five heartbeats of {heartbeat} ms",
-            f"set it to {5 * heartbeat} or more, preferably {10 * heartbeat}",
+            f"set the election timeout to {5 * heartbeat} or more, preferably {10 * heartbeat}",
         )
 
 
@@ -86,7 +86,7 @@ def _check_tls(settings: Variables, _version: Version) -> Iterator[Finding]:
         yield (
             ("ETCD_CIPHER_SUITES",),
             "etcd uses HTTP/2, which requires a cipher suite with AES_128_GCM_SHA256",
-            "add TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, or the same with RSA for RSA keys",
+            "add TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, or its ECDHE_RSA variant for RSA keys",
         )
     if minimum == "TLS1.3" and "ETCD_CIPHER_SUITES" in settings:
         yield (
@@ -136,7 +136,7 @@ def _check_compaction(settings: Variables, _version: Version) -> Iterator[Findin
     elif is_number and int(retention) > MAX_HOURS:
         yield (
             ("ETCD_AUTO_COMPACTION_RETENTION",),
-            f"{retention} hours exceed etcd's limit: it would compact at the wrong time",
+            f"{retention} hours exceeds the limit, so etcd would compact at the wrong time",
             f"use {MAX_HOURS} or less, or set the mode to revision",
         )
 
@@ -252,7 +252,8 @@ def _warn_of_risks(settings: Variables, _version: Version) -> Iterator[Finding]:
         yield (
             ("ETCD_AUTO_COMPACTION_MODE",),
             "has no effect without ETCD_AUTO_COMPACTION_RETENTION: etcd does not compact",
-            f"set it to the history to keep, such as {'1000' if mode == 'revision' else '8h'}",
+            "set the retention to the amount of history to keep, such as "
+            f"{'1000' if mode == 'revision' else '8h'}",
         )
     quota = int(settings.get("ETCD_QUOTA_BACKEND_BYTES", "0"))
     if quota < 0:
@@ -264,14 +265,15 @@ def _warn_of_risks(settings: Variables, _version: Version) -> Iterator[Finding]:
     if quota > 8 * 2**30:
         yield (
             ("ETCD_QUOTA_BACKEND_BYTES",),
-            f"{quota} bytes exceed the maximum of 8 GiB that etcd recommends",
+            f"{quota} bytes exceeds the maximum of 8 GiB that etcd recommends",
             "use 8589934592 or less, and not more than the machine's memory",
         )
     for name in ("ETCD_MEMORY_MLOCK", "ETCD_EXPERIMENTAL_MEMORY_MLOCK"):
         if BOOLEANS.get(settings.get(name, "")):
             yield (
                 (name,),
-                "etcd exits if it cannot lock its database in memory, and systemd's limit is low",
+                "etcd exits if it cannot lock its database in memory, and systemd's default "
+                "limit on locked memory is low",
                 "remove it, unless etcd's unit in your image sets LimitMEMLOCK=infinity",
             )
     if settings.get("ETCD_LOG_LEVEL") == "debug":
@@ -289,7 +291,7 @@ def _warn_of_deprecation(settings: Variables, version: Version) -> Iterator[Find
         if setting.releases.until and successor and successor.releases.includes(version):
             branch = setting.releases.until.branch
             hint = f"use {setting.successor_text}"
-            yield (name,), f"{name} does not exist in etcd {branch} and later", hint
+            yield (name,), f"{name} does not exist in etcd {branch} or later", hint
 
 
 _COMBINATIONS: Mapping[Severity, tuple[Callable[[Variables, Version], Iterator[Finding]], ...]] = {

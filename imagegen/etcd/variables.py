@@ -395,7 +395,7 @@ _NO_AUTO_TLS = RefusedVariable(
 _NO_SAN_SKIP = RefusedVariable(
     True,
     "a machine with any peer certificate could then impersonate another member",
-    "remove it: imagegen's certificates contain the addresses of their member",
+    "remove it: imagegen's certificates already contain each member's addresses",
 )
 
 #: Variables that would endanger a member or its data.
@@ -412,7 +412,7 @@ REFUSED: Mapping[str, RefusedVariable] = {
         "remove it; to recover a cluster, see etcd's disaster recovery guide",
     ),
     "ETCD_STRICT_RECONFIG_CHECK": RefusedVariable(
-        False, "a membership change could then lose the quorum", "set it to true"
+        False, "a membership change could then cause quorum loss", "set it to true"
     ),
     "ETCD_ENABLE_PPROF": RefusedVariable(
         True, "every client could read the server's memory", "profile a test cluster instead"

@@ -70,14 +70,14 @@ def check_environment(text: str) -> Iterator[Problem]:
     for line in _LINE.finditer(text):
         name, unquoted, other = line.groups()
         if other:
-            message = "has a line that is not NAME=VALUE, which systemd ignores"
+            message = "has a line that systemd ignores because it is not NAME=VALUE"
             hint = "correct the line, or begin it with #"
         elif name and re.search(r"[ \t]#", unquoted):
-            message = f"systemd reads the text after # as a part of the value of {name}"
+            message = f"systemd reads the text after # as part of the value of {name}"
             hint = "move the comment to a line of its own, or put the whole value in single quotes"
         elif name and re.search(r"\$[({A-Z]|`", unquoted):
             message = f"systemd does not expand $ or ` in the value of {name}"
-            hint = "write the result instead, in single quotes"
+            hint = "write the expanded value instead, in single quotes"
         else:
             continue
         yield Problem(

@@ -192,7 +192,7 @@ def _check_source_keys(spec: Spec, now: datetime) -> Iterator[Problem]:
     for index, source in enumerate(spec.install.apt.sources if spec.install.apt else ()):
         if (expiry := find_expiry(source.key)) and expiry <= now:
             message = f"expired on {expiry:%Y-%m-%d}: apt rejects the source"
-            hint = "download the key again; its publisher has probably extended it"
+            hint = "download the key again; its publisher has probably extended the expiry date"
             yield create_warning(f"install.apt.sources[{index}].key", message, hint)
 
 

@@ -67,7 +67,7 @@ class Options:
 
     def __post_init__(self) -> None:
         if self.now.tzinfo is None:
-            raise ValueError("now has no time zone; use datetime.now(UTC)")
+            raise ValueError("the argument `now` has no time zone; use datetime.now(UTC)")
         for name in ("output", "pki"):
             if not isinstance(value := getattr(self, name), Path):
                 raise TypeError(f"{name} must be a pathlib.Path, not {value!r}")

@@ -63,6 +63,7 @@ def warn_of_newer_rescue(file: Path) -> Iterator[Problem]:
     if (newest := next(iter(rescues), file)) != file:
         own, other = (f"term {rescues[p].term}, index {rescues[p].index}" for p in (file, newest))
         message = (
-            f"may lack acknowledged writes: its log ends at {own}, that of {newest} at {other}"
+            f"may lack acknowledged writes: its log ends at {own}, but the log of {newest} "
+            f"ends at {other}"
         )
         yield create_warning(str(file), message, f"Restore {newest} instead")

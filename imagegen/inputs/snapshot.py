@@ -52,7 +52,7 @@ def _check_pieces(pieces: Iterable[bytes], path: Path, *, source: str) -> Snapsh
         held = piece[-TRAILER:]
     if size % PAGE != TRAILER or digest.digest() != held:
         raise ImagegenError(
-            f"is damaged or no snapshot: its {size} bytes do not end with the SHA-256 of the rest",
+            f"is damaged or not a snapshot: its {size} bytes do not end with a valid SHA-256 hash",
             where=source,
             hint="take a new snapshot: imagegen snapshot save SPEC FILE. A database copied from a "
             "data directory (member/snap/db) does not have this hash",

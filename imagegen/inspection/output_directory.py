@@ -102,7 +102,7 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
     deleted = {name for entry in manifest["members"] for name in _list_deleted(entry, directory)}
     if deleted:
         message = f"{format_count(len(deleted), 'file')} of the seeds cannot be checked: deleted"
-        yield create_note(str(directory), message, "A build writes them again for new machines")
+        yield create_note(str(directory), message, "If you need them for new machines, build again")
     files = {name: details for name, details in list_files(manifest).items() if name not in deleted}
     yield from _check_files(directory, files)
     members: dict[str, MemberDocuments] = {}
@@ -200,7 +200,9 @@ def _check_unlisted_files(directory: Path, manifest: Mapping[str, Any]) -> Itera
 
 def _check_modes(directory: Path) -> Iterator[Problem]:
     if directory.stat().st_mode & 0o077 and not has_modes(directory):
-        message = "is on a file system without modes: other users may be able to read keys"
+        message = (
+            "is on a file system without Unix permissions: other users may be able to read keys"
+        )
         hint = "build to another disk with --output, and copy only the seeds that you need"
         yield make_error(directory, message, hint)
         return
@@ -252,7 +254,9 @@ def _check_seed(
     for name, content in documents.items():
         file = seed.find(name)
         if file is None and name not in REQUIRED:  # inspect_volume reports missing required files
-            yield make_error(path, f"does not contain {name}, which is in the same directory")
+            yield make_error(
+                path, f"does not contain {name}, although that file is next to the image"
+            )
         elif file and file.content != content:
             yield from inspect_documents({name: file.content}, source=str(path))
             # The plain documents may come from a target that stores private keys separately.
@@ -357,7 +361,7 @@ def _check_cluster_consistency(members: Mapping[str, MemberDocuments]) -> Iterat
                 values.setdefault(member.settings.get(setting), name)
         if len(values) > 1:
             first, second = list(values.values())[:2]
-            message = f"{setting} differs from the value of member {first}"
+            message = f"{setting} differs from the value on member {first}"
             hint = "rebuild the whole cluster: run `imagegen build SPEC --force`"
             yield make_error(members[second].where, message, hint)
     for part in ("client", "peer"):
@@ -422,7 +426,7 @@ def _check_shared_keys(
             if owner != name:
                 yield create_warning(
                     str(directory / MEMBERS / name),  # the keys may be in any file
-                    f"has the same private key as {owner}: theft from one compromises both",
+                    f"has the same private key as {owner}: stealing it from one compromises both",
                     "set pki.layout to separate or lab, so that each member has its own keys",
                 )
     for name, member in members.items():

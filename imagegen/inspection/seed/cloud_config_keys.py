@@ -137,12 +137,12 @@ def _check_value(
         hint = "remove it for images with an older cloud-init, such as Debian 12 (22.4)"
         yield f"cloud-init supports {key} only since {since}", hint, path
     elif is_entry and key == "packages" and isinstance(value, dict) and cloud_init == (22, 4):
-        message = "is a mapping: cloud-init 22.4 then installs no packages at all"
-        hint = "list only names if the image has cloud-init 22.4, such as Debian 12"
+        message = "is a mapping, so cloud-init 22.4 does not install any packages"
+        hint = "list only package names for images with cloud-init 22.4, such as Debian 12"
         yield f"{format_path(path)} {message}", hint, path
     elif is_entry and key in ("runcmd", "bootcmd") and not isinstance(value, str | list | None):
         message = f"neither text nor a list: cloud-init ignores all of {key}"
-        hint = "quote the command: with an unquoted colon, it is a mapping"
+        hint = "quote the command: an unquoted colon makes it a mapping"
         yield f"{format_path(path)}: {message}", hint, path
     rules = value.get("sudo") if key == "users" and isinstance(value, dict) else None
     if rules and _describe_type(rules) not in (TEXT, LIST):

@@ -46,8 +46,8 @@ def read_meta_data(files: Mapping[str, bytes], findings: Findings) -> Mapping[An
     values: Mapping[Any, Any] = document.value
     if "meta-data" in files and values.get("instance-id") in (None, ""):
         message = (
-            "no instance-id: cloud-init uses nocloud, and then ignores later seeds without an "
-            "instance-id"
+            "no instance-id: cloud-init uses the default ID nocloud, and ignores later seeds "
+            "that also lack an ID"
         )
         hint = "add an instance-id, and change it for each new installation"
         findings.add_warning(message, hint)
@@ -141,7 +141,9 @@ def decode_document(
     """
     if len(content) > _DOCUMENT_LIMIT:
         message = f"not checked: it is larger than {_DOCUMENT_LIMIT >> 20} MiB"
-        findings.add_unknown(message, "let the machine download large files instead")
+        findings.add_unknown(
+            message, "have the machine download large files instead of embedding them"
+        )
         return None
     try:
         # Text from a MIME part may contain escaped bytes that were not UTF-8.
@@ -159,8 +161,8 @@ def check_line_ends(content: bytes, findings: Findings) -> None:
     start = content[:4096]
     if b"\r\n" in start and b"\0" not in start:  # a NUL byte shows that this is not text
         findings.add_warning(
-            "has CR LF line ends: an editor or git has changed it",
-            "save it with LF line ends; for git, set -text in .gitattributes",
+            "has CR LF line endings, probably added by an editor or git",
+            "save it with LF line endings; for git, set -text in .gitattributes",
         )
 
 
@@ -182,7 +184,9 @@ def parse_document_mapping(
         document = parse_untrusted_yaml(text)
     except InvalidYamlError as error:
         if error.escapes and not expected:
-            findings.add_seed_error("not valid YAML", "quote the value that has a tag", error.mark)
+            findings.add_seed_error(
+                "not valid YAML", "quote the value that starts with a YAML tag (!)", error.mark
+            )
             return None
         fault, mark = "not valid YAML", error.mark
         hint = "look for a tab, wrong indentation or a missing quote"

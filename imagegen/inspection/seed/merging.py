@@ -90,7 +90,7 @@ def _parse_rule(rule: Any) -> tuple[str, Sequence[Any]]:
     elif isinstance(rule, list) and rule and isinstance(rule[0], str):
         name, options = rule[0], rule[1:]
     else:
-        raise ValueError("neither a mapping of name and settings, nor a list")
+        raise ValueError("neither a list nor a mapping with name and settings")
     if not isinstance(options, list | str | dict):
         raise ValueError("settings are not a list")  # noqa: TRY004  # like cloud-init
     return name, list(options) if not isinstance(options, str) else [options]
@@ -151,7 +151,7 @@ def find_replaced_keys(
 ) -> Iterator[tuple[Any, str, str]]:
     """Yield the key, a message and a hint for each value that the merge of ``part`` loses."""
     generated = next(filter(_is_from_imagegen, (before, part)), {})
-    hint = "use one part, or set a Merge-Type in this one"
+    hint = "combine the parts, or set a Merge-Type header on this part"
     if generated:
         hint = "move your own part to extra_user_data in the spec, and build again"
     for key in (key for key in part if key in before):

@@ -125,7 +125,7 @@ def _expand_part(
         content, kind = decompress(compressed), "text/plain"
         if compressed and content is compressed:
             raise CloudInitStageError(
-                "a part has a compressed type, but is not compressed",
+                "a part is not compressed, although its MIME type says that it is",
                 hint="correct the type of this part",
             )
     if isinstance(content, bytes) and kind.startswith("text/"):
@@ -180,7 +180,7 @@ def _parse_archive_entry(entry: Mapping[Any, Any]) -> UserDataPart:
     ):
         raise CloudInitStageError(
             "an archive has an invalid entry",
-            hint="set type and content in each entry: a type such as text/cloud-config, and a text",
+            hint="give each entry a type, such as text/cloud-config, and a string as its content",
         )
     if "launch-index" in entry:
         headers["Launch-Index"] = str(entry["launch-index"])

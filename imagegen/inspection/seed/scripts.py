@@ -46,7 +46,7 @@ def explain_first_line(script: str) -> tuple[str, str] | None:
     if script.startswith("\ufeff"):
         return "a byte order mark comes before #!", "save it as UTF-8 without one"
     if script.lstrip().startswith("#!"):
-        hint = "remove the spaces and empty lines before #!; in Terraform, begin it with <<-EOT"
+        hint = "remove the spaces and empty lines before #!; in Terraform, use a <<-EOT heredoc"
         return "#! is not at the very start", hint
     return "the first line does not begin with #!", "make #!/bin/sh the very first line"
 

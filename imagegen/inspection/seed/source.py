@@ -84,7 +84,7 @@ def read_stream(file: BinaryIO, *, source: str) -> bytes:
     while max(size, data.tell()) <= limit:
         if not data.write(file.read(1024 * 1024)):
             return data.getvalue()
-    hint = f"pass the seed itself, of at most {limit >> 20} MiB, not an installation or disk image"
+    hint = f"pass the seed itself (at most {limit >> 20} MiB), not an installation or disk image"
     raise ImagegenError("is too large for a seed", where=source, hint=hint)
 
 

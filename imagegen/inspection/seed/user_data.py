@@ -117,7 +117,8 @@ class UserDataReader:
         self.decoded_size += len(part.content)
         if self.decoded_size > DECODED_LIMIT:
             findings.add_unknown(
-                f"not checked: {_LARGER}", "let the machine download large files instead"
+                f"not checked: {_LARGER}",
+                "have the machine download large files instead of embedding them",
             )
             self.outcomes.add(SeedOutcome.UNKNOWN)
         elif part.content.strip() and self._read_content(findings, part):
@@ -132,12 +133,12 @@ class UserDataReader:
             self._report_unknown(findings, part.kind, raw)
         elif part.archived and part.kind in (mime_parts.ARCHIVE, *mime_parts.INCLUDES):
             findings.add_error(
-                "an archive or include inside an archive: cloud-init ignores it",
+                "cloud-init ignores an archive or include inside another archive",
                 "move it out of the archive",
             )
         elif part.kind == mime_parts.ARCHIVE:
             findings.add_error(
-                "an archive that is not a list: cloud-init ignores it",
+                "cloud-init ignores this archive because it is not a list",
                 "write a YAML list whose entries have type and content",
             )
         elif part.kind in mime_parts.INCLUDES:
@@ -185,7 +186,7 @@ class UserDataReader:
     def _read_template(self, findings: Findings, text: str, headers: Mapping[str, str]) -> bool:
         """Check a jinja template without tags as plain text. Other templates are not rendered."""
         findings.add_warning(
-            "a jinja template: cloud-init renders every {{, {% and {# in it, also in write_files",
+            "a jinja template: cloud-init renders every {{, {% and {# in it, even in write_files",
             "remove the line ## template: jinja unless you need it",
         )
         header, _, body = text.partition("\n")
@@ -229,14 +230,14 @@ class UserDataReader:
             merged = merge_config_parts(self.config, config, headers)
         except ValueError:
             findings.add_error(
-                "invalid merge rules: cloud-init ignores all of it",
+                "invalid merge rules: cloud-init ignores this whole part",
                 "set a valid Merge-Type, such as list(append)+dict(recurse_list)+str()",
                 next((document.find_mark(key) for key in MERGE_KEYS if key in config), None),
             )
             return True
         if config.keys() - MERGE_KEYS and not config.keys() & merged.keys():
             findings.add_error(
-                "the merge rules have no dict(): cloud-init ignores all of it",
+                "the merge rules have no dict(): cloud-init ignores this whole part",
                 "add dict(), as in list(append)+dict()+str()",
             )
         for key, what, hint in find_replaced_keys(self.config, config, merged):
@@ -254,7 +255,7 @@ class UserDataReader:
             return True
         findings.add_error(
             f"launch-index is {sanitize_text(index)}, but {self.launch_index} in meta-data: "
-            "cloud-init ignores all of it",
+            "cloud-init ignores this whole part",
             "remove launch-index",
         )
         return False
@@ -269,7 +270,7 @@ class UserDataReader:
             if size > DECODED_LIMIT:
                 findings.add_warning(
                     f"write_files was checked only in part: {_LARGER}",
-                    "let the machine download large files instead",
+                    "have the machine download large files instead of embedding them",
                 )
                 break
             files.append(file)
