@@ -62,7 +62,9 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
 
 def _format_dead_end(build: Build) -> str:
     targets = ", ".join(target.name for target in build.secrets_by_target)
-    return f"The files are written, but no way to a running cluster is known for {targets}."
+    return (
+        f"The files are written, but there is no known way to get a running cluster for {targets}."
+    )
 
 
 def format_steps_for_new_member(build: Build, *, is_replacement: bool, is_waiting: bool) -> str:

@@ -101,7 +101,7 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
     yield from _check_modes(directory)
     deleted = {name for entry in manifest["members"] for name in _list_deleted(entry, directory)}
     if deleted:
-        message = f"{format_count(len(deleted), 'file')} of the seeds cannot be checked: deleted"
+        message = f"cannot check {format_count(len(deleted), 'deleted seed file')}"
         yield create_note(str(directory), message, "If you need them for new machines, build again")
     files = {name: details for name, details in list_files(manifest).items() if name not in deleted}
     yield from _check_files(directory, files)

@@ -108,7 +108,7 @@ def check_kubeadm_minimum(spec: Spec) -> Iterator[Problem]:
     if spec.etcd_release and not is_in_image:
         finding, condition = f"the members run {spec.etcd_release}", ""
     else:
-        finding = "the spec does not determine the members' version"
+        finding = "the spec does not say which version the members run"
         condition = (
             "if the members run such a release, set etcd.version to it, for example "
             f'"{_KUBEADM_MINIMUM}". Otherwise '

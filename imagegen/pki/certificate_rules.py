@@ -118,8 +118,8 @@ def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:
             trees = (*(limits.permitted_subtrees or ()), *(limits.excluded_subtrees or ()))
             if not all(isinstance(tree, _CONSTRAINTS) for tree in trees):
                 yield make_error(
-                    "has critical name constraints on more than DNS names and addresses, which "
-                    "etcd does not support",
+                    "has critical name constraints of a type other than DNS name or IP address, "
+                    "which etcd does not support",
                     "use a CA without them: etcd rejects every certificate that this CA signs",
                 )
         if extension.critical and oid not in (*_SUPPORTED_EXTENSIONS, *_POLICY_EXTENSIONS):

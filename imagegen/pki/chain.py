@@ -146,7 +146,7 @@ def check_chain(
         if is_issued_by(child, issuer):
             continue
         yield make_error(
-            f"was signed by another CA with the name {issuer.subject.rfc4514_string()}",
+            f"was signed by a different CA that is also named {issuer.subject.rfc4514_string()}",
             "provide the CA that signed it; if two CAs have the same name, put the signing CA "
             "first in the file",
         )
@@ -177,7 +177,7 @@ def _explain_missing_issuer(
             "expired, append it to the CA file",
         )
     if any(authority.subject == last.issuer for authority in authorities):
-        return make_error(f"was signed by another CA with the name {name}", hint)
+        return make_error(f"was signed by a different CA that is also named {name}", hint)
     subject = "" if len(chain) == 1 else f"has the issuer {format_ca_name(last)}, which "
     first = format_ca_name(authorities[0])  # there is always a trusted CA
     return make_error(f"{subject}was not signed by {first} but by {name}", hint)

@@ -78,7 +78,7 @@ def _find_blocks(text: str, kind: str) -> list[bytes]:
     blocks = [(block[1].lower(), block[0].encode()) for block in _BLOCK.finditer(text)]
     if not blocks:
         is_cut = "-----BEGIN " in text
-        raise ValueError("is an incomplete copy of a PEM file" if is_cut else "is not PEM")
+        raise ValueError("is a truncated PEM file" if is_cut else "is not PEM")
     matching = [block for label, block in blocks if label.endswith(kind)]
     if not matching:
         labels = ", ".join(dict.fromkeys(label for label, _ in blocks))

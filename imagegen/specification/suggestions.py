@@ -99,7 +99,7 @@ def explain_duplicate(
             return suggest_dash(key.start_mark.line)
         return "begin each item with a dash and a space (`- `)"
     if isinstance(value, yaml.CollectionNode):
-        return "move its entries to the first one"
+        return "merge its entries into the first definition"
     return "remove one of them"
 
 

@@ -119,7 +119,7 @@ def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
 def explain_removed(names: Iterable[str]) -> str:
     """Return what to do about members of the cluster that were removed from the spec."""
     return (
-        f"Add {', '.join(names)} to the spec again. To remove a member from the cluster on "
+        f"Add {', '.join(names)} back to the spec. To remove a member from the cluster on "
         "purpose, see `imagegen docs maintenance members`"
     )
 

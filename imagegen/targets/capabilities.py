@@ -55,7 +55,7 @@ def check_capabilities(spec: Spec, payloads: Mapping[Target, Payload]) -> Iterat
 
 def _check_steps(spec: Spec, target: Target) -> Iterator[Problem]:
     """Report if the target's steps do not lead to a running cluster with this spec."""
-    where, no_way = f"target {target.name}", "no way to a running cluster is known"
+    where, no_way = f"target {target.name}", "there is no known way to get a running cluster"
     if target.dead_end:
         hint = "choose another platform: `imagegen targets` lists them"
         yield create_warning(where, f"{no_way}: {target.dead_end}", hint)

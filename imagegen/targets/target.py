@@ -169,7 +169,7 @@ class Target:
     #: How to remove embedded keys, and the disk with the keys, if the usual sentence does not fit.
     seed_removal: str = ""
     keys_removal: str = ""
-    #: Why no way to a running cluster is known.
+    #: Why there is no known way to get a running cluster.
     dead_end: str = ""
     #: Reports settings of a spec that do not work on this platform.
     check: Callable[[Spec], Iterable[Problem]] = lambda _: ()

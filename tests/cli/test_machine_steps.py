@@ -47,7 +47,7 @@ def test_keys_go_over_ssh_only_without_a_disk(target, is_named, tmp_path):
 def test_a_platform_without_a_known_way_gets_no_steps(tmp_path):
     run = build(tmp_path, "digitalocean")
     assert "address cannot be chosen" in run.err
-    assert "no way to a running cluster is known" in run.out
+    assert "there is no known way to get a running cluster" in run.out
     assert "Next:" not in run.out
 
 

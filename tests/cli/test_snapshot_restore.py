@@ -235,7 +235,9 @@ def test_a_restore_that_has_changed_no_member_can_be_abandoned(cluster):
     old_id = cluster.record.cluster_id
     cluster.imagegen(*RESTORE, "--yes")
     [error] = list_errors(cluster)
-    assert error["what"].startswith("a restore of saved.db is unfinished: it is missing on a, b, c")
+    assert error["what"].startswith(
+        "a restore of saved.db is unfinished: it has not run on a, b, c"
+    )
     assert f"{old_id:x}" in cluster.imagegen("snapshot", "save", "cluster.yaml", "old.db")
     [abandon] = re.findall(r"`imagegen (store use \d+) SPEC`", error["hint"])
     cluster.imagegen(*abandon.split(), "cluster.yaml")

@@ -492,7 +492,7 @@ def test_record_lists_the_current_members() -> None:
         make_changed_cluster().members[0], None
     )
     assert make_changed_cluster(spec=fourth).members == make_changed_cluster().members
-    with pytest.raises(ImagegenError, match="Add c to the spec again"):
+    with pytest.raises(ImagegenError, match="Add c back to the spec"):
         make_changed_cluster(spec=without_c)
     voted = make_record(make_addition("d", NEW), MemberPromoted(at=NOW, name="d"))
     assert voted.joined_members["d"].promoted

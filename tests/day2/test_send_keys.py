@@ -74,7 +74,7 @@ def test_each_machine_gets_its_own_keys_once_it_is_up(rollout):
     ("path", "reason"),
     [
         ("/etc/imagegen/member.json", "has booted from the seed 'c-2-"),
-        ("/etc/etcd/peer.pem", "does not belong to the member's key"),
+        ("/etc/etcd/peer.pem", "does not match the member's key"),
     ],
 )
 def test_another_machine_gets_nothing(rollout, path, reason):

@@ -294,7 +294,7 @@ FAULTS = {
     ),
     "mode without quotes": Fault(
         edit("a/user-data", 'permissions: "0600"', "permissions: 600"),
-        "600 without quotes is a decimal number", also=("600 without quotes",),
+        "600 without quotes is read as decimal", also=("600 without quotes",),
     ),
     "key readable by everyone": Fault(
         edit("a/user-data", 'permissions: "0600"', 'permissions: "0644"'),

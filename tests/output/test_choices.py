@@ -299,4 +299,4 @@ def test_check_accepts_an_output_whose_keys_were_deleted(folder, flags, pattern)
         remove_path(path)
     run = Run("check", "out", "--verbose", cwd=folder)
     assert run.status == 0, run.err
-    assert "cannot be checked: deleted" in run.err
+    assert "deleted seed file" in run.err

@@ -115,8 +115,8 @@ def test_kubeadm_reads_the_version_over_http(folder):
     [
         ("etcd: {version: '3.6.16'}\ninstall: {mode: preinstalled}", None),
         ("install: {mode: preinstalled, minimum_version: '3.6'}", None),
-        ("install: {mode: preinstalled}", "does not determine"),
-        ("distribution: debian-13\ninstall: {mode: preinstalled}", "does not determine"),
+        ("install: {mode: preinstalled}", "does not say which version"),
+        ("distribution: debian-13\ninstall: {mode: preinstalled}", "does not say which version"),
         ("etcd: {version: '3.5.16'}\ninstall: {mode: preinstalled}", "members run 3.5.16"),
         ("distribution: debian-13", "members run 3.5.16"),
     ],

@@ -282,7 +282,7 @@ def test_the_ca_must_have_signed_the_certificate(make, tmp_path):
     assert "CN=Elsewhere but by CN=ca" in error
     make.certificate("ca", ca=True)
     [error] = errors(read(SHARED, tmp_path)[1])
-    assert "another CA with the name CN=ca" in error
+    assert "a different CA that is also named CN=ca" in error
 
 
 def test_a_certificate_file_can_contain_intermediates(make, tmp_path):

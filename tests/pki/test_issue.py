@@ -214,7 +214,7 @@ def test_a_damaged_key_is_never_replaced(reissue):
     broken = replace(good.members["etcd-1"].server, key_pem="-----BEGIN PRIVATE KEY-----\nx\n")
     with pytest.raises(ProblemsError) as caught:
         issue(cluster, replace_credential(good, server=broken), reissue=reissue)
-    assert "key file is an incomplete copy" in caught.value.problems[0].what
+    assert "key file is a truncated PEM file" in caught.value.problems[0].what
 
 
 def test_new_members_and_clients_do_not_change_other_credentials():

@@ -418,7 +418,7 @@ def test_the_ca_key_is_lost(move):
         assert '"The CA key is lost"' in move.run(without_key, status=1)
         for command in create:
             move.run(command)
-        assert move.run(adopt, status=1).count("rejects a new certificate") == 6
+        assert move.run(adopt, status=1).count("rejects a newly issued certificate") == 6
         shutil.copy(move.folder / "both-cas.pem", move.folder / "ca.pem")  # for the clients
         for machine in move.old:
             shutil.copy(move.folder / "both-cas.pem", machine.folder / SSL.lstrip("/") / "ca.pem")
@@ -454,7 +454,7 @@ def test_refusals(move):
     second.kill()
     refuse("does not have a quorum")
     move.restart(second, second.client_url, ETCD_PEER_CERT_ALLOWED_CN="member-cp-1")
-    refuse("rejects a new certificate")
+    refuse("rejects a newly issued certificate")
     move.restart(second, second.client_url, ETCD_PEER_CERT_ALLOWED_CN="")
     shown = move.run(f"{BY_HAND} --dry-run")
     assert not [*move.folder.glob("cluster.yaml"), *move.folder.glob("pki")]

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.etcd
 
 LOGIN = "--user root --password-file root-password"
 ANONYMOUS = "clients can connect without a certificate"
-GATEWAY = "the JSON gateway serves certificates with a common name"
+GATEWAY = "the JSON gateway accepts certificates with a common name"
 #: The warning that must name a kind of client, if only old members serve it.
 WARNINGS = {
     "password": ANONYMOUS,

@@ -293,7 +293,7 @@ def test_an_older_store_cannot_restore_a_replaced_ca(etcd, tmp_path):
         cluster.run_scripts("rotate-ca")
         assert ": replaced" in cluster.imagegen(*ROTATE, "--next")
         refusal = is_refused(last)
-        assert "older than the cluster" in refusal
+        assert "outdated copy of the store" in refusal
         assert "FORCE" not in refusal
         cluster.imagegen("certs", "renew", "cluster.yaml")
         cluster.run_scripts("renew")
@@ -393,7 +393,7 @@ def test_a_stolen_seed_can_be_made_useless(etcd, layout, tmp_path):
             revoke = ("certs", "revoke", "cluster.yaml", "--member", first.name)
             output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1
-            assert "keys that it still uses" in output.stderr
+            assert "still uses the keys" in output.stderr
             cluster.imagegen("certs", "renew", "cluster.yaml", "--member", first.name, "--new-keys")
             output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1

@@ -133,7 +133,7 @@ def test_an_interrupted_restart_continues(rollouts: Rollouts) -> None:
             [_, second] = islice((line for line in process.stdout if "restarting etcd" in line), 2)
             process.send_signal(signal.SIGINT)
             output = process.communicate(timeout=600)[0]
-        assert f"has started on {second.partition(':')[0]} continues" in output
+        assert f"already started on {second.partition(':')[0]} continues" in output
         output = rollouts.run(*command)
     assert output.count("in the interrupted run") == 2
     assert len(re.findall(r"^warning: small-\d: .*ETCD_MAX_WALS", output, re.MULTILINE)) == 3

@@ -72,7 +72,10 @@ def test_a_list_without_any_dash_keeps_all_items() -> None:
 @pytest.mark.parametrize(
     ("text", "hint"),
     [
-        (PLAIN + "members: [{name: e, address: 10.0.0.4}]", "move its entries to the first one"),
+        (
+            PLAIN + "members: [{name: e, address: 10.0.0.4}]",
+            "merge its entries into the first definition",
+        ),
         (PLAIN.replace("10.0.0.1", "10.0.0.1, address: 10.0.0.9"), "remove one of them"),
     ],
 )

@@ -74,7 +74,7 @@ def test_every_difference_is_reported_with_a_hint():
     assert [problem.where for problem in problems] == ["members", "members", "token"]
     assert not any("--new-cluster" in problem.hint for problem in problems)
     assert "imagegen member replace SPEC a --reissue" in problems[0].hint
-    assert "Add b to the spec again" in problems[1].hint
+    assert "Add b back to the spec" in problems[1].hint
 
 
 def test_a_planned_member_does_not_change_the_others():

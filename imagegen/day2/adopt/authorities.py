@@ -158,7 +158,7 @@ def _check_port(caller: Caller, name: str, role: Role, url: str) -> Problem | No
         message = f"cannot tell whether this port accepts new certificates: {reason}"
         hint = "Start the member if it is down. New members must be able to reach both its ports"
         return create_warning(f"{name} {url}", message, hint)
-    message = "rejects a new certificate, so it would reject new members"
+    message = "rejects a newly issued certificate, so it would reject new members"
     return Problem(where=f"{name} {url}", what=message, hint=_REJECTED_HINTS[role])
 
 

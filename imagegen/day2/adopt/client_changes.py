@@ -88,7 +88,7 @@ def _check_logins(old: OldService) -> Iterator[Problem]:
     if names := old.name_members(lambda port: port.serves_gateway):
         yield create_warning(
             names,
-            "the JSON gateway serves certificates with a common name, but on new members it will "
+            "the JSON gateway accepts certificates with a common name, but on new members it will "
             "reject them",
             "Before the move, give Patroni and other clients of the gateway a certificate without "
             f"a common name. {_SEE_PAGE.format('Clients with a password')}",
@@ -106,7 +106,7 @@ def _check_server_certificates(
     if names := old.name_members(
         lambda port: port.certificate and not is_issued_by(port.certificate, signer)
     ):
-        message = "another CA will sign the server certificates of new members"
+        message = "a different CA will sign the server certificates of new members"
         hint = "Before the move, make sure that every client trusts all CAs in the --ca file"
         yield create_warning(names, message, hint)
     addresses = {urlsplit(port.member.client_url).hostname for port in old.ports}
@@ -122,7 +122,7 @@ def _check_server_certificates(
             kept = {*successor.server_names, *map(str, successor.server_addresses)}
             names_before = set(map(str, get_sans(port.certificate)))
             if lost := sorted(names_before - kept - addresses - UNSPECIFIED):
-                message = f"a spec cannot have these names from its certificate: {lost}"
+                message = f"its certificate has names that a spec does not allow: {lost}"
                 yield create_warning(port.member.name, message, "Give its clients another name")
 
 

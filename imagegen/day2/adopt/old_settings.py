@@ -59,7 +59,7 @@ def read_old_settings(path: Path) -> dict[str, str]:
     settings = {name: value for name, value in _parse(text).items() if value}
     if not settings.keys() & SETTINGS.keys():
         raise ImagegenError(
-            "does not contain settings of etcd",
+            "does not contain any etcd settings",
             where=str(path),
             hint="Pass a member's /etc/kubernetes/manifests/etcd.yaml, /etc/etcd.env, "
             "/etc/default/etcd or etcd.conf.yml, or the output of `systemctl cat etcd`",

@@ -129,7 +129,7 @@ def _select_by_owner(
         if not old:
             yield Problem(
                 where=f"member {name}",
-                what="has only certificates for keys that it still uses",
+                what="still uses the keys of all its certificates",
                 hint=_suggest_new_keys(cluster, name)
                 + ". If its machine is gone, remove the member first: see `imagegen member --help`",
             )

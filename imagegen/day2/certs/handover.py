@@ -62,8 +62,8 @@ class Handover:
             yield Problem(where=where, what=message, hint=rebuild, severity=self._rate(built))
         elif old := self._find_next_expiry(earlier):
             message = (
-                "was renewed, and it is not known which certificate is in use. The earlier one "
-                f"{self._describe_expiry(old)}"
+                "was renewed, but imagegen cannot tell which certificate is in use. "
+                f"The earlier one {self._describe_expiry(old)}"
             )
             if built:
                 yield create_note(where, message, f"Hand out {file}, if you have not done so")
@@ -84,7 +84,7 @@ class Handover:
     def check_members(self) -> Iterator[Problem]:
         """Report earlier certificates that members may use. This cannot be confirmed offline."""
         hint = "Run `imagegen status SPEC`, which asks the members"
-        unknown = "it is not known offline whether the members have"
+        unknown = "imagegen cannot tell offline whether the members have"
         for authority in self.pki.authorities:
             if old := self._find_next_expiry(list_earlier_authorities(self.store, authority)):
                 message = (

@@ -121,7 +121,7 @@ def _disarm(view: ClusterState, caller: Caller, say: Callable[[str], object]) ->
         if "NOSPACE" in alarms:
             with caller.connect(view.choose_member_url()) as etcd:
                 etcd.disarm_nospace(member_id)
-            say(f"{view.get_name(member_id)}: disarmed the alarm NOSPACE")
+            say(f"{view.get_name(member_id)}: disarmed the NOSPACE alarm")
 
 
 def _check_sizes(view: ClusterState) -> None:

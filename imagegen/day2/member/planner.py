@@ -124,7 +124,7 @@ def find_joining_member(
     members = record.current_members
     moved = [m.name for m in members.values() if urls.get(m.name, m.peer_url) != m.peer_url]
     if len(moved) > 1:
-        message, hint = "have other addresses in the spec", suggest_move(moved, members)
+        message, hint = "have changed their addresses in the spec", suggest_move(moved, members)
         raise ImagegenError(message, where=", ".join(moved), hint=hint)
     if is_new and recorded and (name in moved or name not in record.joined_members):
         nothing = "There is nothing to add. To check the member: imagegen status SPEC"
@@ -155,7 +155,7 @@ def _find_successor(
     if is_new:
         words = {"name": member.name, "id": format_id(old.member_id)}
         raise ImagegenError(
-            f"has the name or the address of the old member {old.name}, at {old.peer_url}",
+            f"has the same name or address as the old member {old.name}, at {old.peer_url}",
             where=name,
             hint="Give the new member a name and an address of its own. Or replace the old one: "
             + give_advice(Advice.REPLACE_OLD, {Evidence.ADOPTED}, **words),

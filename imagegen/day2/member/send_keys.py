@@ -134,7 +134,7 @@ def _check_certificates(host: SshHost, sources: Sources, files: Iterable[Rendere
             certificate = parse_certificates(b"".join(host.read_file(item.path)).decode())[0]
             if certificate.public_key() == public_key:
                 continue
-        message = f"{item.path} on the machine does not belong to the member's key in the store"
+        message = f"{item.path} on the machine does not match the member's key in the store"
         raise ImagegenError(message, where=sources.member.name, hint=_NEW_MACHINE)
 
 

@@ -41,7 +41,7 @@ ALIVE_INTERVAL, ALIVE_TIMEOUT = 15, 60
 #: Seconds for a login, including the time to type a password.
 LOGIN_TIMEOUT = 60
 _READY, _BUSY = "imagegen-ready ", "imagegen-busy "
-_WAITING = "waiting for the script of an interrupted run"
+_WAITING = "waiting for an interrupted run's script to finish"
 _LOGGED_IN = "imagegen-logged-in"
 #: Who holds a lock: the user and the machine, and the process there.
 _OWNER = re.compile(r"(\S+) \(process (\d+)\)")
@@ -143,7 +143,7 @@ class SshHost:
         output = []
 
         def give_up() -> None:
-            output.append(f"the login has not finished within {LOGIN_TIMEOUT} s")
+            output.append(f"the login did not complete within {LOGIN_TIMEOUT} s")
             process.kill()
 
         timer = Timer(LOGIN_TIMEOUT, give_up)

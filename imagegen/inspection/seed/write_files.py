@@ -153,7 +153,7 @@ def _parse_mode(permissions: Any, node: yaml.Node | None, warn: _Warn) -> int:
         return _DEFAULT_MODE
     # YAML reads 0600 as octal, as intended, but 600 as decimal.
     if number and isinstance(node, yaml.ScalarNode) and not node.value.startswith("0"):
-        message = f"{permissions} without quotes is a decimal number, mode {mode:04o}"
+        message = f"{permissions} without quotes is read as decimal, which gives mode {mode:04o}"
         warn("permissions", message, suggest_mode(node.value))
     return mode
 

@@ -34,8 +34,8 @@ class _State(Enum):
 
     NEW = "use the new certificate"
     EARLIER = "still use the earlier certificate"
-    NOT_ASKED = "could not be asked, and may use the earlier certificate"
-    UNKNOWN = "have restarted since, but do not show whether they use the earlier certificate"
+    NOT_ASKED = "could not be queried, and may still use the earlier certificate"
+    UNKNOWN = "have restarted since then, but may still use the earlier certificate"
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:

@@ -19,7 +19,7 @@ def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
     restored = f"{', '.join(run.finished)} {'has' if len(run.finished) == 1 else 'have'} it, but "
     message = (
         f"a restore of {run.task.arguments[0]} is unfinished: {restored if run.finished else ''}"
-        f"it is missing on {', '.join(run.remaining)}"
+        f"it has not run on {', '.join(run.remaining)}"
     )
     hint = f"Unless it is still running, continue it: {run.task}"
     if number := _find_unchanged_generation(context, run):

@@ -27,7 +27,7 @@ from imagegen.on_member.scripts.script import is_forced
 
 #: The hint for a script whose CA is older than the member's.
 OLDER_STORE = (
-    "this script is from a copy of the store that is older than the cluster. Use the newest copy. "
+    "this script is from an outdated copy of the store. Use the newest copy. "
     'If it is lost, follow "The store is lost" in `imagegen docs recovery`'
 )
 

@@ -25,7 +25,7 @@ def check_cluster_size(draft: Draft) -> Iterator[SettingProblem]:
     """Warn if the number of members tolerates few failures or slows down writes."""
     count = draft.count("members", int)
     if count == 1:
-        message, hint = ("one member cannot tolerate any failure", "use 3 or 5 members")
+        message, hint = ("a single member cannot tolerate any failure", "use 3 or 5 members")
     elif count and count % 2 == 0:
         message = (
             f"{count} members tolerate no more failures ({(count - 1) // 2}) than {count - 1} would"

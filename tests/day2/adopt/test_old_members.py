@@ -129,7 +129,7 @@ def test_an_interrupted_replacement_continues(adopted, call):
 def test_a_running_old_member_is_replaced_only_by_its_id(adopted):
     with pytest.raises(ImagegenError, match="is not lost"):
         plan_replacement(adopted.loaded, adopted.options, "cp-2", who=adopted.who)
-    with pytest.raises(ImagegenError, match="the address of the old member cp-2"):
+    with pytest.raises(ImagegenError, match="address as the old member cp-2"):
         plan_addition(adopted.loaded, adopted.options, "cp-2", who=adopted.who)
 
 

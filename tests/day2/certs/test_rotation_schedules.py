@@ -161,7 +161,7 @@ def test_an_older_store_cannot_bring_back_the_replaced_ca(tmp_path: Path) -> Non
     later = datetime.now(UTC).isoformat()
     older.imagegen("certs", "renew", "cluster.yaml", "--before", "9999", "--now", later)
     refused = run_script(rotation.cluster["a"], older.get_script("a", "renew"))
-    assert "older than the cluster" in refused.stderr
+    assert "outdated copy of the store" in refused.stderr
     assert "FORCE" not in refused.stderr
     rotation.check()
 

@@ -31,7 +31,7 @@ def test_each_member_defragments_as_a_follower(built: SimulatedCluster) -> None:
     lines = reclaim(built, keep=4)
     assert built.etcd.defragmented == [("b", False), ("c", False), ("a", False)]
     assert lines[0] == "compacted the history before revision 7"
-    assert lines[-1] == "b: disarmed the alarm NOSPACE"
+    assert lines[-1] == "b: disarmed the NOSPACE alarm"
     assert not built.etcd.state.alarms
 
 

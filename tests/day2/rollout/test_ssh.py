@@ -149,7 +149,7 @@ def test_a_script_survives_its_connection(server, client, tmp_path):
             go.touch()
 
         host.connect(finish_script)
-        assert messages == ["waiting for the script of an interrupted run"]
+        assert messages == ["waiting for an interrupted run's script to finish"]
         assert done.exists()
         assert not server.leftovers
 
@@ -183,7 +183,7 @@ def test_a_login_that_hangs_has_a_time_limit(server, client, monkeypatch):
     hook = server.folder / "etc/ssh/sshrc"
     hook.write_text("while [ -e /etc/ssh/sshrc ]; do sleep 0.2; done\n")
     try:
-        with open_hosts() as hosts, pytest.raises(SshError, match="has not finished within 3 s"):
+        with open_hosts() as hosts, pytest.raises(SshError, match="did not complete within 3 s"):
             hosts["a"].connect()
     finally:
         hook.unlink()

@@ -95,8 +95,12 @@ class TestWriteFiles:
     @pytest.mark.parametrize(
         ("entry", "what", "mode"),
         [
-            ("permissions: 600", "600 without quotes is a decimal number, mode 1130", "1130"),
-            ("permissions: 644", "decimal number, mode 1204", "1204"),
+            (
+                "permissions: 600",
+                "600 without quotes is read as decimal, which gives mode 1130",
+                "1130",
+            ),
+            ("permissions: 644", "which gives mode 1204", "1204"),
             ("permissions: u=rw", "not an octal mode", "0644"),
             ("permissions: '0888'", "not an octal mode", "0644"),
             ("permissions: .inf", "not an octal mode", "0644"),
