@@ -50,7 +50,7 @@ def test_after_a_build_the_certificate_in_use_is_not_known(renewed):
     assert renewed.run(251, "build", "--force").status == 0
     run = renewed.run(280, "certs list", "--within", "30")
     assert run.status == 0
-    assert "note: small: client app: was renewed, and it is not known which" in run.err
+    assert "note: small: client app: was renewed, but imagegen cannot tell which" in run.err
     assert renewed.run(301, "certs list", "--within", "30").err == ""
 
 
@@ -60,7 +60,7 @@ def test_the_store_knows_what_the_last_build_has_written(renewed):
     (renewed.folder / "pki/small/build.json").unlink()  # as in a store of 0.3.0
     run = renewed.run(280, "certs list", "--within", "30")
     assert run.status == 0
-    assert "warning: small: client app: was renewed, and it is not known which" in run.err
+    assert "warning: small: client app: was renewed, but imagegen cannot tell which" in run.err
     assert renewed.run(280, "certs list", "--within", "30", "-o", "elsewhere").status == 1
 
 

@@ -29,7 +29,7 @@ def test_a_renewed_ca_is_a_warning_until_each_member_has_it(tmp_path):
 
     years.run_scripts("bc")
     years.members["c"].is_on = False
-    assert "could not be asked" in find(years, "peer-ca")[Severity.WARNING]
+    assert "could not be queried" in find(years, "peer-ca")[Severity.WARNING]
     years.members["c"].is_on = True
     assert not find(years, "client-ca")
 
@@ -46,7 +46,7 @@ def test_a_fetched_certificate_does_not_prove_a_new_ca(tmp_path):
     years.members["a"].started = years.now
     findings = find(years, "client-ca")
     assert findings[Severity.WARNING].endswith(": b, c")
-    assert "do not show whether" in findings[Severity.NOTE]
+    assert "but may still use" in findings[Severity.NOTE]
 
 
 def test_members_have_a_day_to_fetch_their_certificates(tmp_path):
