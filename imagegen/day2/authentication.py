@@ -325,8 +325,8 @@ def _find_locked_out(
             if user:
                 yield create_warning(
                     f"client {owner}",
-                    "has an earlier certificate with a common name, which etcd's gateway would "
-                    "reject",
+                    "has an earlier certificate that etcd's gateway would reject, because it "
+                    "contains a common name",
                     "check that the client uses its new certificate and its password, then revoke "
                     f"the earlier one: {revoke}",
                 )
@@ -361,7 +361,7 @@ def _warn_of_unknown_clients(
     yield create_warning(
         "clients",
         "the CA may have signed certificates that the store does not have. etcd will deny access "
-        "to any whose common name is not an etcd user",
+        "to any client whose common name does not match an etcd user",
         add.format("COMMON_NAME"),
     )
     for event in expected.record.events:

@@ -157,7 +157,7 @@ def _reboot(rollout: Rollout, name: str, say: Callable[[str], object]) -> None:
     status = host.run(_make_command(_WAIT_FOR_DPKG + _REBOOT), say=output.append)
     if status not in (0, LOST):
         reason = " ".join(output).rpartition(_REBOOTING)[2].strip()
-        hint = "`systemd-inhibit --list` on the member shows programs that block a reboot"
+        hint = "Run `systemd-inhibit --list` on the member to see what is blocking the reboot"
         raise ImagegenError(f"cannot reboot: {reason}", where=name, hint=hint)
     if _REBOOTING not in output:
         raise _make_lost_error(name)

@@ -104,7 +104,7 @@ def split_upgrade(loaded: LoadedSpec, archives: Iterable[Path]) -> list[LoadedSp
             raise ImagegenError(
                 f"is not an archive of an etcd release older than {target or 'the spec requires'}",
                 where=str(path),
-                hint="Pass only releases that all members must run before the one in the spec",
+                hint="Use --via only for intermediate releases on the way to the spec's release",
             )
         file = BundledFile(file=str(path.absolute()), sha256=archive.sha256)
         files.setdefault(release, []).append(file)
@@ -346,7 +346,7 @@ def _suggest_downgrade(target: Version, cluster_version: Version, report: Status
     cancel = report.format_etcdctl("downgrade cancel")
     return (
         f"Run `{validate}`, then `{enable}`, then this command again. Until the first member is "
-        f"downgraded, `{cancel}` reverts this"
+        f"downgraded, `{cancel}` cancels the downgrade"
     )
 
 

@@ -129,7 +129,8 @@ def check_named_files(settings: Mapping[str, str], files: Mapping[str, str]) -> 
         elif name.endswith("_CRL_FILE") and files[path] and not _is_crl(files[path]):
             yield Problem(
                 where=name,
-                what=f"{path} is not a CRL in DER format; etcd 3.6 or newer rejects all clients",
+                what=f"{path} is not a CRL in DER format, so etcd 3.6 or newer would reject all "
+                "clients",
                 hint="set `encoding: b64` and use the output of this command as the content: "
                 "openssl crl -in CRL.pem -outform DER | base64 -w0",
             )

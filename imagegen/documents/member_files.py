@@ -384,7 +384,7 @@ def _list_renewal_files() -> Iterator[MemberFile]:
 def _list_loader_files() -> Iterator[MemberFile]:
     yield MemberFile(
         path=guest.LOADER,
-        description="the program that installs the other programs",
+        description="the loader that installs imagegen's programs",
         render=contents.render_loader,
         requires=Requires.NEW_MACHINE,
         mode="0755",

@@ -270,7 +270,7 @@ def _describe_duplicate(first: GuestPath, second: GuestPath) -> Problem:
         )
     hint = "use a different path for each"
     if is_own:
-        hint = "remove it; use etcd.settings, hosts or pki in the spec, or change a template"
+        hint = "remove this entry; instead, use etcd.settings, hosts or pki, or change a template"
     files = f"{first.full_description}, and {second.full_description}"
     message = f"{second.path} is used for two files: {files}"
     return Problem(where=second.setting or first.setting, what=message, hint=hint)
@@ -288,7 +288,7 @@ def _describe_overlap(setting: str, upper: GuestPath, lower: list[GuestPath]) ->
             f"{upper.path} also contains {lower[0].description}, and first boot would make user "
             "etcd the owner of everything in it"
         )
-        hint = "use a directory that only etcd needs, such as /var/lib/etcd"
+        hint = "use a directory dedicated to etcd, such as /var/lib/etcd"
     else:
         message = f"{upper.full_description}, mounted at {upper.path}, would hide {examples}"
         hint = f"use a path outside {upper.path}, or another mount point"

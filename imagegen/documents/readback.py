@@ -28,7 +28,7 @@ def check_rendered(
         raise ImagegenError(
             "the result is not valid" + (f" YAML (error on line {mark.line + 1})" if mark else ""),
             where=name,
-            hint="pass each value through a filter, and do not end a comment with a backslash",
+            hint="quote each value with a Jinja filter, and do not end a comment with a backslash",
         ) from None
     if fault := next(_find_faults(actual, expected), ""):
         raise ImagegenError(fault, where=name, hint=COMPARE)

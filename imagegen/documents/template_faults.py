@@ -9,7 +9,7 @@ from imagegen._version import __version__
 from imagegen.base.problems import Problem, create_warning
 from imagegen.documents.templates import OLD_PROGRAMS, Templates
 
-_AS_ROOT = "lets other users of a member run code as root"
+_AS_ROOT = "lets other local users on a member run code as root"
 _WITHOUT_ISOLATION = r"\A#!\S*python3\s*$"
 _SCRIPT = (r"\bpython3 (?!-[EI]\b)", _AS_ROOT, "start Python as `python3 -E -s`")
 #: For each file: what shows a fault, its effect, and the correction.
@@ -17,12 +17,12 @@ _FAULTS = {
     "firstboot.py": (_WITHOUT_ISOLATION, _AS_ROOT, "add ` -I` to its first line"),
     "backup.py": (
         r"imagegen_backup\.new|" + _WITHOUT_ISOLATION,
-        "lets other users of a member use a symbolic link to overwrite any file as root",
+        "lets other local users on a member use a symbolic link to overwrite any file as root",
         "remove this file from your templates",
     ),
     "renew.py": (
         r"imagegen_renewal\.new|" + _WITHOUT_ISOLATION,
-        "lets other users of a member use a symbolic link to overwrite any file as root",
+        "lets other local users on a member use a symbolic link to overwrite any file as root",
         "remove this file from your templates",
     ),
     "apply.sh.j2": _SCRIPT,

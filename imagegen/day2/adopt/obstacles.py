@@ -61,7 +61,7 @@ def find_obstacles(survey: Survey, etcdctl: Sequence[str]) -> Iterator[Problem]:
         yield Problem(
             where=f"etcd {survey.version}",
             what="new members cannot run this version: it is too old, or corrupts data under load",
-            hint="Upgrade all members first, to 3.4 or to 3.5.3 or newer",
+            hint="First upgrade all members to 3.4.x, or to 3.5.3 or newer",
         )
 
 
@@ -96,7 +96,7 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
         yield explain_plain_http(member.name, plain_urls[0])
     elif other_urls:
         keep = _format_command(etcdctl, "update", member, f"--peer-urls={url}")
-        hint = f"Keep only a URL that new members can reach, for example with `{keep}`"
+        hint = f"Keep one URL that new members can reach, for example with `{keep}`"
         yield Problem(where=member.name, what="has several peer URLs", hint=hint)
     elif _is_local(host, urlsplit(choose_client_url(member)).hostname or ""):
         yield Problem(
@@ -109,9 +109,9 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
         yield Problem(
             where=member.name,
             what=f"its peer URL {url} has a host name, but new members use only IP addresses",
-            hint="Overwrite its peer certificate with one that also has its IP address; etcd does "
-            f'not need a restart. Then run `{update}`. See "Host names in peer URLs" in `imagegen '
-            "docs adopt`",
+            hint="Overwrite its peer certificate with one that also lists the IP address; etcd "
+            f'does not need a restart. Then run `{update}`. See "Host names in peer URLs" in '
+            "`imagegen docs adopt`",
         )
 
 

@@ -177,7 +177,7 @@ def select_settings(
 
 def _suggest(name: str) -> str:
     if name == "ETCD_CONFIG_FILE":
-        return "Pass that file with --config instead: etcd ignores all other settings"
+        return "Pass that file with --config instead: etcd reads its settings only from that file"
     if name == _ENVIRONMENT_FILE:
         return "Pass that file with --config instead, or add its settings to the spec"
     if name in REFUSED:

@@ -119,7 +119,7 @@ def _select_by_owner(
         if not matching:
             names = pki.client_credentials if kind == "client" else pki.members
             message = f"{name} has no certificate in the store"
-            hint = f"Name one of the {kind}s {', '.join(names)}, or use --certificate or --serial"
+            hint = f"Name a {kind} ({', '.join(names)}), or use --certificate or --serial"
             yield Problem(where=f"--{kind}", what=message, hint=hint)
             continue
         keys = [item.public_key() for item, owner in in_use if (kind, owner) == ("member", name)]
@@ -140,9 +140,8 @@ def _suggest_new_keys(cluster: Cluster, name: str) -> str:
     imports = cluster.spec.pki.imports
     if imports and (imports.shared or name in imports.members):
         return (
-            "Set a new certificate and key in pki.imports, run `imagegen certs renew SPEC`, then "
-            "the scripts that it writes. After that, revoke the old certificate with --certificate "
-            "FILE"
+            "Set a new certificate and key in pki.imports. Run `imagegen certs renew SPEC` and "
+            "the scripts that it writes. Then revoke the old certificate with --certificate FILE"
         )
     return (
         f"Give the member new keys first: run `imagegen certs renew SPEC --member {name} "
@@ -179,7 +178,7 @@ def _select_from_files(
             yield Problem(
                 where=str(path),
                 what="is a CA certificate; revoking it would lock out all members and clients",
-                hint="To replace the CA, run `imagegen certs rotate-ca SPEC`. In a file with "
+                hint="To replace the CA, run `imagegen certs rotate-ca SPEC`. If the file contains "
                 "several certificates, put the one to revoke first",
             )
         elif not ports:

@@ -83,7 +83,7 @@ class Handover:
 
     def check_members(self) -> Iterator[Problem]:
         """Report earlier certificates that members may use. This cannot be confirmed offline."""
-        hint = "Run `imagegen status SPEC`, which asks the members"
+        hint = "Run `imagegen status SPEC` to check which certificates the members use"
         unknown = "imagegen cannot tell offline whether the members have"
         for authority in self.pki.authorities:
             if old := self._find_next_expiry(list_earlier_authorities(self.store, authority)):

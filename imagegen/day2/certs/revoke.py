@@ -223,7 +223,7 @@ def _find_users(cluster: Cluster, entries: Iterable[RevocationEntry]) -> Iterato
     if unreachable:
         yield create_warning(
             ", ".join(unreachable),
-            "does not answer, so it is unknown which certificate it uses",
+            "does not answer, so imagegen cannot check which certificate it uses",
             "If `imagegen certs renew` wrote a script for this member, check that it was run. If "
             "the member still uses a revoked certificate, the others would reject it",
         )
@@ -249,7 +249,7 @@ def _list_shared_secrets(spec: Spec) -> Iterator[Problem]:
         return create_warning(where, f"all members share {secret}", hint)
 
     if spec.authentication:
-        remedy = "run `imagegen certs renew SPEC --new-keys`, unless you already have"
+        remedy = "run `imagegen certs renew SPEC --new-keys`, if you have not already done so"
         yield warn("authentication", "the key that signs tokens for any user", remedy)
     if spec.backup and (client := spec.backup.client):
         remedy = f"run `imagegen certs revoke SPEC --client {client}`, then build and apply"

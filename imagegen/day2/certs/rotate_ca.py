@@ -217,8 +217,8 @@ def _choose_ca(pki: Pki, name: str | None, loaded: LoadedSpec, *, go_on: bool) -
         raise ImagegenError(
             "imagegen cannot rotate a CA that you supply",
             where="pki.imports",
-            hint="Replace it yourself: pki.imports accepts a CA file with both certificates. Put "
-            "the signing CA first",
+            hint="Rotate the CA manually: pki.imports accepts a CA file with both the old and the "
+            "new certificate. Put the signing CA first",
         )
     if pki.has_one_ca:
         return pki.ca.name

@@ -70,8 +70,8 @@ def check_old_cluster_stopped(
                 problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
         elif _is_for_member(certificates[0], name, url):
             message = (
-                f"a server at {url} has a certificate for this member from another CA, so an old "
-                "cluster may still be running there"
+                f"a server at {url} presents a certificate that another CA issued for this "
+                "member, so an old cluster may still be running there"
             )
             problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
     raise_errors(problems)
@@ -122,9 +122,10 @@ def check_not_running(spec: Spec, store: Store) -> None:
             f"no store found in this directory, but etcd is running on {', '.join(running)}, with "
             f"certificates from {issuer!r}",
             where=str(store.path),
-            hint="Do not build it again: the members would reject the new CAs. If `cluster` has "
-            "changed in the spec, restore the old name. Otherwise pass the directory that contains "
-            'its store with --pki, or see "The store is lost" in `imagegen docs recovery`',
+            hint="Do not rebuild the cluster: the members would reject the new CAs. If you changed "
+            "`cluster` in the spec, restore the old name. Otherwise use --pki to pass the "
+            'directory that contains the store, or see "The store is lost" in '
+            "`imagegen docs recovery`",
         )
 
 

@@ -56,7 +56,7 @@ def reclaim_space(
 def _check_ready(view: ClusterState, cluster: str) -> None:
     """Check that a paused member does not block writes, and that the members' data is the same."""
     alarms = {alarm for raised in view.alarms.values() for alarm in raised}
-    hint = "Fix this first, as `imagegen status SPEC` describes. Then run this command again"
+    hint = "Run `imagegen status SPEC` and follow its advice, then run this command again"
     if "CORRUPT" in alarms or view.data.is_different:
         raise ImagegenError("the members may have different data", where=cluster, hint=hint)
     if "NOSPACE" not in alarms:  # otherwise the cluster already rejects all writes

@@ -33,7 +33,7 @@ from imagegen.store.store import Store
 
 _USAGE = (
     "It makes a snapshot from a copy of etcd's data directory, and does not change the member.",
-    "The copy and the snapshot are in /var/tmp. TMPDIR selects another directory.",
+    "The copy and the snapshot are written to /var/tmp. Set TMPDIR to use another directory.",
     "`apply.sh before-restore` reads the data that the last restore moved aside.",
 )
 

@@ -312,7 +312,7 @@ def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> Membersh
     joining = subject.peer_url if is_new else ""
     view = wait_for_agreement(expected, request.executor.caller, joining)
     for old in find_returned_members(expected, view, request.options.now):
-        hint = "To record this and see the next step: imagegen status SPEC"
+        hint = "To update the store and see the next step, run: imagegen status SPEC"
         raise ImagegenError("is an old member again", where=old.name, hint=hint)
     steps = plan_add(view, subject) if is_new else plan_replace(view, subject, request.lost)
     return MembershipPlan(subject=subject, view=view, steps=steps)

@@ -309,7 +309,7 @@ def _find_prerequisite(view: ClusterState, removed: Sequence[ListedMember]) -> s
     if not removed or any(safety.is_running(view, member) for member in removed):
         raise_errors(problems)
     names = ", ".join(problem.where for problem in problems)
-    return f"start or replace {names}: etcd requires this first" if names else ""
+    return f"start or replace {names}, so that etcd accepts a new member" if names else ""
 
 
 def plan_remove(view: ClusterState, subject: PlannedMember) -> tuple[MembershipStep, ...]:

@@ -70,8 +70,8 @@ def find_quorum_loss(view: ClusterState, removed: ListedMember) -> Iterator[Prob
         reasons = (f"{view.get_name(m.member_id)}: {view.explain_down(m)}" for m in down)
         yield Problem(
             where=removed.name,
-            what=f"without it the cluster needs {needed} of {voters}, but has only "
-            f"{len(remaining) - len(down)} running; {'; '.join(reasons)}",
+            what=f"without this member, a quorum needs {needed} of {voters}, but the cluster has "
+            f"only {len(remaining) - len(down)} running; {'; '.join(reasons)}",
             hint="Removing this member would lose quorum permanently. Start the other members "
             "first.",
         )
@@ -189,7 +189,9 @@ def find_version_problems(spec: Spec, view: ClusterState, store: Path) -> Iterat
     problems = list(versions.check_upgrade_step(oldest, release))
     if not problems and release.minor > minor and versions.may_reject_old_log(release):
         name, version = next(iter(oldest.items()))
-        message = f"{name} runs etcd {version}; {release} on a new machine may fail to read its log"
+        message = (
+            f"{name} runs etcd {version}; a new member with {release} may fail to read its log"
+        )
         hint = f"Set etcd.version to {version} until the member has joined, then upgrade"
         problems.append((message, hint))
     for message, hint in problems:
@@ -256,6 +258,6 @@ def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iter
     yield Problem(
         where="etcd.quota",
         what=f"{name} would have a quota of {format_size(quota)}, but {reason}",
-        hint=f"Set `{setting}` in the spec, then run this command again. To lower the quota, do "
-        "so afterwards for all members: imagegen apply SPEC",
+        hint=f"Set `{setting}` in the spec, then run this command again. You can lower the quota "
+        "for all members afterwards with: imagegen apply SPEC",
     )

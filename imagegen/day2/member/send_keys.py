@@ -155,7 +155,8 @@ def _select_missing(
             continue
         if compute_digest(programs.get(path, b"")) != digest:
             raise ImagegenError(
-                f"the machine needs {path} from a different spec or version of imagegen",
+                f"the machine needs {path}, but its seed was built with a different spec or "
+                "imagegen version",
                 where=sources.member.name,
                 hint=f"Copy the program-* files from that build to {folder}. Or: {_NEW_MACHINE}",
             )

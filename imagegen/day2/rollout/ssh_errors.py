@@ -19,7 +19,7 @@ _HINTS = {
 _DENIED = "Permission denied"
 _JUMP_HINT = (
     ". The connection goes through the jump host {jump}. imagegen's SSH options do not apply "
-    "there, so if you have no terminal, the jump host must not ask for a password"
+    "to the jump host. If you have no terminal, set up passwordless login there"
 )
 
 
