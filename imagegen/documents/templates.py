@@ -78,7 +78,7 @@ class Templates:
             if path.name in (*NAMES, *OLD_PROGRAMS):
                 self._replacements[path.name] = _read_text(path)
             elif path.name not in ("README.md", "__pycache__") and path.name[0] != ".":
-                message = "this is not the name of a template; the file would be ignored"
+                message = "is not a known template name, so the file would be ignored"
                 hint = f"rename or remove it; templates are: {', '.join(NAMES)}"
                 problems.append(Problem(where=str(path), what=message, hint=hint))
         raise_errors(problems)

@@ -40,7 +40,7 @@ class Evidence(StrEnum):
     CHOSEN = "you selected this member"
     SAME_CA = "the cluster uses a CA from this store"
     GOOD_PAIR = "the store has a valid certificate and key for this member"
-    IN_PLACE = "the other members are connected to it, or it has a certificate from this store"
+    IN_PLACE = "this member is connected to the others or has a certificate from this store"
     NOTHING_NEWER = "the other members have all of this member's data"
     ADOPTED = "this is an old member of an adopted cluster"
     SUCCEEDED = "a new member has joined in its place"
@@ -68,7 +68,7 @@ class Advice(Enum):
 
     #: Destroys everything that was written after the snapshot.
     RESTORE = (
-        "stop all clients, and keep what was written since the loss: `imagegen snapshot save SPEC "
+        "stop all clients, and save what was written since the loss: `imagegen snapshot save SPEC "
         "since-loss.db`. Then stop etcd on all members, and start a new cluster from the last "
         "snapshot taken before the loss: imagegen build SPEC --from-snapshot FILE --new-cluster "
         "--force",
@@ -109,9 +109,9 @@ class Advice(Enum):
         {_E.OTHERS_SERVE, _E.DIFFERENT},
     )
     REPLACE_STUCK = (
-        "Wait a few minutes if etcd has just started there. If the member was restored from a "
-        "backup, its log does not match the others' logs, so stop its etcd. To replace it, "
-        "{save}run imagegen member replace SPEC {name} --id {id}",
+        "Wait a few minutes if etcd has just started on this member. If the member was restored "
+        "from a backup, its log does not match the others' logs, so stop its etcd. To replace the "
+        "member, {save}run imagegen member replace SPEC {name} --id {id}",
         {_E.OTHERS_SERVE, _E.STUCK},
     )
     #: Destroys writes that only this member has. From etcd 3.6 on, each leader panics when a member
@@ -192,7 +192,7 @@ class Advice(Enum):
     )
     BRING = (
         "install the store's certificate: run `imagegen certs renew SPEC --before 0{keys}`, then "
-        "run the script that it writes on the member",
+        "run the generated script on the member",
         {_E.SAME_CA, _E.GOOD_PAIR},
     )
     RENEW = ("reissue the certificate: imagegen certs renew SPEC", {_E.SAME_CA})
@@ -223,7 +223,7 @@ def _suggest_saving(name: str, evidence: Collection[Evidence]) -> str:
 
 
 #: The revision would be the wrong rule: it also counts writes that were never acknowledged.
-CHOOSE_RESCUE = "Use the file whose last entry has the highest term, and then the highest index"
+CHOOSE_RESCUE = "Use the file whose last entry has the highest term, and in a tie the highest index"
 
 
 def suggest_rescue_of_all(names: Collection[str]) -> str:

@@ -73,7 +73,8 @@ def _check_timing(settings: Variables, _version: Version) -> Iterator[Finding]:
     if election < 5 * heartbeat:
         yield (
             ("ETCD_ELECTION_TIMEOUT", "ETCD_HEARTBEAT_INTERVAL"),
-            f"the election timeout ({election} ms) is less than five heartbeats of {heartbeat} ms",
+            f"the election timeout ({election} ms) is less than five times the heartbeat interval "
+            f"({heartbeat} ms)",
             f"set the election timeout to {5 * heartbeat} or more, preferably {10 * heartbeat}",
         )
 
@@ -206,20 +207,20 @@ def _check_logs(settings: Variables, _version: Version) -> Iterator[Finding]:
     if len(outputs) > 1 and {"default", "systemd/journal"} & set(outputs):
         yield (
             ("ETCD_LOG_OUTPUTS",),
-            "default and systemd/journal cannot be combined with other outputs",
+            "neither `default` nor `systemd/journal` can be combined with other outputs",
             "use stderr, which systemd forwards to the journal",
         )
     elif settings.get("ETCD_LOGGER") == "capnslog" and outputs not in _CAPNSLOG_OUTPUTS:
         yield (
             ("ETCD_LOG_OUTPUTS", "ETCD_LOGGER"),
-            "capnslog supports only stdout or stderr, not both or a file",
+            "capnslog supports only one output, either stdout or stderr",
             "set ETCD_LOGGER to zap",
         )
     files = sum(output.startswith("/") for output in outputs)
     if BOOLEANS.get(settings.get("ETCD_ENABLE_LOG_ROTATION", "")) and files != 1:
         yield (
             ("ETCD_ENABLE_LOG_ROTATION", "ETCD_LOG_OUTPUTS"),
-            "log rotation requires exactly one file in the outputs",
+            "log rotation requires exactly one output that is a file",
             "list one file in ETCD_LOG_OUTPUTS",
         )
 
@@ -231,7 +232,7 @@ def _check_addresses(settings: Variables, _version: Version) -> Iterator[Finding
         # Seen with 3.6.16 and 3.7.3: "too many colons in address".
         yield (
             (gate_variable, peer_urls),
-            "with SetMemberLocalAddr, etcd cannot connect to other members over IPv6, and exits",
+            "with SetMemberLocalAddr, etcd exits because it cannot reach other members over IPv6",
             "disable the feature gate SetMemberLocalAddr",
         )
     addresses = [

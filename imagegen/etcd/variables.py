@@ -385,7 +385,7 @@ MANAGED: Mapping[str, str] = {
     ),
 }
 
-_NO_DISCOVERY = RefusedVariable(None, "the spec already lists all members", "list them in the spec")
+_NO_DISCOVERY = RefusedVariable(None, "the spec already lists all members", "remove it")
 _NO_V2 = RefusedVariable(None, "it belongs to the v2 API, which etcd 3.6 removed", "use the v3 API")
 _NO_AUTO_TLS = RefusedVariable(
     True,

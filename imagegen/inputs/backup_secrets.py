@@ -71,7 +71,7 @@ def check_environment(text: str) -> Iterator[Problem]:
         name, unquoted, other = line.groups()
         if other:
             message = "has a line that systemd ignores because it is not NAME=VALUE"
-            hint = "correct the line, or begin it with #"
+            hint = "correct the line, or comment it out with #"
         elif name and re.search(r"[ \t]#", unquoted):
             message = f"systemd reads the text after # as part of the value of {name}"
             hint = "move the comment to a line of its own, or put the whole value in single quotes"

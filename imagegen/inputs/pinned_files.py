@@ -89,7 +89,7 @@ def _check_archive(path: Path, architecture: str) -> None:
             (number,) = struct.unpack_from("<H", header, 18)
             cpu = MACHINES.get(number, f"machine {number}")
         if cpu != architecture:
-            message = f"the archive is named for {architecture}, but its {top}/{program} is {cpu}"
+            message = f"the file name indicates {architecture}, but {top}/{program} is {cpu}"
             hint = "use the original archive from the etcd project, with its original name"
             raise ImagegenError(message, where=str(path), hint=hint)
 
@@ -132,11 +132,11 @@ def check_bundle(spec: Spec, directory: Path) -> Iterator[Problem]:
         size += pinned.path.stat().st_size
         if pinned.sha256 != file.sha256:
             message = f"has SHA-256 {pinned.sha256}, but the spec requires {file.sha256}"
-            hint = "replace the file, or if it is the right one, run imagegen pin again"
+            hint = "replace the file; if the file is correct, run imagegen pin again"
             yield Problem(where=f"{where}: {pinned.path}", what=message, hint=hint)
     if size > DISC_LIMIT:
         message = f"the files total {size:,} bytes; a seed holds at most {DISC_LIMIT:,}"
-        hint = "list only files for the members' architecture, or use mode release with a mirror"
+        hint = "list only files for the members' architecture, or use `mode: release` with a mirror"
         yield Problem(where="install.bundle", what=message, hint=hint)
 
 

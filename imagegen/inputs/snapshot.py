@@ -52,7 +52,7 @@ def _check_pieces(pieces: Iterable[bytes], path: Path, *, source: str) -> Snapsh
         held = piece[-TRAILER:]
     if size % PAGE != TRAILER or digest.digest() != held:
         raise ImagegenError(
-            f"is damaged or not a snapshot: its {size} bytes do not end with a valid SHA-256 hash",
+            f"is damaged or not a snapshot: no valid SHA-256 hash at the end ({size} bytes)",
             where=source,
             hint="take a new snapshot: imagegen snapshot save SPEC FILE. A database copied from a "
             "data directory (member/snap/db) does not have this hash",
@@ -113,6 +113,6 @@ def check_snapshot_version(path: Path, etcd: Version) -> None:
         raise ImagegenError(
             f"was written by etcd {version.branch}; etcd {etcd} cannot start with it",
             where=str(path),
-            hint=f"Set the spec to etcd {version.branch} and restore there, then downgrade with "
-            "`etcdctl downgrade`.",
+            hint=f"Set the spec to etcd {version.branch} and restore the snapshot, then downgrade "
+            "with `etcdctl downgrade`.",
         )

@@ -253,7 +253,10 @@ class MemberDocuments:
             yield make_error(self.where, message, SPEC)
         ids = _compute_ids(settings)
         if ids and ids["cluster_id"] != config.get("cluster_id"):
-            message = "its token and peer URLs give a different cluster ID than first boot expects"
+            message = (
+                "the token and peer URLs give a different cluster ID "
+                "from the one that first boot expects"
+            )
             yield make_error(self.where, message, SPEC)
         expected_settings = {name: config.get(key, "") for key, name in _VARIABLES.items()}
         expected_settings |= {name: config["tls"][key] for key, name in _TLS_VARIABLES.items()}

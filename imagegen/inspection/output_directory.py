@@ -66,7 +66,7 @@ def check_output(directory: Path, *, now: datetime, jobs: int = 1) -> list[Probl
     """
     if (directory / MANIFEST).exists():
         return _list_problems(directory, now)
-    hint = "delete it: it may contain private keys"
+    hint = "delete it, because it may contain private keys"
     leftovers = [
         make_error(path, "is left over from an interrupted build", hint)
         for path in sorted(directory.glob(".*.partial"))
@@ -102,7 +102,7 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
     deleted = {name for entry in manifest["members"] for name in _list_deleted(entry, directory)}
     if deleted:
         message = f"cannot check {format_count(len(deleted), 'deleted seed file')}"
-        yield create_note(str(directory), message, "If you need them for new machines, build again")
+        yield create_note(str(directory), message, "Build again if new machines need these files")
     files = {name: details for name, details in list_files(manifest).items() if name not in deleted}
     yield from _check_files(directory, files)
     members: dict[str, MemberDocuments] = {}
@@ -346,7 +346,7 @@ def _check_network(
         yield create_warning(
             str(where),
             f"{message}, which etcd needs to listen on",
-            "make sure that something else adds it, such as a VPN: first boot waits for it",
+            "first boot waits for this address, so make sure that a VPN or another service adds it",
         )
 
 
@@ -426,7 +426,7 @@ def _check_shared_keys(
             if owner != name:
                 yield create_warning(
                     str(directory / MEMBERS / name),  # the keys may be in any file
-                    f"has the same private key as {owner}: stealing it from one compromises both",
+                    f"has the same private key as {owner}: a stolen key compromises both members",
                     "set pki.layout to separate or lab, so that each member has its own keys",
                 )
     for name, member in members.items():

@@ -80,7 +80,7 @@ _MISPLACED_KEYS = {
         ("network", "ethernets", "bonds", "bridges", "vlans"), "move it to network-config"
     ),
     "instance-id": "move it to meta-data",
-    "local-hostname": "move it to meta-data, or use hostname here",
+    "local-hostname": "move it to meta-data, or rename it to hostname",
     "datasource": "set it in the image, in /etc/cloud/cloud.cfg.d",
     "datasource_list": "set it in the image, in /etc/cloud/cloud.cfg.d",
 }
@@ -134,11 +134,11 @@ def _check_value(
     if types and _describe_type(value) not in types and (is_entry or value is not None):
         yield _explain_type(value, types, path)
     elif not is_entry and cloud_init < tuple(map(int, since.split("."))):
-        hint = "remove it for images with an older cloud-init, such as Debian 12 (22.4)"
-        yield f"cloud-init supports {key} only since {since}", hint, path
+        hint = "remove it if the image has an older cloud-init (Debian 12 has 22.4)"
+        yield f"{key} requires cloud-init {since} or newer", hint, path
     elif is_entry and key == "packages" and isinstance(value, dict) and cloud_init == (22, 4):
         message = "is a mapping, so cloud-init 22.4 does not install any packages"
-        hint = "list only package names for images with cloud-init 22.4, such as Debian 12"
+        hint = "use plain package names if the image has cloud-init 22.4, as Debian 12 does"
         yield f"{format_path(path)} {message}", hint, path
     elif is_entry and key in ("runcmd", "bootcmd") and not isinstance(value, str | list | None):
         message = f"neither text nor a list: cloud-init ignores all of {key}"
@@ -174,6 +174,6 @@ def _check_default_user(config: Mapping[Any, Any]) -> Iterator[tuple[str, str]]:
     ):
         yield (
             "ssh_authorized_keys has no effect: it is for the image's default user, which is not "
-            "in users",
-            "add default to users, or move the keys to one of the users",
+            "listed under `users`",
+            "add `default` to `users`, or move the keys to one of the listed users",
         )

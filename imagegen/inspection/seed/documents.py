@@ -46,7 +46,7 @@ def read_meta_data(files: Mapping[str, bytes], findings: Findings) -> Mapping[An
     values: Mapping[Any, Any] = document.value
     if "meta-data" in files and values.get("instance-id") in (None, ""):
         message = (
-            "no instance-id: cloud-init uses the default ID nocloud, and ignores later seeds "
+            "no instance-id: cloud-init uses the default ID `nocloud`, and ignores later seeds "
             "that also lack an ID"
         )
         hint = "add an instance-id, and change it for each new installation"
@@ -162,7 +162,7 @@ def check_line_ends(content: bytes, findings: Findings) -> None:
     if b"\r\n" in start and b"\0" not in start:  # a NUL byte shows that this is not text
         findings.add_warning(
             "has CR LF line endings, probably added by an editor or git",
-            "save it with LF line endings; for git, set -text in .gitattributes",
+            "save it with LF line endings; in git, mark the file as `-text` in .gitattributes",
         )
 
 

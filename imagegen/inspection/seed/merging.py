@@ -37,7 +37,7 @@ _CONSEQUENCES = {
     "hostname": "the machine does not get the member's name",
     "packages": "the packages for etcd are not installed",
     "runcmd": "the commands that start first boot do not run, and etcd does not start",
-    "ssh_authorized_keys": "the spec's SSH keys cannot log in",
+    "ssh_authorized_keys": "you cannot log in with the spec's SSH keys",
     "users": "the member's users are not created",
     "write_files": "etcd's settings and certificates are not written, and etcd does not start",
 }

@@ -125,7 +125,7 @@ def _expand_part(
         content, kind = decompress(compressed), "text/plain"
         if compressed and content is compressed:
             raise CloudInitStageError(
-                "a part is not compressed, although its MIME type says that it is",
+                "a part is not compressed, but has the MIME type of compressed data",
                 hint="correct the type of this part",
             )
     if isinstance(content, bytes) and kind.startswith("text/"):

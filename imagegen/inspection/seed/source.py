@@ -113,7 +113,7 @@ def parse_source(data: bytes, *, source: str) -> SeedSource:
     if volume.files and all(file.name.endswith(KEY_ENDING) for file in volume.files):
         raise SeedError(
             "this is the key ISO of a member, not a seed",
-            hint="attach it to the member together with the seed, so that first boot finds it",
+            hint="attach this ISO and the seed to the member, so that first boot finds the keys",
             where=source,
         )
     files = {name: volume.find(name) for name in NOCLOUD}
@@ -205,7 +205,7 @@ def _read_folder(path: Path) -> SeedSource:
     if not any(guess_document(file.name) for file in files):
         raise SeedError(
             "this directory does not contain a seed",
-            hint=f"pass a directory with {' and '.join(NOCLOUD[:2])}, an image, or one document",
+            hint=f"pass an image, one document, or a directory with {' and '.join(NOCLOUD[:2])}",
             where=str(path),
         )
     return SeedSource(source=str(path), documents=documents, files=tuple(files))

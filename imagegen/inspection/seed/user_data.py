@@ -139,7 +139,7 @@ class UserDataReader:
         elif part.kind == mime_parts.ARCHIVE:
             findings.add_error(
                 "cloud-init ignores this archive because it is not a list",
-                "write a YAML list whose entries have type and content",
+                "write a YAML list in which each entry has the keys `type` and `content`",
             )
         elif part.kind in mime_parts.INCLUDES:
             return self._read_include(findings, raw)
@@ -187,7 +187,7 @@ class UserDataReader:
         """Check a jinja template without tags as plain text. Other templates are not rendered."""
         findings.add_warning(
             "a jinja template: cloud-init renders every {{, {% and {# in it, even in write_files",
-            "remove the line ## template: jinja unless you need it",
+            "remove the line `## template: jinja` unless you need templating",
         )
         header, _, body = text.partition("\n")
         is_plain = re.fullmatch(r"##\s*template:\s*jinja\s*", header, re.IGNORECASE)
