@@ -111,13 +111,13 @@ def run_drill(lab: Lab, name: str, report_step: Callable[[DrillStep], None]) -> 
 def _cut_power(lab: Lab, written: list[int]) -> Iterator[str]:
     leader = _find_leader(lab)
     leader.power_off()
-    yield f"cut the power of {leader.name}, the leader"
+    yield f"cut power to {leader.name}, the leader"
     if len(lab.machines) > 2:
         new_leader = _find_leader(lab, former=leader)
         written.append(_write_acknowledged(lab))
         yield f"{new_leader.name} is the new leader, and the cluster accepts writes again"
     leader.power_on()
-    yield f"restored the power of {leader.name}"
+    yield f"restored power to {leader.name}"
 
 
 def _lose_majority(lab: Lab, _: list[int]) -> Iterator[str]:
@@ -125,7 +125,7 @@ def _lose_majority(lab: Lab, _: list[int]) -> Iterator[str]:
     for machine in lost:
         machine.power_off()
     names = ", ".join(machine.name for machine in lost)
-    yield f"cut the power of {names}: the cluster loses its quorum"
+    yield f"cut power to {names}, so the cluster loses quorum"
     if _write(lab, seconds=5):
         raise ImagegenError("the cluster accepted a write without a quorum")
     yield "the cluster does not accept writes"
@@ -135,7 +135,7 @@ def _lose_majority(lab: Lab, _: list[int]) -> Iterator[str]:
     yield f"`imagegen status` reports: {quorum['why']}"
     for machine in lost:
         machine.power_on()
-    yield f"restored the power of {names}"
+    yield f"restored power to {names}"
 
 
 def _lose_disk(lab: Lab, _: list[int]) -> Iterator[str]:
@@ -207,8 +207,8 @@ DRILLS: Mapping[str, Drill] = {
     "expire": Drill(
         1,
         _expire_certificates,
-        "run `imagegen certs renew SPEC` and then its script on each member, before the date "
-        "that `imagegen certs list` shows. This also recovers a cluster with expired "
+        "run `imagegen certs renew SPEC` before the expiry date that `imagegen certs list` shows, "
+        "then run the generated script on each member. This also recovers a cluster with expired "
         "certificates.",
     ),
 }

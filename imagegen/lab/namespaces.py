@@ -52,9 +52,9 @@ def open_namespaces(
     if not first:
         raise ImagegenError(
             f"cannot create namespaces: {(directory / 'keeper.log').read_text().strip()}",
-            hint="run the command as root, or allow namespaces: sysctl -w "
-            "kernel.unprivileged_userns_clone=1; on Ubuntu: sysctl -w "
-            "kernel.apparmor_restrict_unprivileged_userns=0",
+            hint="run the command as root, or allow user namespaces with `sysctl -w "
+            "kernel.unprivileged_userns_clone=1` (on Ubuntu, `sysctl -w "
+            "kernel.apparmor_restrict_unprivileged_userns=0`)",
         )
     with keeper.stdin:
         yield int(first)

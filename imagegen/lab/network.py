@@ -130,7 +130,8 @@ def require_tun_device() -> None:
         raise ImagegenError(
             f"cannot create the lab's network interfaces: {error.strerror}",
             where=str(TUN_DEVICE),
-            hint=f"run as root: {fix}; if this is a container, start it with --device {TUN_DEVICE}",
+            hint=f"run `{fix}` as root; if this is a container, start it with "
+            f"--device {TUN_DEVICE}",
         ) from error
 
 

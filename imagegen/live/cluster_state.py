@@ -498,7 +498,8 @@ def suggest_saving_survivors(view: ClusterState) -> str:
     if silent:
         step += (
             f". The disk of {' or '.join(sorted(silent))} may have newer data. If it is readable, "
-            f"run `{RESCUE.format(name='NAME')}` for it and for {newest.name}. {CHOOSE_RESCUE}"
+            f"run `{RESCUE.format(name='NAME')}` for that member and for {newest.name}. "
+            f"{CHOOSE_RESCUE}"
         )
     return step
 

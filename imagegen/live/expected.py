@@ -54,7 +54,9 @@ class ExpectedCluster:
     def from_stored(cls, spec: Spec, stored: StoreContents, store: Path) -> ExpectedCluster:
         """Create the expected state from a store that was already read."""
         if stored.pki.client is None:
-            hint = "create it: imagegen build SPEC; or pass another directory with --pki DIR"
+            hint = (
+                "run `imagegen build SPEC` to create it, or pass another directory with --pki DIR"
+            )
             message = "has no client certificate for this cluster"
             raise ImagegenError(message, where=str(store), hint=hint)
         record = stored.record

@@ -38,7 +38,9 @@ def hash_members(
         hint = (
             "To compare the data anyway (this delays writes): imagegen status SPEC --compare-data"
         )
-        problem = Problem(where="", what=f"the database has {format_size(size)}", hint=hint)
+        problem = Problem(
+            where="", what=f"the database is too large ({format_size(size)})", hint=hint
+        )
         return replace(view, hash_problem=problem)
     patient = replace(caller, timeout=caller.timeout + size / SLOWEST)
     is_idle = True

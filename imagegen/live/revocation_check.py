@@ -106,7 +106,7 @@ def _check_members(revoked: Caller, urls: Mapping[str, str], port: Role) -> Iter
     for member, is_accepted in results.items():
         if is_accepted:
             message = f"accepts revoked certificates: its {crl} is out of date"
-            hint = "Repeat `imagegen certs revoke`, then run its script on this member."
+            hint = "Repeat `imagegen certs revoke`, then run the generated script on this member."
             yield create_warning(member, message, hint)
         elif is_accepted is None:
             message = f"did not answer, so its {crl} was not checked"

@@ -193,7 +193,7 @@ def _create_format_error(image: bytes, source: str) -> SeedError:
     )
     hint = "pass a seed: an ISO 9660 or FAT image, a folder of documents, or one document"
     if command:
-        hint = f"pass the result of: {command.format(quote(source or 'FILE'))}"
+        hint = f"unpack or convert it first: {command.format(quote(source or 'FILE'))}"
     return SeedError(
         "neither an ISO 9660 nor a FAT image" + (f"; looks like {name}" if name else ""), hint=hint
     )

@@ -40,6 +40,6 @@ def build_seed(
     if sum(map(len, files.values())) > SIZE_LIMIT // 2:
         raise SeedError(
             f"the documents are larger than {SIZE_LIMIT // 2} bytes in total",
-            hint="let the member download large files instead",
+            hint="have the member download large files instead of embedding them",
         )
     return build_image({**(bundle or {}), **files}, when=when, label=label)

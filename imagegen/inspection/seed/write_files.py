@@ -169,8 +169,8 @@ def _check_owner(owner: str, deferred: bool, warn: _Warn) -> None:
             "owner",
             f"{sanitize_text(unknown[0])} may not exist yet: cloud-init writes files before "
             "creating users and installing packages, and would stop writing files here",
-            "use root and change the owner later; defer: true is enough only if `users` or "
-            "`packages` create that user",
+            "use root and change the owner later; or, if `users` or `packages` creates that "
+            "user, set defer: true",
             SeedOutcome.UNKNOWN,
         )
 

@@ -99,9 +99,9 @@ def _suggest_next_step(context: FindingContext, remaining: list[MemberAdopted]) 
         evidence = {Evidence.ADOPTED, Evidence.SUCCEEDED}
         removal = give_advice(Advice.REMOVE_OLD, evidence, name=quote(old.name))
         return f"Give all clients the new endpoints, then remove an old member: {removal}"
-    add = "list it in the spec under a new name, and run `imagegen member add SPEC NAME`"
+    add = "list the machine in the spec under a new name, and run `imagegen member add SPEC NAME`"
     if not successors or len(view.voters) == 1:
-        return f"To move to a new machine, {add}. See `imagegen docs adopt`."
+        return f"To move a member to a new machine, {add}. See `imagegen docs adopt`."
     old = min(successors, key=lambda old: old.member_id == view.leader)
     words = {"name": successors[old].name, "id": format_id(old.member_id)}
     replacement = give_advice(Advice.REPLACE_OLD, {Evidence.ADOPTED}, **words)
@@ -115,7 +115,7 @@ def _check_shared_ca(context: FindingContext) -> Iterator[Finding]:
         yield note(
             "shared-ca",
             context.known.cluster.name,
-            "all old members are replaced, but clients and peers still share a CA, so the peer "
-            "port accepts every client certificate",
+            "all old members have been replaced, but clients and peers still share a CA, so the "
+            "peer port accepts every client certificate",
             "Give the peers their own CA: imagegen certs rotate-ca SPEC --peer",
         )

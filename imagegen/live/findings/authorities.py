@@ -25,7 +25,7 @@ from imagegen.store.program_faults import list_outdated_members
 _TOLERANCE = timedelta(seconds=2)
 _HINT = (
     "Run `imagegen certs renew SPEC --before 0`, then run the members' scripts (or add --ssh). "
-    "Each member restarts once if it lacks the new certificate."
+    "Members that do not have the new certificate restart once."
 )
 
 

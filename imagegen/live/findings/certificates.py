@@ -179,7 +179,12 @@ def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> 
             yield error(port.kind, port.where, message, "set the member's clock")
     if not faults and (deadline := _find_fetch_deadline(context, port)):
         message = f"was renewed: the member fetches the new one by {deadline:%Y-%m-%d %H:%M} UTC"
-        yield note(port.kind, port.where, message, "No action is needed if you have published it.")
+        yield note(
+            port.kind,
+            port.where,
+            message,
+            "No action is needed if the new certificate is available at `renewal.url`.",
+        )
         return
     yield from warn_before_expiry(context.at, port.where, port.presented[0], remedy)
     if port.is_newer and not faults:
@@ -248,7 +253,7 @@ def _compare_with_store(context: FindingContext, port: _Port, remedy: str) -> It
         message = f"is not the one in the store: {_describe_differences(certificate, stored[0])}"
         yield warning(port.kind, port.where, message, remedy)
     elif owners:
-        hint = f"Check which machine has this address: {owners[0]}, or one built from its seed"
+        hint = f"Check whether {owners[0]}, or a machine built from its seed, has this address"
         yield error(port.kind, port.where, f"uses the key of {owners[0]}", hint)
     else:
         yield warning(port.kind, port.where, "uses a key that is not in the store", remedy)

@@ -56,7 +56,7 @@ def _report_other_machine(context: FindingContext, probe: MemberProbe, owner: st
         message += f": {probe.name} and {owner} have swapped their addresses"
         hint = "Give each machine its original address, then restart etcd on both."
     else:
-        hint = f"Check which machine has this address: {owner}, or one built from its seed."
+        hint = f"Check whether {owner}, or a machine built from its seed, has this address."
     return error("wrong-machine", probe.name, message, f"{hint} Keep their disks.")
 
 
@@ -172,7 +172,7 @@ def _explain_not_joined(context: FindingContext) -> str:
         return "etcd is running there, and serves clients only once there is a quorum."
     return (
         "etcd is running there but has not joined the cluster. Compare the cluster ID in its log "
-        "with this cluster's: it may have been started with another token."
+        "with this cluster's ID: the member may have been started with another token."
     )
 
 

@@ -92,9 +92,10 @@ class FindingContext:
         pki, store = self.known.stored.pki, self.known.store_path
         ca, peer_ca = (store / name_certificate_file(item.name) for item in (pki.ca, pki.peer_ca))
         return (
-            "Its peer port rejects the store's certificates. Its CA files are not from this store, "
-            "or its clock is wrong. Check the clock, and compare ETCD_PEER_TRUSTED_CA_FILE with "
-            f"{peer_ca} and ETCD_TRUSTED_CA_FILE with {ca}. etcd reads CA files only at startup."
+            "The member's peer port rejects the store's certificates. Either its CA files are not "
+            "from this store, or its clock is wrong. Check the clock, and compare "
+            f"ETCD_PEER_TRUSTED_CA_FILE with {peer_ca} and ETCD_TRUSTED_CA_FILE with {ca}. etcd "
+            "reads CA files only at startup."
         )
 
     def has_invalid_peer_certificate(self, probe: MemberProbe) -> bool:

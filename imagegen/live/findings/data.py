@@ -64,7 +64,7 @@ def _explain_difference(view: ClusterState) -> tuple[str, str]:
     """Return the message and the hint if members differ, and no majority has the same data."""
     if view.data.is_complete:
         groups = "; ".join(join_names(view, group) for group in view.data.groups)
-        message = f"the members have different data, and no majority has the same data: {groups}"
+        message = f"the members have different data, and no majority agrees: {groups}"
         evidence = {Evidence.NO_MAJORITY} if len(view.serving) == view.voter_count else ()
         return message, give_advice(Advice.CHOOSE_DATA, evidence, otherwise=CHECK_AGAIN)
     positions = ", ".join(

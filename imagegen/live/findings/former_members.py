@@ -37,8 +37,8 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         yield error("second-cluster", _join_names(running), message, hint)
     elif running:
         message = (
-            "etcd is running on former members, and may form a second cluster with other former "
-            "members"
+            "etcd is running on former members, which could form a second cluster if more of them "
+            "start"
         )
         rescue = RESCUE.format(name=running[0].name if len(running) == 1 else "NAME")
         hint = (

@@ -55,11 +55,11 @@ def _list_alarms(context: FindingContext) -> Iterator[Finding]:
             if alarm == "NOSPACE":
                 reason = f"its database has reached its quota, and {WRITES_REJECTED}"
                 hint = (
-                    f"{RECLAIM} This also disarms the alarm. Restart members or raise etcd.quota "
-                    "only after it has finished."
+                    f"{RECLAIM} The command also disarms the alarm. Do not restart members or "
+                    "raise etcd.quota until it has finished."
                 )
                 if context.view.facts.authentication.is_bad:
-                    hint += " The command needs a --user with the root role."
+                    hint += " Run it with --user, as a user with the root role."
             elif alarm == "CORRUPT":
                 reason, hint = _explain_corruption(context, member_id, name)
             message = f"{alarm}: {reason}{_warn_of_missing_checks(context)}"
@@ -237,8 +237,8 @@ def _report_data_loss(context: FindingContext) -> Iterator[Finding]:
     restore = give_advice(Advice.RESTORE, {Evidence.DATA_WENT_BACK})
     if loss := find_data_loss(context):
         message = (
-            f"has lost data: on {loss.at:%Y-%m-%d} it was found to have fallen back from revision "
-            f"{loss.revision} and raft index {loss.raft_index}"
+            f"has lost data: it had reached revision {loss.revision} and raft index "
+            f"{loss.raft_index}, but was found in an older state on {loss.at:%Y-%m-%d}"
         )
         hint = f"{restore}. To continue without the lost data: imagegen status SPEC --accept-loss"
         yield error("data-lost", where, message, hint)

@@ -61,7 +61,7 @@ def _check_size(context: FindingContext, probe: MemberProbe, status: Status) -> 
         hint = RECLAIM
         # A restart with another quota during an alarm can make the members' data diverge.
         if not context.view.alarms:
-            hint += " Or raise etcd.quota in the spec, then run `imagegen apply SPEC`."
+            hint += " Alternatively, raise etcd.quota in the spec, then run `imagegen apply SPEC`."
         yield warning("database", probe.name, message, hint)
 
 

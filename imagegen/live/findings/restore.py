@@ -16,7 +16,9 @@ _NO_QUORUM = ("no-quorum", "quorum-unknown")
 
 def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
     """Return the message and the hint for an unfinished restore."""
-    restored = f"{', '.join(run.finished)} {'has' if len(run.finished) == 1 else 'have'} it, but "
+    restored = (
+        f"{', '.join(run.finished)} {'was' if len(run.finished) == 1 else 'were'} restored, but "
+    )
     message = (
         f"a restore of {run.task.arguments[0]} is unfinished: {restored if run.finished else ''}"
         f"it has not run on {', '.join(run.remaining)}"
@@ -24,8 +26,8 @@ def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
     hint = f"Unless it is still running, continue it: {run.task}"
     if number := _find_unchanged_generation(context, run):
         return f"{message}. All members are still in the old cluster", (
-            f"To abandon it and keep the present data, run `imagegen store use {number} SPEC`. "
-            f"Otherwise continue it: {run.task}"
+            f"To abandon the restore and keep the current data, run `imagegen store use {number} "
+            f"SPEC`. Otherwise continue it: {run.task}"
         )
     return message, f"To return to the earlier data, see `imagegen docs restore go-back`. {hint}"
 

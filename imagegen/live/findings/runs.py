@@ -58,10 +58,10 @@ def _explain(finding: Finding, run: Run, context: FindingContext) -> str:
     authorities = (authority.name for authority in context.known.stored.pki.authorities)
     is_affected = places & {*run.remaining, context.known.cluster.name, *authorities}
     if finding.kind in _SYMPTOMS.get(run.task.command, ()) and is_affected:
-        return f"First continue the unfinished run, which is the cause: {run.task}"
+        return f"The unfinished run causes this. Continue it first: {run.task}"
     if finding.kind in _DOWN and places & run.begun.keys():
         return (
-            "The unfinished run was changing this member, so it may still be starting. When it is "
-            f"back, continue: {run.task}. If it does not come back: {finding.hint}"
+            "The unfinished run was changing this member, which may still be starting. Once the "
+            f"member is back, continue: {run.task}. If it stays down: {finding.hint}"
         )
     return ""

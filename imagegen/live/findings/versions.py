@@ -22,8 +22,8 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         message = f"a downgrade to etcd {target.branch} is in progress"
         cancel = context.format_etcdctl("downgrade cancel")
         hint = (
-            f"Set the spec to a {target.branch} release, then run `imagegen upgrade SPEC`. Until "
-            f"the first member is downgraded, `{cancel}` stops the downgrade."
+            f"Choose a {target.branch} release in the spec, then run `imagegen upgrade SPEC`. If "
+            f"no member has been downgraded yet, you can cancel with `{cancel}`."
         )
         yield warning("versions", where, message, hint)
     elif len({version.branch for version in running.values()}) > 1:

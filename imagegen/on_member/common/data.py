@@ -59,7 +59,7 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
     if owner[1] == expected[1] and f"{owner[0]:x}" in config.get("earlier_ids", ()):
         raise StrangeDataError(
             f"{path.parent} contains this member's own data from before it was replaced",
-            f"that member was removed: save a copy of {config['data_dir']}, empty it, and reboot",
+            f"this data is obsolete: save a copy of {config['data_dir']}, empty it, and reboot",
         )
     if owner != expected:
         names = {int(member["member_id"], 16): member["name"] for member in config["others"]}
@@ -67,8 +67,8 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
             f"{path.parent} contains data of {names.get(owner[0], 'an unknown member')} "
             f"(member {owner[0]:x} of cluster {owner[1]:x}), not of {config['member']} "
             f"(member {expected[0]:x} of cluster {expected[1]:x})",
-            "attach this member's own disk, or boot with the seed of that member; keep this "
-            "disk, which may have the only copy of its data",
+            "attach this member's own disk, or boot with the other member's seed; keep this "
+            "disk: it may hold the only copy of that data",
         )
     if progress.read().get("state") == "refused":
         # At an earlier start, this member was refused because of another member's data.

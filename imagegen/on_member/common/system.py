@@ -78,4 +78,4 @@ def get_etcd_version(program: str = "etcd") -> tuple[int, ...]:
         return parse_version(output.rpartition(" ")[2])
     except (OSError, ValueError) as problem:
         output = getattr(problem, "strerror", None) or f"unexpected output {output!r}"
-        raise FailedError(f"{program} --version: {output}", "use an etcd for this CPU") from None
+        raise FailedError(f"{program} --version: {output}", "use a build for this CPU") from None

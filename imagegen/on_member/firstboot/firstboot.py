@@ -49,7 +49,7 @@ def main() -> int:
         config = json.loads(arguments.config.read_text())
     except (OSError, ValueError) as problem:
         # A power cut can damage this file: see check_files.
-        hint = "reboot with the seed attached: cloud-init then writes it again"
+        hint = "reboot with the seed attached: cloud-init rewrites the file"
         tell(f"cannot read {arguments.config}: {problem} ({hint})")
         return FAILED
     # etcd's user has to read the installed files, but a caller may have set umask 077.

@@ -33,7 +33,7 @@ def check_files(config: FirstBootConfig, progress: Progress) -> None:
         if len(data) % 4096 == 0 or b"\0" in data:
             raise LostError(
                 f"{path} is incomplete ({len(data)} bytes) after a power cut",
-                "reboot with the seed attached: cloud-init then writes it again",
+                "reboot with the seed attached: cloud-init rewrites the file",
             )
         progress.say("waiting", f"{path} differs from the seed; continuing")
 
