@@ -102,11 +102,11 @@ def _split_prefix(root: yaml.Node, key: str, text: str) -> str:
     if current == str(prefix) or _get_text(root, "network", "dhcp").lower() == "true":
         return hint
     if current:
-        return f"{hint}. If the prefix length is {prefix}, change network.prefix from {current}"
+        return f"{hint}. If /{prefix} is correct, change network.prefix from {current} to {prefix}"
     if find_node(root, ("network",)):
         return f"{hint}, and add `prefix: {prefix}` to network"
     return (
-        f"{hint}, and add `network: {{prefix: {prefix}}}` to the spec: network.prefix makes the "
+        f"{hint}, and add `network: {{prefix: {prefix}}}` to the spec. This makes the "
         "addresses static, so also set network.gateway and network.dns if the members need them"
     )
 
@@ -140,7 +140,7 @@ def _move_variable(root: yaml.Node, path: Path, node: yaml.Node) -> str:
     own = {variable: setting for setting, variable in VARIABLE_BY_SETTING.items()}
     own |= _SETTING_BY_VARIABLE
     if name in MANAGED and name not in own:
-        return f"remove it: imagegen sets this from {MANAGED[name]}, which the spec determines"
+        return f"remove it: imagegen sets this from {MANAGED[name]}, based on the spec"
     if refusals := check_refused(name, value):
         return refusals[0][1]
     parents: tuple[str, ...] = ("etcd",) if name in own else ("etcd", "settings")

@@ -559,7 +559,7 @@ def _explain_pem(kind: SettingType[Any], path: Path) -> tuple[str, str]:
     mode = ", with mode 0600" if "key" in str(path[-1]) else ""
     return message, (
         f"save the text as a file next to the spec{mode}, and write `{path[-1]}: {name}.pem`; "
-        "decode it first if it is in base64"
+        "if the text is base64-encoded, decode it first"
     )
 
 

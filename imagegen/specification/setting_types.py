@@ -261,7 +261,7 @@ INTERFACE = ParsedSetting(
 DESTINATION = ParsedSetting(
     description="a network",
     parse=_parse_destination,
-    hint="use a network such as 10.0.0.0/8, with host bits set to zero, or `default`",
+    hint="use `default`, or a network with its host bits set to zero, such as 10.0.0.0/8",
     suggest=_suggest_destination,
 )
 MAC = Text(
@@ -315,7 +315,7 @@ DIRECTORY_URL = replace(
     URL,
     description="the URL of a directory",
     pattern=r"(https?://[^\s/?#\"'@]+|file://(?=/))(/[^\s?#\"']*)?",
-    hint="use a URL such as https://www.example.org/etcd, or file:///mnt/share for a directory",
+    hint="use a URL such as https://www.example.org/etcd, or file:///mnt/share for a local path",
 )
 SIZE = ParsedSetting(
     description="a size",
@@ -327,7 +327,7 @@ SIZE = ParsedSetting(
 RETENTION = Text(
     description="a duration or a number of revisions",
     pattern=r"([0-9]+(h|m|s))+|[0-9]+ revisions?",
-    hint="use a duration such as 8h, or a number such as 1000 revisions",
+    hint="use a duration such as 8h, or a revision count such as 1000 revisions",
 )
 LINE = Text(
     description="a line of text",

@@ -39,7 +39,7 @@ def build_starter_spec(
     if macs and len(macs) != members:
         given = format_count(len(macs), "address", "addresses")
         message = f"--mac: {given} for {format_count(members, 'member')}"
-        raise ImagegenError(message, hint="give one for each member, in order")
+        raise ImagegenError(message, hint="repeat --mac to give one for each member, in order")
     blocks = [
         f"  - name: {_quote(f'{cluster}-{index}')}\n    address: {_quote(str(address))}\n"
         + (f"    mac: {format_yaml_scalar(macs[index - 1])}\n" if macs else "")
@@ -132,7 +132,7 @@ members:
 network:
   prefix: {prefix}
   gateway: {gateway}
-  # The gateway or another DNS server, to find the package mirror.
+  # The gateway or another DNS server, to resolve the package mirror's name.
   dns:
     - {gateway}
 
@@ -142,11 +142,11 @@ network:
 distribution: {distribution}
 {sections}"""
 _MAC_COMMENT = """ If a VM has several network interfaces or
-# does not use netplan, add the MAC address to use: `mac: "52:54:00:12:34:56"`.
-# On the VM, `ip -brief link` lists them."""
+# does not use netplan, add its MAC address: `mac: "52:54:00:12:34:56"`.
+# To list the MAC addresses, run `ip -brief link` on the VM."""
 _NO_KEY = """
 # SSH keys of the image's default user, who can become root. Later maintenance
-# needs one.
+# requires at least one key.
 # ssh_authorized_keys:
 #   - ssh-ed25519 AAAA... you@example.org
 """

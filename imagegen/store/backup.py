@@ -124,7 +124,7 @@ def _collect_spec_files(
     specs = find_specs(records, stores[0].path.parent, directory, given)
     paths, warnings = collect_files(specs, with_ca_keys=with_ca_keys)
     if without_spec := sorted(records.keys() - {spec.cluster for spec in specs}):
-        message = "no spec found in or below this directory, so the backup has only the store"
+        message = "no spec found in or below this directory, so only the store was backed up"
         hint = "To include the spec, make another backup with --spec FILE"
         warnings.append(create_warning(", ".join(without_spec), message, hint))
     return paths, warnings
@@ -184,8 +184,8 @@ def _load_stores(root: Path) -> tuple[list[Store], list[Problem]]:
                 create_warning(
                     str(store.path),
                     f"was skipped: its {RECORD} {problem.what}",
-                    "Rename the directory to match `cluster` in the spec. To keep it "
-                    "without this warning, start its name with a dot",
+                    "Rename the directory to match `cluster` in the spec. To have imagegen "
+                    "ignore the directory instead, start its name with a dot",
                 )
                 for problem in error.problems
             ]

@@ -181,7 +181,8 @@ def restore_generation(
             current_contents = generation.read_generation(folders[previous_number], store.cluster)
         if current_contents == (record, pki):
             message = (
-                f"generation {number} is already in use: generation {previous_number} is identical"
+                f"generation {number} is identical to generation {previous_number}, which is "
+                "already in use"
             )
             raise _make_refusal(store, message)
         if not dry_run:
@@ -207,6 +208,6 @@ def _collect_warnings(warnings: list[Problem], number: int) -> Iterator[None]:
     except ImagegenError as error:
         hint = (
             f"Changes recorded only in generation {number} are not carried over. Run `imagegen "
-            "status SPEC`, then repeat any revocations made in it."
+            "status SPEC`, then repeat any revocations made in that generation."
         )
         warnings += (replace(p, hint=hint, severity=Severity.WARNING) for p in error.problems)

@@ -129,7 +129,7 @@ def explain_renamed(renamed: Mapping[str, str]) -> str:
     new_name = next(iter(renamed.values()))
     return (
         f"Restore the old name in the spec ({', '.join(renamed)}): a member cannot be renamed. If "
-        f"a new member has replaced it at this address, run: imagegen member add SPEC {new_name}"
+        f"{new_name} is a new member at the same address, run: imagegen member add SPEC {new_name}"
     )
 
 

@@ -218,7 +218,7 @@ def link_names(store: Path, folder: Path) -> None:
         if path.is_symlink() and path.readlink() == target:
             continue
         if path.exists() or path.is_symlink():
-            hint = "Move this file out of the store. imagegen uses the link's target instead"
+            hint = "Move this file out of the store, so that imagegen can create the link"
             raise ImagegenError(f"blocks a link to {target}", where=str(path), hint=hint)
         create_link(path, target)
         copy_owner(store / GENERATIONS, path)

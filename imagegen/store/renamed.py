@@ -47,9 +47,9 @@ def check_not_renamed(
                 f"no store found, but the neighbouring store of {record.cluster} has members with "
                 "the same addresses",
                 where=str(store.path),
-                hint=f"{explain_old_name(record.cluster)}. Otherwise, if {spec.cluster} is a "
-                f"separate cluster or {record.cluster} has never booted, give {spec.cluster} "
-                "another directory for its store: --pki DIR",
+                hint=f"{explain_old_name(record.cluster)}. But if {spec.cluster} is a "
+                f"separate cluster or {record.cluster} has never booted, keep the store of "
+                f"{spec.cluster} in a different directory with --pki DIR",
             )
 
 

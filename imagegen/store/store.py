@@ -194,9 +194,9 @@ class Store:
             raise ImagegenError(
                 "no store found in this directory",
                 where=str(self.path),
-                hint="If you have built this cluster before, pass the directory that contains its "
-                "store with --pki: usually `pki`, beside the spec. To build it for the first time, "
-                "run `imagegen build SPEC`",
+                hint="If you have built this cluster before, set --pki to the directory that "
+                "contains its store (usually `pki`, next to the spec). To build the cluster for "
+                "the first time, run `imagegen build SPEC`",
             )
         return stored
 
@@ -289,7 +289,10 @@ class Store:
         """Replace key files of any generation with other encodings of the same keys."""
         if not self._held:
             raise RuntimeError("call Store.rewrite_keys only while Store.lock is held")
-        hint = "Some keys may have the new passphrase. Fix this error, then run the command again"
+        hint = (
+            "Some keys may already use the new passphrase. Fix this error, then run the command "
+            "again"
+        )
         with explain_store_errors(self.path, hint=hint):
             for path, text in texts.items():
                 files.replace_file(path, text.encode("ascii"), keep_owner=True)

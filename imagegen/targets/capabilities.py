@@ -82,8 +82,8 @@ def _check_vendor_data(targets: Iterable[Target]) -> Iterator[Problem]:
             f"target {', '.join(names)}",
             "bootcmd, runcmd and write_files in the platform's vendor-data have no effect, because "
             "cloud-init replaces them with the lists in user-data",
-            f"read {VENDOR_CONFIG} on any machine of the platform, and repeat the entries that you "
-            "need in extra_user_data",
+            f"read {VENDOR_CONFIG} on any machine on this platform, and copy the entries that you "
+            "need to extra_user_data",
         )
 
 
@@ -93,9 +93,10 @@ def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Pro
     if makers and (suggestion := suggest_virtio_device(disk)):
         yield create_warning(
             "data_disk.device",
-            f"{', '.join(makers)}: machines do not have {disk.device}, and first boot would "
-            "wait for it; their data disk is a virtio disk",
-            f"set it to {suggestion}, with at most 20 characters after virtio-, or to /dev/vdb",
+            f"{', '.join(makers)}: the data disk is a virtio disk, so {disk.device} does not "
+            "exist and first boot would wait for it",
+            f"set it to {suggestion}, or to /dev/vdb. The name after virtio- is limited to "
+            "20 characters",
         )
     kernel_names = {name for start, name in _DISK_NAMES.items() if disk.device.startswith(start)}
     for target in payloads:

@@ -106,8 +106,8 @@ TARGETS = (
         "gce",
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=256 * 1024, counted_data="one metadata value"),
-        instructions="set ZONE, TYPE, SUBNET and IMAGE. The image needs cloud-init, which Google's"
-        " Ubuntu images have and its Debian images lack. Then run:"
+        instructions="set ZONE, TYPE, SUBNET and IMAGE. The image must include cloud-init;"
+        " Google's Ubuntu images do, but its Debian images do not. Then run:"
         ' `gcloud compute instances create NAME --zone "$ZONE" --machine-type "$TYPE"'
         ' --image "$IMAGE" --subnet "$SUBNET" --private-network-ip ADDRESS'
         "[[ --create-disk name=NAME-data,device-name=etcd-data,size=20GB]]"
@@ -132,7 +132,8 @@ TARGETS = (
         ' `az vm create --name NAME --resource-group "$GROUP" --size "$TYPE" --image "$IMAGE"'
         ' --vnet-name "$VNET" --subnet "$SUBNET" --private-ip-address ADDRESS --generate-ssh-keys'
         "[[ --data-disk-sizes-gb 20]] --custom-data members/NAME/azure/user-data`."
-        " A template must encode customData with loadFileAsBase64 or filebase64"
+        " If you deploy with Bicep or Terraform instead, encode the custom data with"
+        " loadFileAsBase64 or filebase64"
         "[[. The data disk's path exists only if the image has azure-vm-utils]]",
         source="https://learn.microsoft.com/en-us/azure/virtual-machines/custom-data;"
         " https://github.com/Azure/WALinuxAgent/issues/1971",
@@ -154,8 +155,8 @@ TARGETS = (
         encoding=Encoding.GZIP_BASE64,
         limit=SizeLimit(bytes=32 * 1024, counted_data="user_data"),
         # Only the command that attaches a network can choose the address.
-        instructions="set LOCATION, TYPE, IMAGE, SSH_KEY and NETWORK, a private network with the"
-        " members' addresses. Then run:"
+        instructions="set LOCATION, TYPE, IMAGE, SSH_KEY and NETWORK (a private network that"
+        " contains the members' addresses). Then run:"
         ' `hcloud server create --name NAME --location "$LOCATION" --type "$TYPE" --image "$IMAGE"'
         ' --ssh-key "$SSH_KEY" --start-after-create=false'
         " --user-data-from-file members/NAME/hetzner/user-data.gz.b64`"
@@ -217,8 +218,8 @@ TARGETS = (
             bytes=32 * 1024, counted_data="userdata in base64 (default of vm.userdata.max.length)"
         ),
         instructions="call deployVirtualMachine in a POST request, with"
-        " members/NAME/cloudstack/user-data.gz.b64 as parameter userdata and the member's address"
-        " as ipaddress[[. The parameter diskofferingid adds the data disk]]",
+        " members/NAME/cloudstack/user-data.gz.b64 as the userdata parameter and the member's"
+        " address as ipaddress[[. Set diskofferingid to add the data disk]]",
         source="https://cloudstack.apache.org/api/apidocs-4.20/apis/deployVirtualMachine.html",
     ),
     _create_cloud(
@@ -251,8 +252,8 @@ TARGETS = (
         " guest_customization.cloud_init (v3 API), or guest_customization_v4.json from the same"
         " directory as its guestCustomization (v4 API)."
         " Give the NIC the member's address in a managed subnet"
-        "[[, and add a blank data disk]]. Or use target config-drive, which has no limit and"
-        " delivers the network settings, and attach it as a CD",
+        "[[, and add a blank data disk]]. Alternatively, use target config-drive and attach its"
+        " ISO as a CD. That target has no size limit and delivers the network settings",
         source="https://www.nutanix.dev/api_references/prism-central-v3/",
         unverified="booting on this platform; the size limit and what counts towards it. Both APIs"
         " document 128,000 characters, but the hypervisor reportedly enforces 32 KB"

@@ -143,7 +143,7 @@ TARGETS = (
         output="members/NAME/config-drive/config-drive.iso, a disk image labelled config-2",
         encoding="ISO 9660",
         instructions="attach members/NAME/config-drive/config-drive.iso to each machine, as a"
-        " CD or a read-only disk[[, and a blank data disk]]",
+        " CD or a read-only disk[[. Also attach a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/configdrive.html",
         package=package,
         proof=Proof.BOOTED,

@@ -195,7 +195,7 @@ aws ebs complete-snapshot --snapshot-id "$snapshot" --changed-blocks-count 1 >/d
 aws ec2 wait snapshot-completed --snapshot-ids "$snapshot"
 disks+=("DeviceName=/dev/sdf,Ebs={SnapshotId=$snapshot,VolumeType=gp3,DeleteOnTermination=true}")
 """
-_KEYS_AFTER = """echo "When the member is healthy, detach and delete the volume with keys, then:" \\
+_KEYS_AFTER = """echo "When the member is healthy, detach and delete the keys volume, then run:" \\
   "aws ec2 delete-snapshot --snapshot-id $snapshot" >&2
 snapshot=
 """

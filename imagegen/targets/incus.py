@@ -165,9 +165,9 @@ TARGETS = (
         encoding="plain in YAML",
         instructions="run (for LXD, also set CLIENT=lxc): `IMAGE=images:debian/13/cloud"
         " members/NAME/incus/launch`. To launch a machine yourself, use"
-        " members/NAME/incus/instance.yaml, and add the NIC's MAC address and, with --secrets"
-        " split, keys.iso. Do not use containers: any process in them can read the"
-        " configuration. Any user who can view the project's instances can also read it",
+        " members/NAME/incus/instance.yaml and set the NIC's MAC address; with --secrets split,"
+        " also attach keys.iso. Do not use containers: any process in a container can read the"
+        " instance configuration. Any user who can view the project's instances can also read it",
         source="https://linuxcontainers.org/incus/docs/main/cloud-init/",
         unverified="launching a machine with Incus or LXD (tested only with the Incus 6.0.4"
         " client)",

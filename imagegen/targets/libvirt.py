@@ -200,7 +200,7 @@ TARGETS = (
         output="members/NAME/libvirt/: upload.sh and virt-install.sh, domain.xml, seed.iso",
         encoding="ISO 9660",
         makes_seed=True,
-        instructions="export IMAGE, the path of a cloud image, and run:"
+        instructions="export IMAGE (the path of a cloud image) and run:"
         " `members/NAME/libvirt/upload.sh` `members/NAME/libvirt/virt-install.sh`. If the pool"
         " and the network are named default, you can define members/NAME/libvirt/domain.xml with"
         " virsh instead of running virt-install.sh",

@@ -68,8 +68,8 @@ def check_size(
     largest = sorted(sizes, key=lambda path: -sizes[path])
     yield Problem(
         where=where,
-        what=f"{payload.counted_size:,} bytes; the limit is {limit}. File sizes in user-data, "
-        f"in bytes: {', '.join(f'{path} {sizes[path]:,}' for path in largest)}",
+        what=f"the payload is {payload.counted_size:,} bytes; the limit is {limit}. File sizes in "
+        f"user-data, in bytes: {', '.join(f'{path} {sizes[path]:,}' for path in largest)}",
         hint="; or ".join([*hints, f"choose a target without a limit: {unlimited}"]),
         severity=Severity.ERROR if is_too_large else Severity.WARNING,
     )

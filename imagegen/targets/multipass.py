@@ -39,7 +39,7 @@ def render_netplan(documents: NodeDocuments) -> str:
 def _check_spec(spec: Spec) -> Iterator[Problem]:
     if spec.data_disk:
         message = "Multipass cannot attach a data disk, and first boot would wait for it"
-        yield create_warning("data_disk", message, "remove it for this target")
+        yield create_warning("data_disk", message, "remove data_disk to use this target")
 
 
 TARGETS = (
@@ -48,8 +48,9 @@ TARGETS = (
         output="members/NAME/multipass/: user-data, and netplan.yaml with the member's address",
         encoding=Encoding.PLAIN,
         package=package,
-        instructions="set BRIDGE to a bridge on this machine in the members' network, and IMAGE to"
-        " the spec's distribution: an Ubuntu release such as 24.04, or the URL of a cloud image."
+        instructions="set BRIDGE to a bridge on this machine that connects to the members' network."
+        " Set IMAGE to match the spec's distribution: an Ubuntu release such as 24.04, or the URL"
+        " of a cloud image."
         ' Then run: `multipass launch "$IMAGE" --name NAME --disk 20G'
         ' --network "name=$BRIDGE,mode=manual,mac=MAC"'
         " --cloud-init members/NAME/multipass/user-data`"

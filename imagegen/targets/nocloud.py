@@ -93,7 +93,7 @@ TARGETS = (
         output=f"members/NAME/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=SEED),
         instructions="attach members/NAME/seed.iso to each machine, as a CD or a read-only disk"
-        "[[, and a blank data disk]]",
+        "[[. Also attach a blank data disk]]",
         proof=Proof.BOOTED,
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
     ),
@@ -102,9 +102,10 @@ TARGETS = (
         output=f"members/NAME/xcp-ng/NAME-{SEED}, a disk image labelled cidata",
         package=package_for_xcp_ng,
         instructions="copy members/NAME/xcp-ng/NAME-seed.iso to an ISO storage repository, and set"
-        ' SR to its UUID. Then run: `xe sr-scan uuid="$SR"`'
+        ' SR to the repository\'s UUID. Then run: `xe sr-scan uuid="$SR"`'
         " `xe vm-cd-add vm=NAME cd-name=NAME-seed.iso device=3`. For a machine that has an empty"
-        " CD drive, use vm-cd-insert without the device[[. Give each machine a blank data disk]]",
+        " CD drive, use vm-cd-insert instead, without the device argument"
+        "[[. Give each machine a blank data disk]]",
         source="https://docs.xcp-ng.org/storage/#iso-sr; https://github.com/xcp-ng/xcp/issues/313",
         unverified="booting on this platform",
         data_disk_device="/dev/xvdb",

@@ -120,7 +120,7 @@ TARGETS = (
         instructions="export IMAGE, FLAVOR and NETWORK, and run:"
         " `members/NAME/openstack/create-server[[ --block-device"
         " source_type=blank,destination_type=volume,volume_size=20,boot_index=-1]]`."
-        " The server's UUID is its instance-id",
+        " OpenStack uses the server's UUID as the instance-id",
         source="https://docs.openstack.org/nova/latest/user/metadata.html",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,

@@ -184,8 +184,8 @@ TARGETS = (
         encoding="plain",
         limit=SizeLimit(bytes=1024 * 1024, counted_data="a snippet"),
         instructions="set NODE to a Proxmox VE node (7.2 or later), and copy the files to it:"
-        ' `scp -r members/NAME "root@$NODE:"`. There, export IMAGE and STORAGE, and run as root,'
-        " with an unused VM ID for each member: `VMID=... NAME/proxmox/create.sh`",
+        ' `scp -r members/NAME "root@$NODE:"`. On the node, export IMAGE and STORAGE. Then run the'
+        " script as root, with an unused VM ID for each member: `VMID=... NAME/proxmox/create.sh`",
         source="https://github.com/proxmox/qemu-server/blob/master/src/PVE/QemuServer/Cloudinit.pm;"
         " https://pve.proxmox.com/pve-docs/qm.1.html",
         unverified="booting on a Proxmox VE node",
@@ -194,8 +194,9 @@ TARGETS = (
         keys_disk=KeysDisk.BY_SCRIPT,
         proof=Proof.BOOTED,
         seed_removal="on the node, delete the copied directories and the snippets"
-        ' CLUSTER.*, and run for each ID: `qm set "$VMID" --delete scsi1 --delete cicustom`',
+        " CLUSTER.*, and run this for each VM ID:"
+        ' `qm set "$VMID" --delete scsi1 --delete cicustom`',
         keys_removal="on the node, delete the copied directories and the ISO images"
-        ' CLUSTER.*.keys.iso, and run for each ID: `qm set "$VMID" --delete scsi2`',
+        ' CLUSTER.*.keys.iso, and run this for each VM ID: `qm set "$VMID" --delete scsi2`',
     ),
 )

@@ -157,7 +157,7 @@ TARGETS = (
         output="members/NAME/qemu/run.sh, which starts the member with QEMU, and its seed.iso",
         encoding="ISO 9660",
         makes_seed=True,
-        instructions="export IMAGE, the path of a cloud image, and run each script in its own"
+        instructions="export IMAGE (the path of a cloud image) and run each script in its own"
         " terminal: `members/NAME/qemu/run.sh`. The script's first lines describe more settings",
         source="https://www.qemu.org/docs/master/system/invocation.html;"
         " https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",

@@ -129,7 +129,8 @@ TARGETS = (
         readers=Exposure.GUEST,
         instructions=_INSTRUCTIONS,
         source="https://developer.hashicorp.com/terraform/language/syntax/json",
-        unverified="deploying to a real platform (tested only with Terraform and OpenTofu)",
+        unverified="deploying to a real platform (only the module was tested, with Terraform and"
+        " OpenTofu)",
         package=package,
         proof=Proof.CLIENT,
     ),

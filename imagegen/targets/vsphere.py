@@ -161,10 +161,11 @@ TARGETS = (
         encoding="gzip+base64",
         limit=SizeLimit(bytes=64 * 1024, counted_data="a guestinfo value"),
         readers=Exposure.GUEST,
-        instructions="export GOVC_URL. While the machines are powered off, run with VM set to each"
-        " machine's inventory path: `VM=NAME members/NAME/vsphere/set-guestinfo.sh`. Or use another"
-        " tool to set guestinfo.metadata (base64) and guestinfo.userdata (gzip+base64) from the"
-        " files in members/NAME/vsphere[[. Give each machine a blank data disk]]",
+        instructions="export GOVC_URL. While the machines are powered off, run each script with VM"
+        " set to the machine's inventory path: `VM=NAME members/NAME/vsphere/set-guestinfo.sh`."
+        " Or use another tool to set guestinfo.metadata (base64) and guestinfo.userdata"
+        " (gzip+base64) from the files in members/NAME/vsphere"
+        "[[. Give each machine a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/vmware.html;"
         " https://github.com/vmware/open-vm-tools/issues/288;"
         " https://github.com/vmware-tanzu/vm-operator/issues/148",
@@ -173,7 +174,7 @@ TARGETS = (
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         proof=Proof.BOOTED,
-        seed_removal="each member deletes its user-data from guestinfo when it is healthy",
+        seed_removal="each member deletes its user-data from guestinfo once etcd is healthy",
         keys_removal="eject keys.iso from each machine, and run:"
         ' `govc datastore.rm "${FOLDER:-imagegen}/CLUSTER.NAME.keys.iso"`',
         data_disk_device="/dev/sdb",
