@@ -148,7 +148,7 @@ def check_changes(
         raise ImagegenError(
             f"this would {', and '.join(actions)}",
             where=str(directory),
-            hint="To do that, pass --force. `imagegen diff SPEC` shows the changes",
+            hint="To proceed, pass --force. `imagegen diff SPEC` shows the changes",
         )
     return changes
 

@@ -52,7 +52,7 @@ class ChangeEffect(StrEnum):
     FIRST_START = (
         "no effect on members that already have data: etcd reads this only on its first start"
     )
-    UNKNOWN = "not known: the seed was built by an earlier version of imagegen and is now gone"
+    UNKNOWN = "not known: the previous seed is missing, and an earlier version of imagegen built it"
 
 
 @frozen

@@ -94,7 +94,8 @@ def check_served_software(
         if name not in pki.clients:
             yield create_note(
                 folder,
-                "uses the operator's client certificate, so the two cannot be revoked separately",
+                "shares the operator's client certificate, so its access cannot be revoked "
+                "separately",
                 f"add to the spec: clients: [{{name: {name}}}]",
             )
 
@@ -110,14 +111,14 @@ def check_kubeadm_minimum(spec: Spec) -> Iterator[Problem]:
     else:
         finding = "the spec does not say which version the members run"
         condition = (
-            "if the members run such a release, set etcd.version to it, for example "
-            f'"{_KUBEADM_MINIMUM}". Otherwise '
+            "if the members run a recent enough etcd, set etcd.version to their version, for "
+            f'example "{_KUBEADM_MINIMUM}". Otherwise '
         )
     yield create_warning(
         f"{CLIENT}/{Software.KUBEADM}",
         f"`kubeadm init` in Kubernetes 1.33.6, 1.34.2 and newer requires etcd "
         f"{_KUBEADM_MINIMUM} or later, and {finding}",
-        f"{condition}install a release of the etcd project: run `curl -LO {EXAMPLE_URL}`, then "
+        f"{condition}install an upstream etcd release: run `curl -LO {EXAMPLE_URL}`, then "
         f"`imagegen pin {EXAMPLE_URL.rpartition('/')[2]}`, and add the printed section to the spec",
     )
 
@@ -134,7 +135,7 @@ def _build_variables(cluster: Cluster, software: Software) -> dict[str, Any]:
     urls = [url for member in cluster.members if (url := cluster.http_url(member))]
     if len(urls) < len(cluster.members):
         raise ImagegenError(
-            f"{software} cannot reach etcd: it needs HTTP, which members serve only locally",
+            f"{software} needs etcd's HTTP API, but the members serve it only locally",
             where="etcd.settings.ETCD_LISTEN_CLIENT_HTTP_URLS",
             hint="remove this setting, or use an address that other machines can reach",
         )
@@ -142,7 +143,7 @@ def _build_variables(cluster: Cluster, software: Software) -> dict[str, Any]:
     if software is Software.KUBEADM:
         return {"http_urls": urls if has_own_port else []}
     if cluster.settings(cluster.members[0]).get("ETCD_ENABLE_GRPC_GATEWAY") == "false":
-        message = f"{software} cannot use etcd: it needs the gRPC gateway, which is disabled"
+        message = f"{software} needs etcd's gRPC gateway, which is disabled"
         hint = "remove this setting"
         raise ImagegenError(message, where="etcd.settings.ETCD_ENABLE_GRPC_GATEWAY", hint=hint)
     # If HTTP has its own port, Patroni must not use the client URLs that etcd announces.

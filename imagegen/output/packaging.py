@@ -171,8 +171,8 @@ def _note_separate_programs(targets: Collection[str]) -> Iterator[Problem]:
     if targets:
         yield create_note(
             f"target {', '.join(sorted(targets))}",
-            "imagegen's programs do not fit into user-data, so they travel with the private keys, "
-            "as the files program-*",
+            "imagegen's programs do not fit into user-data, so they are delivered with the "
+            "private keys, as files named program-*",
         )
 
 

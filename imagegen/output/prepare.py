@@ -173,7 +173,7 @@ def _list_notes(
             f"the bootstrap deadline {format_timestamp(cluster.bootstrap_until)} has passed; "
             "members with empty disks can only join a running cluster",
             "if the cluster never ran, set bootstrap_until to a later time. If it is running, "
-            "run `imagegen status SPEC` to record that",
+            "run `imagegen status SPEC` to record this in the store",
         )
     planned = [m.name for m in cluster.spec.members if m.name in cluster.identity.planned]
     if planned and record:

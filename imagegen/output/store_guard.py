@@ -134,12 +134,12 @@ def report_new_store(loaded: LoadedSpec, store: Store, options: Options) -> list
         message = f"{verb} a new store, but {sign}"
         hint = (
             f"If {store.cluster} is running, it will reject the new seeds and certificates. In "
-            "that case, stop and use its store: pass --pki DIR, or remove the new store and run "
-            "`imagegen store restore FILE`"
+            "that case, use the original store instead: pass --pki DIR, or remove the new store "
+            "and run `imagegen store restore FILE`"
         )
         return [create_warning(str(store.path), message, hint)]
     message = f"{verb} {store.path}, which holds this cluster's keys"
-    hint = "to make a missing store an error, as in CI, pass --existing-store"
+    hint = "to make a missing store an error (for example in CI), pass --existing-store"
     return [create_note("", message, hint, summary=message)]
 
 

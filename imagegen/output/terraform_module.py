@@ -70,7 +70,7 @@ def _warn_about_changed_documents(where: str, names: Sequence[str]) -> Problem:
     return create_warning(
         where,
         f"the module changes for {', '.join(names)}. Most providers replace a machine when its "
-        "user-data changes, and etcd's data on it is lost",
+        "user-data changes, which destroys its etcd data",
         "before the next `terraform apply`, make sure that your configuration has these lines. "
         f"Adding them does not replace a machine.\n{indent(LIFECYCLE_LINES, '  ')}",
     )
@@ -83,7 +83,7 @@ def _warn_about_new_instance_ids(where: str, names: Sequence[str]) -> Problem:
         "their etcd data will be lost",
         "after `member replace` or --new-cluster, check that `terraform plan` replaces exactly "
         "these machines; if it keeps one, pass -replace=ADDRESS. If you raised `generation` to "
-        "run first boot again, restore its value and build again before `terraform apply`",
+        "run first boot again, revert that change and rebuild before `terraform apply`",
     )
 
 

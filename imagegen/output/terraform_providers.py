@@ -90,8 +90,8 @@ def _suggest_reduction(resource: ProviderResource) -> str:
     # --limit counts the bytes before base64, which has four characters for three bytes.
     size = limit.bytes * 3 // 4 if resource.fields[_COMPRESSED] is bytes else limit.bytes
     return (
-        f"if you use this provider, build with --limit {size}: the programs then travel with the "
-        "private keys"
+        f"if you use this provider, build with --limit {size} to move imagegen's programs out of "
+        "user-data and deliver them with the private keys"
     )
 
 

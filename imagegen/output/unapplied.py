@@ -35,15 +35,15 @@ def list_unapplied(
 def note_unapplied(changes: Sequence[Change]) -> Iterator[Problem]:
     """Yield a note on the settings that `imagegen apply` would change."""
     hint = (
-        "run imagegen apply SPEC to update them, unless you have run their scripts already. "
-        "That command also lists files that you must delete"
+        "run imagegen apply SPEC to update these members, unless you have run their scripts "
+        "already. That command also lists files that you must delete"
     )
     return _note(changes, ChangeEffect.RESTART, "may still use", hint)
 
 
 def note_unchangeable(changes: Sequence[Change]) -> Iterator[Problem]:
     """Yield a note on changed settings that have no effect while the member exists."""
-    hint = "replace the member to change them, or restore the old values in the spec"
+    hint = "replace each member to change these settings, or restore the old values in the spec"
     return _note(changes, ChangeEffect.REPLACE, "still use", hint)
 
 
@@ -67,7 +67,8 @@ def note_unknown_settings(members: Iterable[Received]) -> Iterator[Problem]:
             ", ".join(names),
             "it is not known which settings these members have: the store does not record their "
             "seeds",
-            "The scripts from `imagegen apply SPEC` apply the spec's settings and list any others",
+            "The scripts from `imagegen apply SPEC` apply the spec's settings and report any "
+            "settings that are not in the spec",
         )
 
 

@@ -126,7 +126,7 @@ def check_authority(
     optional = dict.fromkeys(san for leaf in leaves for san in leaf.sans if san not in required)
     faults = list(check_issuers([authority], tuple(required), usages=usages, now=now))
     if key is not None and key.public_key() != authority.public_key():
-        faults.append(make_error("does not belong to its private key", "provide the matching key"))
+        faults.append(make_error("does not match its private key", "provide the matching key"))
     for issuer in build_chain(authority, certificates[1:], (), now):
         ca_name = format_ca_name(issuer)
         if names := ", ".join(map(str, list_forbidden_names(optional, issuer))):
@@ -159,7 +159,9 @@ def _check_usages(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem
         yield make_error(f"lacks {missing} in its extended key usage", hint)
     if missing := list_missing_netscape_usages(certificate, leaf.usages):
         message = f"lacks {missing} in its Netscape certificate type, which OpenSSL checks"
-        yield make_error(message, "remove nsCertType from the CA's configuration, and reissue it")
+        yield make_error(
+            message, "remove nsCertType from the CA's configuration, then reissue the certificate"
+        )
     usage = pem.get_extension(certificate, x509.KeyUsage)
     if usage and not (usage.digital_signature or usage.key_agreement):
         # OpenSSL requires digitalSignature from clients, and members use OpenSSL at first boot.
@@ -167,8 +169,8 @@ def _check_usages(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem
         report = make_warning if is_accepted else make_error
         yield report(
             "lacks digitalSignature in its key usage",
-            "reissue it with digitalSignature: without it, programs in Java, Python or C++ and the "
-            "members' first boot reject the certificate",
+            "reissue it with digitalSignature. Otherwise Java, Python and C++ programs reject the "
+            "certificate, as does the members' first boot",
         )
 
 
@@ -197,7 +199,7 @@ def _check_sans(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem]:
         )
     if absent := sorted(text for text in map(str, required) if text not in as_names):
         present = ", ".join(map(str, sans)) or "none, and etcd ignores the common name"
-        hint = f"reissue the certificate with these names; it has {present}"
+        hint = f"reissue the certificate with these names; it currently has {present}"
         yield make_error(f"lacks {', '.join(absent)} in its subject alternative names", hint)
     if optional := [str(san) for san in missing if san not in leaf.required_sans]:
         yield make_warning(
@@ -221,7 +223,10 @@ def find_differences(
     yield from (fault.what for fault in _check_usages(certificate, leaf))
     extended = pem.get_extension(certificate, x509.ExtendedKeyUsage) or ()
     if surplus := format_usages(usage for usage in extended if usage not in leaf.usages):
-        yield f"has {surplus} in its extended key usage, which a {leaf.role} must not have"
+        yield (
+            f"has {surplus} in its extended key usage, which a {leaf.role} certificate must not "
+            "have"
+        )
     if (name := pem.get_common_name(certificate)) != leaf.common_name:
         yield f"has the common name {name!r} instead of {leaf.common_name!r}"
     sans = pem.get_sans(certificate)

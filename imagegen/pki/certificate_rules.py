@@ -120,13 +120,14 @@ def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:
                 yield make_error(
                     "has critical name constraints of a type other than DNS name or IP address, "
                     "which etcd does not support",
-                    "use a CA without them: etcd rejects every certificate that this CA signs",
+                    "use a CA without such constraints: etcd rejects every certificate that this "
+                    "CA signs",
                 )
         if extension.critical and oid not in (*_SUPPORTED_EXTENSIONS, *_POLICY_EXTENSIONS):
             is_named = not isinstance(extension.value, x509.UnrecognizedExtension)
             name = type(extension.value).__name__ if is_named else oid.dotted_string
             message = f"has the critical extension {name}, which etcd does not support"
-            hint = "reissue it without that extension, or mark the extension as not critical"
+            hint = "reissue it without that extension, or mark the extension as non-critical"
             yield make_error(message, hint)
 
 
@@ -165,8 +166,9 @@ def _check_alternative_names(certificate: x509.Certificate) -> Iterator[Problem]
             yield make_error(
                 f"has the alternative name {name!r}, which is not valid: etcd exits when it reads "
                 "this certificate",
-                "reissue it without the name, or correct it: use the ASCII form, which begins with "
-                "xn--, and brackets around IPv6 addresses in a URI, as in https://[::1]/",
+                "remove or correct the name, then reissue the certificate. Use Punycode (xn--...) "
+                "for non-ASCII names, and put brackets around IPv6 addresses in a URI, as in "
+                "https://[::1]/",
             )
 
 

@@ -158,8 +158,8 @@ def check_chain(
     if _lacks_policy(chain):
         yield make_error(
             "has none of the certificate policies that its chain requires (policyConstraints)",
-            "reissue it with a policy of its CA, or add the CA that signed it to the file of "
-            "trusted CAs",
+            "reissue the certificate with one of the policies that its CA lists, or add the "
+            "issuing CA to the trusted CA file",
         )
 
 

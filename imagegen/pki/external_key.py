@@ -90,8 +90,8 @@ class _ProgramKey:
             raise ImagegenError(
                 f"returned {fault if signature else 'no signature'}",
                 where=_name_signer(command),
-                hint="check which key it uses. Its output must be the same as that of "
-                "`openssl dgst -sign`: binary, with DER for ECDSA and PKCS#1 v1.5 for RSA",
+                hint="check which key the program uses. It must write a binary signature, as "
+                "`openssl dgst -sign` does: DER for ECDSA and PKCS#1 v1.5 for RSA",
             ) from None
         return signature
 

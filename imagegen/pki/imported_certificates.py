@@ -198,7 +198,10 @@ class _ImportReader:
             return None
         if not os.path.lexists(self.folder / name):
             where, message = f"pki.imports.{setting}.key ({name})", "does not exist"
-            hint = f"the key is needed only to sign; paths are relative to {self.folder}"
+            hint = (
+                "ignore this until you need to sign certificates. If the key should be there, "
+                f"check its path, which is relative to {self.folder}"
+            )
             self.report(where, message, hint, Severity.WARNING)
             return None
         # Without a passphrase, an encrypted key is checked only when it has to sign.
@@ -257,7 +260,7 @@ class _ImportReader:
                 self.report(
                     "pki.imports",
                     f"the members' common name {name!r} contains a comma: etcd {SPLITS_NAMES} and "
-                    "later read it as several names, so members would reject each other",
+                    "later treat it as a list of names, so members would reject each other",
                     "reissue their certificates with a common name that has no comma",
                     Severity.ERROR if is_split else Severity.WARNING,
                 )

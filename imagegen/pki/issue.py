@@ -175,7 +175,8 @@ class _Issuer:
         if stored is not None:
             signer = Signer(stored, self.passphrase)
             hint = (
-                "renew the CA and all its certificates, keeping its key: imagegen certs renew SPEC"
+                "renew the CA (with the same key) and all its certificates: "
+                "imagegen certs renew SPEC"
             )
             faults = check_dates(signer.certificate, self.now, hint)
             self.problems += (replace(fault, where=name) for fault in faults)
@@ -261,8 +262,8 @@ class _Issuer:
             self.report(
                 where,
                 f"its key file {error}",
-                "restore the store from a backup, or use an older generation: imagegen store use "
-                "N SPEC",
+                "restore the store from a backup, or switch to an older generation of the store: "
+                "imagegen store use N SPEC",
             )
             return
         try:

@@ -47,7 +47,10 @@ def create_request(
     elif present:
         key = open_key(source, present[0].public_key(), passphrase)
     else:
-        hint = "pass its private key with --key. With --ca-signer, pass its public key instead"
+        hint = (
+            "pass the CA's private key with --key. If you use --ca-signer, pass the public key "
+            "instead"
+        )
         raise ImagegenError("the key of this CA is not known", where=source.where, hint=hint)
     new_name = create_ca_name(name if has_two_cas else ONE_CA, spec.cluster)
     names = (ca.subject for ca in present if ca.public_key() == key.public_key())

@@ -71,7 +71,9 @@ class Signer:
             raise ImagegenError(f"{file} {error}", where="pki", hint=hint) from None
         if key.public_key() != self.certificate.public_key():
             message = f"{file} does not belong to {pem.name_certificate_file(name)}"
-            raise ImagegenError(message, where="pki", hint="restore both from the same backup")
+            raise ImagegenError(
+                message, where="pki", hint="restore both files from the same backup"
+            )
         return key
 
     @cached_property

@@ -37,7 +37,7 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
     if has_lost_wal(config):
         raise RefusedError(
             f"{config['data_dir']} contains a database without its WAL",
-            f"save it with imagegen snapshot rescue. Restore the WAL, or {replace}",
+            f"run imagegen snapshot rescue. Then restore the WAL, or {replace}",
         )
     if progress.finished.exists():
         raise RefusedError(f"{config['data_dir']} is empty, but this member had data", replace)

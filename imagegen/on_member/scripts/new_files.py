@@ -152,6 +152,6 @@ def check_new_crl(file: NewFile) -> None:
         options = " ".join(f"--serial {serial}" for serial in missing)
         raise FailedError(
             f"this script's CRL lacks certificates that {file.path} revokes",
-            "use the newest script. If this is the newest, the store is outdated; add the "
-            f"revocations to it: imagegen certs revoke SPEC {options}",
+            "use the newest script. If you already do, the store is outdated. Add the missing "
+            f"revocations: imagegen certs revoke SPEC {options}",
         )

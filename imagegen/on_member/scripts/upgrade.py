@@ -107,7 +107,7 @@ def repair(etcd: Etcd, *, back: bool) -> str:
     except FailedError as failure:
         newest = parse_version(current) if current else get_etcd_version(PACKAGED)
         if back and previous and parse_version(previous) < newest:
-            say(f"{failure}; if etcd has stopped on other members, start it there too")
+            say(f"{failure}; also start etcd on any other member where it has stopped")
             revert(etcd, previous, previous)
             return previous
         if not isinstance(failure, EndedError):

@@ -40,8 +40,8 @@ def check_conditions(etcd: Etcd, running: str, release: str) -> None:
     if marked and old < new:
         steps = [f"imagegen member replace SPEC {name} --id {marked[name]}" for name in marked]
         raise FailedError(
-            f"etcd {release} would reject {' and '.join(marked)}: the upgrade from 3.4 marked "
-            "them as removed in the database, which 3.5 ignores",
+            f"etcd {release} would reject {' and '.join(marked)}: the upgrade from 3.4 marked them "
+            "as removed in the database (3.5 ignores this)",
             f"replace them, one after another: {'; '.join(steps)}",
         )
     end = time.monotonic() + PATIENCE

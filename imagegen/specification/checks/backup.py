@@ -34,5 +34,5 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
     files = [file.name for file in install.bundled_files] if install else []
     if files and not any(name.startswith("restic_") for name in files):
         message = "does not contain restic, which backups need"
-        hint = "add the package restic, unless the image contains it"
+        hint = "add the restic package to the bundle, unless the image already has it"
         yield create_warning(("install", "bundle"), message, hint)

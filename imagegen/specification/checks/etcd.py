@@ -46,7 +46,9 @@ def check_distribution_support(draft: Draft) -> Iterator[SettingProblem]:
     distribution = draft.get(str, "distribution") or ""
     install = draft.get(Install, "install")
     if distribution in TOO_OLD_FOR_ANY:
-        message = f"{distribution} has a Python older than 3.10, which first boot requires"
+        message = (
+            f"{distribution} ships a Python that is too old: first boot requires 3.10 or newer"
+        )
         yield SettingProblem(("distribution",), message, f"use one of: {', '.join(DISTRIBUTIONS)}")
     elif distribution in TOO_OLD and install and install.mode == "package":
         yield SettingProblem(
@@ -68,7 +70,7 @@ def check_pinned_etcd(draft: Draft) -> Iterator[SettingProblem]:
                 message = f"etcd {pinned} corrupts data under load"
                 yield SettingProblem(path, message, "use 3.5.3 or newer (etcd-io/etcd#13766)")
         except ValueError:
-            message = "pins etcd to something that is not a version"
+            message = "pins etcd to an invalid version"
             yield SettingProblem(path, message, "use a version, such as etcd-server=3.5.16-4")
 
 
@@ -280,8 +282,8 @@ def check_device_name(draft: Draft) -> Iterator[SettingProblem]:
     if device and _NOT_ON_BLANK_DISK.fullmatch(device):
         yield create_warning(
             ("data_disk", "device"),
-            f"{device} does not exist on a blank disk: first boot would wait for it and format "
-            "nothing",
+            f"{device} does not exist on a blank disk: first boot would wait for this device "
+            "instead of formatting the disk",
             "use the name of the whole disk, such as /dev/vdb, /dev/disk/by-id/... or "
             "/dev/disk/by-path/...",
         )
@@ -333,7 +335,7 @@ def check_log_outputs(draft: Draft) -> Iterator[SettingProblem]:
         if output.startswith("/") and not output.startswith((f"{data}/", "/dev/")):
             yield create_warning(
                 outputs.path,
-                f"user etcd may not be able to write to {output}, and etcd would exit",
+                f"user etcd may not be able to write to {output}, in which case etcd would exit",
                 f"use stderr, which goes to the journal, or a file in {data}; otherwise make "
                 f"{output} writable in your image or with extra_user_data",
             )
