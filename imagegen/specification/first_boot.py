@@ -36,6 +36,6 @@ NEEDS_PROGRAM: Mapping[str, str] = {
 GUARDED_HINT = "set first_boot to guarded"
 #: The hint about missing features without the first-boot program; see docs/concepts.md.
 PLAIN_LIMITS = (
-    "with plain, members do not retry a failed installation or report progress. They get private "
-    "keys only in user-data, and rely on etcd alone to refuse a member that lost its data"
+    "with `plain`, members do not retry a failed installation or report progress. Their private "
+    "keys must be in user-data, and only etcd's own check refuses a member that lost its data"
 )

@@ -94,7 +94,7 @@ class Nic:
 
     mac: str | None = declare_setting(kinds.MAC, "MAC address that identifies this NIC.")
     interface: str | None = declare_setting(
-        kinds.INTERFACE_NAME, "Interface name. With `mac`, the interface is renamed to it."
+        kinds.INTERFACE_NAME, "Interface name. If `mac` is also set, the NIC is given this name."
     )
     addresses: tuple[Interface, ...] = declare_setting(
         ListOf(kinds.INTERFACE), "Static addresses, with prefix length."
@@ -139,7 +139,7 @@ class MemberSpec:
         kinds.MAC, "MAC address that identifies the member's first NIC."
     )
     interface: str | None = declare_setting(
-        kinds.INTERFACE_NAME, "Interface name. With `mac`, the interface is renamed to it."
+        kinds.INTERFACE_NAME, "Interface name. If `mac` is also set, the NIC is given this name."
     )
     nics: tuple[Nic, ...] = declare_setting(ListOf(Section(Nic)), "Additional NICs.")
     network_config: Mapping[str, Any] = declare_setting(
@@ -247,7 +247,7 @@ class EtcdSpec:
     listen: str = declare_setting(
         OneOf(("advertised", "any")),
         "Addresses to listen on. advertised: only those that clients and other members use; any: "
-        "all addresses, including those added later. Use any if the address moves between "
+        "all addresses, including those added later. Use `any` if the address moves between "
         "machines (keepalived) or is translated (NAT).",
         default="advertised",
     )
@@ -570,8 +570,8 @@ class DataDisk:
             pattern=r"[A-Za-z0-9._-]{1,16}",
             hint="use at most 16 letters, digits and ._-",
         ),
-        "File system label. Set when the disk is first formatted, and used to find the disk at "
-        "every boot.",
+        "File system label. It is written when the disk is first formatted, and identifies the "
+        "disk at every boot.",
         default="etcd-data",
     )
     mount_point: str = declare_setting(kinds.ABSOLUTE_PATH, "Mount point.", default="/var/lib/etcd")
@@ -728,7 +728,7 @@ class PkiSpec:
 
     layout: str = declare_setting(
         OneOf(("separate", "lab", "shared")),
-        "separate: server and peer certificates with a CA for each kind; lab: one CA, and one "
+        "separate: server and peer certificates, signed by separate CAs; lab: one CA, and one "
         "certificate for each member; shared: one existing certificate for all members.",
         default="separate",
     )
@@ -803,7 +803,7 @@ class Client:
         "Common name in the certificate. etcd uses it as the user name if authentication is "
         "enabled. Default: `name`.",
     )
-    days: int | None = declare_setting(kinds.DAYS, "Lifetime.")
+    days: int | None = declare_setting(kinds.DAYS, "Lifetime of the certificate, in days.")
     for_: str | None = declare_setting(
         OneOf(tuple(ACCESS_PRESETS)),
         "Permission preset for a program. patroni: a password, and read-write access to keys "
@@ -910,7 +910,7 @@ class BackupSpec:
             pattern=r"[1-9][0-9]{0,3}[mhd]",
             hint="use minutes, hours or days, such as 6h",
         ),
-        "Time between two backups of the cluster.",
+        "Interval between backups of the cluster.",
         default="6h",
     )
     keep: Retention = declare_setting(
@@ -936,8 +936,8 @@ class Renewal:
     url: str | None = declare_setting(
         kinds.DIRECTORY_URL,
         "URL from which the members fetch new certificates. `imagegen certs renew SPEC --publish "
-        "DIR` writes the files to serve there. Without a URL, the members only report when "
-        "certificates expire.",
+        "DIR` writes the files to serve there. Without a URL, the members only report their "
+        "certificates' expiry dates.",
     )
 
 
@@ -963,7 +963,7 @@ class Spec:
             Section(MemberSpec),
             at_least=1,
             at_most=MOST_MEMBERS,
-            hint="etcd recommends at most 7 members; write a spec for each cluster",
+            hint="etcd recommends at most 7 members; write a separate spec for each cluster",
         ),
         f"Members of the cluster, at most {MOST_MEMBERS}; etcd recommends at most 7. Each needs a "
         "`name` and an `address`.",
@@ -1007,8 +1007,8 @@ class Spec:
     )
     after_boot: str = declare_setting(
         OneOf(("keep", "scrub")),
-        "scrub: once the member is healthy, delete cloud-init's copies of its keys, and lock "
-        "cloud-init so that it ignores later seeds; keep: do neither.",
+        "scrub: once the member is healthy, delete cloud-init's copies of the private keys, and "
+        "lock cloud-init so that it ignores later seeds; keep: do neither.",
         default="keep",
     )
     secrets: str | None = declare_setting(

@@ -103,7 +103,7 @@ def _decode_armor(text: str) -> bytes:
         except ValueError:
             raise ValueError("its base64 is damaged") from None
         if checksum and checksum != b64encode(_compute_checksum(decoded)).decode():
-            raise ValueError("it is damaged, because its checksum does not match")
+            raise ValueError("it is damaged (its checksum does not match)")
         data += decoded
     return data
 

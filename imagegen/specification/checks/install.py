@@ -31,7 +31,7 @@ NOT_IN_MODE: Mapping[str, tuple[tuple[str, ...], str]] = {
     "package": (("release", "bundle"), "remove it: mode package installs only from APT sources"),
     "release": (
         ("packages", "hold", "bundle"),
-        "remove it: etcd is downloaded, and other packages belong in `extra_packages`",
+        "remove it: mode release downloads etcd; list other packages in `extra_packages`",
     ),
     "bundle": (
         ("packages", "extra_packages", "apt", "release"),
@@ -97,7 +97,7 @@ def check_versions_agree(draft: Draft) -> Iterator[SettingProblem]:
     source = f"{distribution} has etcd {shipped}"
     hint = (
         "use a version that `apt-cache madison etcd-server` lists on a member, add an APT source "
-        "that has it to install.apt, or use `install: {mode: release, ...}`"
+        "for your version to install.apt, or use `install: {mode: release, ...}`"
     )
     if pinned and shipped and not pinned.startswith(f"{Version.parse(shipped).branch}."):
         message = f"{source}; first boot would wait for {pinned}"
@@ -231,7 +231,7 @@ def check_release_download(draft: Draft) -> Iterator[SettingProblem]:
         hint = "serve the archive without authentication: the URL appears on every member's console"
         yield SettingProblem((*path, "url"), "contains a user name or a password", hint)
     if len(release.sha256) > 1 and "architecture" not in names:
-        message = "the same archive cannot match the digests of two architectures"
+        message = "is the same for both architectures, but each needs its own archive"
         yield SettingProblem((*path, "url"), message, "use {architecture} in the URL")
     yield from _check_arm_support(release.version, release.sha256, (*path, "sha256"))
 
@@ -259,7 +259,7 @@ def check_name_servers(draft: Draft) -> Iterator[SettingProblem]:
         return
     for path, member in draft.iterate(MemberSpec, "members", int):
         if member.network_config:
-            path, setting = (*path, "network_config"), "`nameservers` in it"
+            path, setting = (*path, "network_config"), "`nameservers` in `network_config`"
             has_dns = may_have_name_servers(member.network_config)
         else:
             path, setting = ("network",), "`network.dns`"
@@ -270,8 +270,8 @@ def check_name_servers(draft: Draft) -> Iterator[SettingProblem]:
                 path,
                 f"does not set a DNS server, but first boot must resolve {host} to install etcd "
                 "and would retry indefinitely",
-                f"set {setting}; or install etcd from an IP address, from a name listed in "
-                "`hosts`, or from the seed (install.mode: bundle)",
+                f"set {setting}; or download etcd from an IP address or a host listed in "
+                "`hosts`; or put etcd on the seed (install.mode: bundle)",
             )
 
 

@@ -28,7 +28,8 @@ def check_cluster_size(draft: Draft) -> Iterator[SettingProblem]:
         message, hint = ("a single member cannot tolerate any failure", "use 3 or 5 members")
     elif count and count % 2 == 0:
         message = (
-            f"{count} members tolerate no more failures ({(count - 1) // 2}) than {count - 1} would"
+            f"{count} members tolerate the same number of failures as {count - 1} "
+            f"(at most {(count - 1) // 2})"
         )
         hint = f"use {count - 1} or {count + 1} members"
     elif count > 7:
@@ -124,7 +125,8 @@ def check_dns_names(draft: Draft) -> Iterator[SettingProblem]:
         with suppress(ValueError):
             yield create_warning(
                 path,
-                f"{ip_address(name)} is an IP address, but would be a DNS name in the certificates",
+                f"{ip_address(name)} is an IP address, but the certificates would list it as a "
+                "DNS name",
                 "move it to extra_addresses",
             )
 
@@ -148,7 +150,7 @@ def check_client_names(draft: Draft) -> Iterator[SettingProblem]:
     """Check that no client's files overwrite other files."""
     for path, name in draft.iterate(str, "clients", int, "name"):
         if name in RESERVED_CLIENTS:
-            message = f"{name} is the name of a file that imagegen always creates"
+            message = f"{name} is reserved: imagegen always creates client/{name}.pem"
             yield SettingProblem(path, message, "use another name")
         elif name.endswith("-key"):
             message = f"{name}.pem is the file name of another client's private key"

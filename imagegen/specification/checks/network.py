@@ -64,8 +64,8 @@ def _check_routers(path: Path, nic: Nic) -> Iterator[SettingProblem]:
             yield SettingProblem(
                 router_path,
                 f"{router} is outside the NIC's networks: {', '.join(map(str, networks))}",
-                "use a router in one of these networks; a gateway outside them requires an "
-                f"address with prefix length {router.max_prefixlen}",
+                "use a router in one of these networks; for a gateway outside them, give the NIC "
+                f"an address with prefix length {router.max_prefixlen}",
             )
 
 
@@ -143,7 +143,7 @@ def check_vlan_names(draft: Draft) -> Iterator[SettingProblem]:
         is_first = nic_path == ("network",)
         yield create_warning(
             (*(path if is_first else nic_path), "interface"),
-            f"netplan and networkd do not create a VLAN for {nic.interface}: they expect a NIC",
+            f"netplan and networkd treat {nic.interface} as a NIC name and do not create a VLAN",
             f"write `interface: {parent}` and `{'network.' if is_first else ''}vlan: {tag}`; "
             f"{SEVERAL_NETWORKS_HINT}",
         )
@@ -168,10 +168,10 @@ def check_duplicate_routes(draft: Draft) -> Iterator[SettingProblem]:
             hint = "remove one of them, or give them different metrics"
             if route.to.prefixlen == 0:
                 target = "default route"
-                hint = "instead, list the networks behind this gateway in the NIC's `routes`"
+                hint = "remove this gateway, and list the networks behind it in the NIC's `routes`"
             message = (
-                f"{route.via} adds a second {target} (the first is via {first}); which gateway is "
-                "used is unpredictable"
+                f"{route.via} adds a second {target} (the first is via {first}); the kernel may "
+                "use either gateway"
             )
             yield create_warning(route_path, message, hint)
 
@@ -207,7 +207,7 @@ def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[S
                 path,
                 "requires `mac` or `interface`, unless the member has a single NIC and uses "
                 "netplan",
-                'set `mac` (quoted, "52:54:00:12:34:56") or `interface` to identify the NIC',
+                'identify the NIC with `interface` or a quoted `mac`, such as "52:54:00:12:34:56"',
             )
     if not members:
         return
@@ -330,7 +330,7 @@ def check_network_config(draft: Draft) -> Iterator[SettingProblem]:
             message = "has no effect, because `network_config` replaces it"
             yield SettingProblem((*path, "nics"), message, "describe all NICs in `network_config`")
         if is_network_config_disabled(member.network_config):
-            message = f"leaves the network to the image, which must configure {member.address}"
+            message = f"is disabled, so the image itself must configure {member.address}"
             yield SettingProblem((*path, "network_config"), message, severity=Severity.NOTE)
         addresses = find_addresses(member.network_config)
         is_readable = all(fault.severity is not Severity.ERROR for fault in faults)

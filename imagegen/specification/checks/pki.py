@@ -19,7 +19,7 @@ def check_layout(draft: Draft) -> Iterator[SettingProblem]:
     if pki.layout != "shared":
         if pki.allow_shared_key:
             message = f"has no effect when pki.layout is {pki.layout}"
-            hint = "remove it, or use layout shared"
+            hint = "remove it, or set pki.layout to shared"
             yield SettingProblem(("pki", "allow_shared_key"), message, hint)
         return
     hint, severity = "use layout lab or separate", Severity.WARNING
@@ -57,7 +57,7 @@ def check_imports(draft: Draft) -> Iterator[SettingProblem]:
     yield from _check_imported_members(draft, pki, imports)
     if imports.shared and pki.layout != "shared":
         message = f"has no effect when pki.layout is {pki.layout}"
-        hint = "use layout shared, or list a certificate for each member"
+        hint = "set pki.layout to shared, or list a certificate for each member"
         yield SettingProblem((*IMPORTS, "shared"), message, hint)
 
 
@@ -95,5 +95,5 @@ def _check_imported_members(
             hint = f"use the name of a member: {', '.join(sorted(names))}"
             yield SettingProblem((*IMPORTS, "members", name), message, hint)
         if member.peer is None and pki.layout == "separate":
-            hint = "add it, or use layout lab, which has only one certificate for each member"
+            hint = "add `peer`, or set pki.layout to lab, which uses one certificate per member"
             yield SettingProblem((*IMPORTS, "members", name), "peer is missing", hint)

@@ -55,7 +55,7 @@ def check_loopback_addresses(draft: Draft) -> Iterator[SettingProblem]:
             path,
             f"{host} is a loopback address, so each member would connect to itself",
             "use an address that the members can reach"
-            + ("; to find it, run `resolvectl dns`" if path[0] == "network" else ""),
+            + ("; `resolvectl dns` lists the upstream DNS servers" if path[0] == "network" else ""),
         )
 
 

@@ -40,7 +40,7 @@ _MODULES: tuple[tuple[str, Path, tuple[str, ...]], ...] = (
     ("cloud_config_modules", ("install", "apt"), ("apt_configure",)),
     ("cloud_config_modules", ("ntp",), ("ntp",)),
 )
-_UNQUOTED = "quote it: an unquoted colon makes it a mapping"
+_UNQUOTED = "quote it: YAML reads text with an unquoted colon as a mapping"
 
 
 def check_extra_keys(draft: Draft) -> Iterator[SettingProblem]:
@@ -62,7 +62,7 @@ def check_extra_keys(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem(path, "must be a list", "write a list; imagegen appends it")
         elif key in ("merge_how", "merge_type") and "dict" not in str(value):
             message = "does not have a rule for mappings, so cloud-init would ignore all user-data"
-            hint = "remove it: cloud-init has nothing to merge it with"
+            hint = "remove this setting: cloud-init does not need to merge the user-data"
             yield SettingProblem(path, message, hint)
         elif "PRIVATE KEY-----" in str(value):
             yield create_warning(
@@ -108,9 +108,9 @@ def check_planned_reboot(draft: Draft) -> Iterator[SettingProblem]:
         if draft.get(object, *path) and draft.get(str, "first_boot") != FirstBoot.PLAIN:
             yield create_warning(
                 path,
-                "after this reboot, cloud-init repeats all its steps, as it would after a power "
-                "cut: the machine gets new SSH host keys, and files with `append` get duplicate "
-                "lines",
+                "if this setting triggers a reboot, cloud-init repeats all its steps, as after a "
+                "power cut: the machine gets new SSH host keys, and files with `append` get "
+                "duplicate lines",
                 "remove it, and run `imagegen reboot SPEC --ssh --if-required` once the cluster is "
                 "healthy",
             )
@@ -166,7 +166,9 @@ def check_extra_files(draft: Draft) -> Iterator[SettingProblem]:
                 "user etcd does not exist yet at this point; cloud-init would fail here and "
                 "write neither this file nor any later one"
             )
-            hint = "remove it: first boot makes etcd the owner of files named in `etcd.settings`"
+            hint = (
+                "remove `owner`: first boot makes etcd the owner of files named in `etcd.settings`"
+            )
             yield SettingProblem((*path, "owner"), message, hint)
         mode = file.get("permissions")
         node = draft.places.get((*path, "permissions"))
@@ -190,7 +192,7 @@ def check_logins(draft: Draft) -> Iterator[SettingProblem]:
         if user.name in SYSTEM_USERS:
             yield create_warning(
                 path,
-                f"{user.name} is a system user that cannot log in; cloud-init does not change it",
+                f"{user.name} is an existing system user, so it would not be able to log in",
                 "use another name",
             )
 

@@ -25,10 +25,10 @@ class GroupConflict(NamedTuple):
     def what(self) -> str:
         """Describe the conflict."""
         user = "user" if self.user else "default user"
-        origin = "cloud-init creates the group" if self.group else "the image has a group"
+        origin = "cloud-init first creates" if self.group else "the image already has"
         return (
-            f"{origin} {self.name} before the {user} {self.name} exists: useradd then fails, so "
-            "the user and its SSH keys are not set up"
+            f"{origin} a group named {self.name}, so useradd fails: "
+            f"the {user} {self.name} and its SSH keys are not set up"
         )
 
     @property

@@ -25,8 +25,8 @@ _MOST_TRIES = 50
 _SECONDS = 10
 
 _HINT = (
-    "correct its quotes, brackets and keywords; cloud-init uses /bin/sh, so pass commands that "
-    "need bash as a list: [bash, -c, COMMAND]"
+    "check the command's quotes, brackets and keywords; cloud-init uses /bin/sh, so if the command "
+    "needs bash, write it as [bash, -c, COMMAND]"
 )
 _APOSTROPHE_HINT = "write an apostrophe as \\', or put the word in double quotes"
 

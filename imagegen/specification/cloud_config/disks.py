@@ -14,7 +14,10 @@ from imagegen.specification.draft import SettingProblem, create_seed_error, crea
 from imagegen.specification.model import DataDisk
 from imagegen.specification.yaml_nodes import Path
 
-_LOSS = "each new instance-id (for example, after `generation` changes) can erase etcd's data"
+_LOSS = (
+    "cloud-init can erase etcd's data whenever the instance-id changes (for example, when you "
+    "raise `generation`)"
+)
 
 
 class _Erasure(NamedTuple):

@@ -103,7 +103,7 @@ def _check_match(name: str, device: DocumentNode) -> None:
         mac.report(*explain_mac(mac.value), renderers)
     if match.value.get("name") != (new_name or name) and not (new_name and mac.value):
         match.report(
-            "only netplan finds the NIC with this `match`; cloud-init expects the NIC to have the "
+            "only netplan can find the NIC by this `match`; without netplan, the NIC must have the "
             "same name as this entry",
             "add set-name and match.macaddress, so that cloud-init renames the NIC",
             CONVERTED,
