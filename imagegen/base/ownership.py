@@ -41,9 +41,9 @@ def make_owner_error(path: Path, top: Path) -> ImagegenError:
     """Return the error for a path of another user, with the command that takes over ``top``."""
     owner, user = _name_user(path.stat().st_uid), _name_user(os.geteuid())
     chown = f"sudo chown -R {quote(user)} {quote(str(top))}"
-    hint = f"Run the command as {owner}, or become the owner: {chown}"
+    hint = f"Run the command as {owner}, or take ownership: {chown}"
     if path != top and top.stat().st_uid == os.geteuid():
-        hint = f"Become the owner again: {chown}"
+        hint = f"Take ownership again: {chown}"
     return ImagegenError(f"belongs to user {owner}, not to {user}", where=str(path), hint=hint)
 
 

@@ -162,7 +162,7 @@ def _print_next_steps(
     spec, pki = request.spec, request.pki
     print_message(f"""
 Next:
-  1. Describe the new machines in {spec}: their network, and your SSH key.
+  1. Add the new machines' network settings and your SSH key to {spec}.
   2. Prepare the clients as the warnings and notes above describe.
   3. Save the cluster's data:
        {format_command("snapshot", "save", spec, "before-move.db", *login, pki=pki)}

@@ -49,7 +49,7 @@ def apply(
             effect = (
                 "would restart etcd"
                 if changed or restart
-                else "would restart etcd only if its files differ"
+                else "would restart etcd only if the script changes a file"
             )
             print_message(f"{name}: {effect}" + (f", for {', '.join(changed)}" if changed else ""))
         print_message(DRY_RUN)
@@ -71,6 +71,6 @@ Next:
   1. Copy each directory in {delivery.directory} to its member. In that directory, run as root:
        sh {SCRIPT}
      Update one member at a time: wait until the script prints "done". It restarts etcd if a
-     setting changed. If etcd does not start with the new settings, it restores the old ones.
+     setting changed. If etcd then fails to start, the script restores the old settings.
   2. Rebuild the seeds, so that new machines get the same settings:
        {REBUILD}""")

@@ -100,6 +100,6 @@ def restore(
     print_message("To restore this data to the running machines:")
     print_message(f"  imagegen snapshot restore SPEC {quote(str(file))} --ssh")
     print_message(
-        "To start a new cluster from it on new machines, stop etcd on all members, then run:"
+        "To start a new cluster from this data on new machines, stop etcd on all members, then run:"
     )
     print_message(f"  imagegen build SPEC --from-snapshot {quote(str(file))} --new-cluster --force")

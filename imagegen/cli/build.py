@@ -67,7 +67,9 @@ def build(
     templates: parameters.Templates = None,
     forget: Annotated[
         list[Remembered] | None,
-        typer.Option(help="Stop reusing this option from earlier builds; repeatable."),
+        typer.Option(
+            help="Discard the value that earlier builds saved for this option; repeatable."
+        ),
     ] = None,
     reissue: parameters.Reissue = False,
     force: Annotated[
@@ -205,7 +207,7 @@ def _warn_if_not_ignored(*roots: Path) -> None:
         result = subprocess.run(command, cwd=parents[0], capture_output=True, check=False)  # noqa: S603
         if result.returncode == 1:  # 1 means not ignored, 0 ignored, and 128 not a work tree
             message = "is inside a git work tree that does not ignore it"
-            hint = f"add `{root.name}/` to .gitignore, because it will hold private keys"
+            hint = f"add `{root.name}/` to .gitignore, because the directory will hold private keys"
             print_problems([create_warning(str(root), message, hint)])
 
 

@@ -224,7 +224,7 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
         keys = " and private keys" if name in plan.with_keys or plan.with_token_key else ""
         print_message(f"write {plan.directory / name / SCRIPT}{keys}")
     if plan.with_cas and plan.pki.ca.issuers_pem:
-        print_message(f"copy to all clients: {CLIENT}/ca.pem from the next build, if the CA is new")
+        print_message(f"if the CA is new, copy to all clients: {CLIENT}/ca.pem from the next build")
     elif plan.with_cas:
         ca = pki / plan.cluster.name / name_certificate_file(plan.pki.ca.name)
         print_message(f"copy to all clients: {ca}, the renewed CA certificate")
@@ -245,12 +245,12 @@ def _print_published(plan: "RenewalPlan", options: "Options") -> None:
         print_message(f"wrote {path}")
     if plan.clients:
         print_message(f"""
-Next: these clients still use their old certificates: {", ".join(plan.clients)}
-Write their new files, then copy them from {options.output / plan.cluster.name / CLIENT}:
+These clients still use their old certificates: {", ".join(plan.clients)}
+Next: rebuild, then give them their new files from {options.output / plan.cluster.name / CLIENT}:
   {REBUILD}""")
     if plan.signed and plan.with_cas:
         print_message("""
-Next: a CA was renewed, and members read CAs only at startup. Write the members' scripts:
+Next: a CA was renewed, but members read CAs only at startup. Write the scripts that install it:
   imagegen certs renew SPEC --before 0""")
 
 
@@ -268,7 +268,7 @@ def _print_steps_after_renewal(plan: "RenewalPlan", options: "Options") -> None:
 Next:
   1. Copy each directory in {plan.directory} to its member. In that directory, run as root:
        sh {SCRIPT}
-     It prints "done" when etcd uses the new certificates. You can run it again safely.{order}
+     The script prints "done" once etcd uses the new certificates, and is safe to rerun.{order}
   2. Rebuild the seeds and {options.output / plan.cluster.name / CLIENT} with the new certificates:
        {REBUILD}""")
 
@@ -377,7 +377,9 @@ def _print_revocation(plan: "RevocationPlan") -> None:
         verb = "revoke" if entry in plan.added else "already revoked:"
         print_message(f"{verb} {entry.of}: serial {entry.serial:x}")
     if plan.own:
-        print_message("imagegen itself connects as `client`, so that client gets a new certificate")
+        print_message(
+            "`client` gets a new certificate, because imagegen itself connects as `client`"
+        )
     for member in plan.cluster.members:
         print_message(f"write {plan.directory / member.name / SCRIPT}")
     sys.stdout.flush()

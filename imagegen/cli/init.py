@@ -27,7 +27,7 @@ KEYS = ("id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub")
 QUESTIONS = {
     "cluster": "Name of the cluster, also used as the prefix of member names",
     "members": "Number of members (5 tolerate two failures, 3 tolerate one)",
-    "first_address": "IP address of the first member. The other members get the addresses after it",
+    "first_address": "IP address of the first member. The other members get consecutive addresses",
     "distribution": "Operating system of the VMs; the default is Debian stable",
     "for": "Program that will use the cluster: kubeadm, patroni, or none for anything else",
 }
@@ -35,7 +35,7 @@ QUESTIONS = {
 SUGGESTED_NAME = "etcd"
 #: Printed if the user has not said which program will use the cluster.
 OTHER_PROGRAMS = (
-    "For Kubernetes or Patroni, delete this file and repeat the command with `--for kubeadm` or "
+    "For Kubernetes or Patroni, delete the spec and run init again with `--for kubeadm` or "
     "`--for patroni`. Most distributions ship an etcd that is too old for kubeadm."
 )
 
@@ -46,7 +46,7 @@ def init(
     members: Annotated[int, typer.Option(help="Number of members (3 or 5).", min=1)] = 5,
     first_address: Annotated[
         str,
-        typer.Option(help="IP address of the first member. The others get the addresses after it."),
+        typer.Option(help="IP address of the first member. The others get consecutive addresses."),
     ] = "10.240.0.11",
     prefix: Annotated[
         int | None,
@@ -144,7 +144,7 @@ def init(
         print_problems([_warn_of_missing_key(output)])
     if not served and not is_interactive:
         print_message(OTHER_PROGRAMS)
-    print_message(f"Edit it, then: {format_command('build', output, *program)}")
+    print_message(f"Edit the spec, then run: {format_command('build', output, *program)}")
 
 
 def _drop_option(name: str, arguments: Sequence[str]) -> list[str]:
@@ -201,7 +201,9 @@ def _confirm_even_number(members: int) -> bool:
 
 def _warn_of_missing_key(spec: Path) -> Problem:
     keys = _list_public_keys(Path.home() / ".ssh")
-    hint = "Create a key with `ssh-keygen -t ed25519`, and add it to ssh_authorized_keys"
+    hint = (
+        "Create a key with `ssh-keygen -t ed25519`, and add the public key to ssh_authorized_keys"
+    )
     if keys:
         hint = f"Add the contents of {keys[0]} to ssh_authorized_keys, or pass --ssh-key next time"
     message = "does not have an SSH key, so you cannot log in to maintain the members"
@@ -212,7 +214,7 @@ def _find_own_key() -> list[Path]:
     """Return the file of the user's own SSH public key, if there is one."""
     found = _list_public_keys(Path.home() / ".ssh")[:1]
     if found:
-        print_message(f"the key {found[0]} may log in to the members")
+        print_message(f"using {found[0]} for SSH access to the members")
     return found
 
 

@@ -18,8 +18,8 @@ def inspect(
         Path,
         typer.Argument(
             metavar="SEED",
-            help="ISO 9660 or FAT image, directory or single document, made by any tool; "
-            "- for standard input.",
+            help="Seed made by any tool: an ISO 9660 or FAT image, a directory or a single "
+            "document. Use - for standard input.",
             allow_dash=True,
         ),
     ],

@@ -60,8 +60,9 @@ def up(
     image: Annotated[
         str | None,
         typer.Option(
-            help="Cloud image file (not modified), or debian-12 or debian-13 to create an image "
-            "from packages on first use. Default: the spec's distribution, or debian-13."
+            help="Cloud image file, which is left unchanged. Or pass debian-12 or debian-13 to "
+            "create an image from packages on first use. Default: the spec's distribution, or "
+            "debian-13."
         ),
     ] = None,
     member: parameters.Members = None,

@@ -149,8 +149,8 @@ def _list_attachments(build: Build, target: Target, secrets: Secrets) -> Iterato
     spec, start, waits = build.spec, build.options.start, "first boot waits for it"
     if spec.data_disk and _has_other_disk_path(target, spec.data_disk.device):
         yield (
-            f"These commands give the data disk the path {target.data_disk_device}, but the spec "
-            f"has {spec.data_disk.device}. Check that this is the same disk."
+            f"These commands attach the data disk as {target.data_disk_device}, but the spec "
+            f"has {spec.data_disk.device}. Check that both paths refer to the same disk."
         )
     if secrets == Secrets.SPLIT and target.keys_disk is KeysDisk.BY_OPERATOR:
         keys = build.format_path(f"{get_member_folder(build.any_member)}/{KEYS_DISC}")
@@ -224,5 +224,7 @@ def format_key_removal(build: Build) -> str:
     }
     used = ", ".join(file for way, file in files.items() if way in build.secrets_by_target.values())
     folder = build.format_path(get_member_folder(build.any_member))
-    first = f"Once etcd is healthy, delete the files with private keys in {folder} ({used})."
+    first = (
+        f"Once etcd is healthy, delete the files in {folder} that contain private keys ({used})."
+    )
     return LINE.join((first, *_label(build, instructions)))

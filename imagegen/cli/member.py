@@ -228,7 +228,9 @@ def _print_written(
     print_message(f"wrote {result.folder} (instance-id {member.instance_id})", flush=True)
     if result.plan.subject.is_adopted:
         print_message(
-            "Power off the old machine first, or stop its etcd and free its address.", flush=True
+            "Power off the old machine before you boot the new one, or stop etcd on the old "
+            "machine and free its address.",
+            flush=True,
         )
     if wait and any(step.act is StepKind.WAIT for step in result.plan.steps):
         _print_steps(result, loaded, options, is_waiting=True)
@@ -262,8 +264,8 @@ def _suggest_cleanup(plan: "MembershipPlan", spec: Path) -> str:
         return f"You can delete its machine{condition}. Also remove the member from {spec}."
     entry = subject.names.get(subject.peer_url)
     return (
-        "Its machine is unchanged, and may run other services, such as a control plane. Keep its "
-        "etcd from starting again: disable the service, or move kubeadm's etcd.yaml out of "
+        "Its machine is unchanged, and may run other services, such as a control plane. Keep "
+        "etcd from starting there again: disable the service, or move kubeadm's etcd.yaml out of "
         "/etc/kubernetes/manifests." + (f" Also remove {entry} from {spec}." if entry else "")
     )
 
@@ -273,7 +275,7 @@ def _print_plan(verb: str, plan: "MembershipPlan") -> None:
     view, subject = plan.view, plan.subject
     print_message(f"{subject.name}: {verb}")
     # The plan has only the steps that change the cluster; a removal also changes the store.
-    last = ["remove it from the store's record, if it is there"] if verb == "remove" else []
+    last = ["remove the member from the store, if it is recorded there"] if verb == "remove" else []
     for number, line in enumerate([*_format_steps(plan), *last], 1):
         print_message(f"  {number}. {line}")
     print_problems(plan.warnings, file=sys.stdout)
@@ -307,7 +309,7 @@ def _format_steps(plan: "MembershipPlan") -> Iterator[str]:
             StepKind.ADD: [
                 *([step.why] if step.why else []),
                 f"add {plan.subject.peer_url} as a learner (without a vote)",
-                "record it in the store, and write its seed with the new member list",
+                "record the member in the store, and write its seed with the new member list",
             ],
             StepKind.RECORD: [
                 f"record member {number} in the store: {step.why}",

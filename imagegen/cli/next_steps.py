@@ -63,7 +63,7 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
 def _format_dead_end(build: Build) -> str:
     targets = ", ".join(target.name for target in build.secrets_by_target)
     return (
-        f"The files are written, but there is no known way to get a running cluster for {targets}."
+        f"The files were written, but there is no known way to get a running cluster for {targets}."
     )
 
 
@@ -80,12 +80,13 @@ def format_steps_for_new_member(build: Build, *, is_replacement: bool, is_waitin
         steps.insert(
             0,
             "Release the old machine's name and IP address, but keep its disks until the new "
-            f"member is healthy. Forget its SSH host key:{COMMAND}{_format_keygen(build, member)}",
+            f"member is healthy. Remove the old SSH host key:"
+            f"{COMMAND}{_format_keygen(build, member)}",
         )
     if not is_waiting:
         steps.append(
-            "When its console reports a learner or a healthy member, run the same command again. "
-            "This promotes a learner to a voting member."
+            "When the new machine's console reports a learner or a healthy member, "
+            "run the same command again. This promotes a learner to a voting member."
         )
     heading = "Next, in another terminal:" if is_waiting else "Next:"
     return "\n".join(("", heading, *_number((*steps, format_key_removal(build)))))
@@ -107,8 +108,8 @@ def _format_for_running(build: Build) -> str:
     joining = _list_joining_members(build)
     steps = [
         f"{name} has not joined yet. Boot a new machine from "
-        f"{build.format_path(get_member_folder(name))}, then finish the `imagegen member` command "
-        "that added it."
+        f"{build.format_path(get_member_folder(name))}, then rerun the `imagegen member` command "
+        "that added the member."
         for name in joining
     ]
     if build.built.differs_from_members:
@@ -152,7 +153,7 @@ def _describe_end(build: Build) -> str:
 def _format_backup(build: Build) -> str:
     file = f"store-{build.options.now:%Y%m%d-%H%M%S}.tar.gz"
     return (
-        f"Back up {quote(str(build.store.path))} and move the file to a safe place, because the "
+        f"Back up {quote(str(build.store.path))} and keep the backup in a safe place, because the "
         "keys cannot be regenerated:"
         + COMMAND
         + format_command("store", "backup", file, pki=build.options.pki)

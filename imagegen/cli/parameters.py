@@ -119,7 +119,7 @@ User = Annotated[
     typer.Option(
         "--user",
         metavar="NAME",
-        help="Connect as this etcd user, with a password or the client certificate of that name.",
+        help="Connect as this etcd user, with a password or that user's client certificate.",
     ),
 ]
 PasswordFile = Annotated[
@@ -154,7 +154,8 @@ Targets = Annotated[
 KeyDelivery = Annotated[
     Secrets | None,
     typer.Option(
-        help="How private keys reach the members. Default: from the spec, or else the target."
+        help="How private keys reach the members. Default: the spec's setting, or else the "
+        "target's default."
     ),
 ]
 Reissue = Annotated[

@@ -21,8 +21,8 @@ def reboot(
         bool,
         typer.Option(
             "--if-required",
-            help="Reboot only machines with a newer kernel, /run/reboot-required, or an etcd that "
-            "still uses a library that has since been replaced.",
+            help="Reboot a machine only if a newer kernel is installed, /run/reboot-required "
+            "exists, or etcd still uses a library that has been replaced.",
         ),
     ] = False,
     defrag: Annotated[

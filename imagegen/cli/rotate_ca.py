@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 #: What clients need after each step, before the next one.
 _CLIENT_TASKS = {
-    1: "copy ca.pem, which contains both CAs, to each client. Restart clients that read it only "
-    "at startup",
-    2: "give each client its new certificate",
-    3: "copy ca.pem, which contains only the new CA, to each client",
+    1: "Copy ca.pem, which contains both CAs, from {folder} to each client. Restart clients that "
+    "read it only at startup",
+    2: "Give each client its new certificate from {folder}",
+    3: "Copy ca.pem, which contains only the new CA, from {folder} to each client",
 }
 _API_SERVER_TASKS = {
     1: "copy ca.crt, and restart the API server",
@@ -52,7 +52,10 @@ def rotate_ca(
         typer.Option("--client", help="Replace the CA that signs server and client certificates."),
     ] = False,
     go_on: Annotated[
-        bool, typer.Option("--next", help="Start the next step, if all members completed this one.")
+        bool,
+        typer.Option(
+            "--next", help="Start the next step, if all members have finished the current one."
+        ),
     ] = False,
     offline: Annotated[
         bool, typer.Option("--offline", help="With --next: do not check the members first.")
@@ -60,7 +63,7 @@ def rotate_ca(
     ssh: parameters.Ssh = False,
     yes: Annotated[
         bool,
-        typer.Option("--yes", help="Do not ask whether clients are ready; do not confirm changes."),
+        typer.Option("--yes", help="Do not ask whether clients are ready, or for confirmation."),
     ] = False,
     as_json: parameters.JsonEvents = False,
     dry_run: parameters.DryRun = False,
@@ -144,15 +147,15 @@ def _print_step(plan: "RotationPlan", ssh: bool) -> None:
 def _print_scripts(plan: "RotationPlan") -> None:
     restart = " Each script restarts etcd."
     if plan.step == 2:
-        restart = " A script restarts etcd if the member's key is new." if plan.with_keys else ""
+        restart = (
+            " Each script restarts etcd only if its member has a new key." if plan.with_keys else ""
+        )
     print_message(f"Run these scripts one at a time, each on its member.{restart}")
     for name in plan.order:
         remark = "  (leader: run it last)" if name == plan.leader else ""
         print_message(f"  {plan.directory / name / SCRIPT}{remark}")
     if plan.with_keys:
-        print_message(
-            "Copy the whole directory to the member, because it also contains private keys."
-        )
+        print_message("Copy each script's whole directory, because it also contains private keys.")
     if plan.leader is None and plan.step != 2:
         print_message("The leader is unknown. Find it with `imagegen status`, and update it last.")
 
@@ -191,10 +194,11 @@ def _print_next_steps(
 
 def _describe_client_tasks(step: int, folder: Path, served: Collection[Software]) -> str:
     """Return what clients need after a step. ``folder`` has their files."""
-    text = f"From {folder}, {_CLIENT_TASKS[step]}."
+    text = f"{_CLIENT_TASKS[step].format(folder=folder)}."
     if Software.KUBEADM in served:
         text += (
-            f"\n     On each control-plane machine, from {folder / Software.KUBEADM}: "
-            f"{_API_SERVER_TASKS[step]}.\n     The commands are in `imagegen docs kubernetes`."
+            f"\n     The API server's files are in {folder / Software.KUBEADM}."
+            f"\n     On each control-plane machine, {_API_SERVER_TASKS[step]}."
+            "\n     The commands are in `imagegen docs kubernetes`."
         )
     return text

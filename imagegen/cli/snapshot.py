@@ -26,8 +26,8 @@ def save(
         typer.Option(
             "--from",
             metavar="NAME",
-            help="Save the data of this member, or of the former member with this address. It "
-            "must answer, but does not need a quorum.",
+            help="Save the data of this member, or of the former member at this address. The "
+            "member must respond, but does not need a quorum.",
         ),
     ] = None,
     pki: parameters.Pki = PKI,
@@ -77,7 +77,7 @@ def rescue(
         str, typer.Option("--from", metavar="NAME", help="Save the data of this member.")
     ],
     ssh: Annotated[
-        bool, typer.Option("--ssh", help="Run the script over SSH, and fetch the snapshot.")
+        bool, typer.Option("--ssh", help="Run the rescue script over SSH, and fetch the snapshot.")
     ] = False,
     before_restore: Annotated[
         bool,

@@ -117,7 +117,7 @@ def _describe_loss(review: "RestoreReview") -> str:
             f"This continues an unfinished restore, and replaces the data only on {names}. Clients "
             "lose everything written to the old cluster since the snapshot."
         )
-    text = f"This replaces the data on {names}. Clients lose all writes after the snapshot."
+    text = f"This replaces the data on {names}. All writes made after the snapshot will be lost."
     if review.repeats:
         text = f"This is a new restore of a file that was restored before. {text}"
     if not review.running:

@@ -168,7 +168,7 @@ def restore(
     if result.restored and not spec_files.written and not spec_files.unchanged:
         print_message(
             "This backup does not contain a spec. Use the spec that built the cluster: a new one "
-            "from `imagegen init` lacks its clients and settings."
+            "from `imagegen init` lacks the cluster's clients and settings."
         )
     print_problems((*spec_files.warnings, *result.problems))
     if result.problems:

@@ -98,7 +98,8 @@ def _print_plan(plan: "UpgradePlan") -> None:
     install = plan.cluster.spec.install
     newest = "" if install.release_version or install.pinned_etcd_version else " or newer"
     print_message(
-        f"upgrade to etcd {plan.version}{newest}; cluster version {plan.cluster_version.branch}"
+        f"upgrade to etcd {plan.version}{newest}; "
+        f"the cluster version is {plan.cluster_version.branch}"
     )
     for name in plan.order:
         remark = "  (leader: upgrade it last)" if name == plan.leader else ""
@@ -115,7 +116,8 @@ def _print_next_steps(plan: "UpgradePlan") -> None:
     bundle = ""
     if plan.cluster.spec.install.mode == "bundle":
         bundle = (
-            f"\n     First attach the member's new seed or {BUNDLE_DISC}. To build it: {REBUILD}"
+            f"\n     Before you run the script, attach the member's new seed or {BUNDLE_DISC}."
+            f"\n     To build these files: {REBUILD}"
         )
     print_message(f"""wrote {plan.directory}
 

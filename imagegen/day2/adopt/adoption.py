@@ -180,11 +180,11 @@ def _check_store_is_new(spec: Spec, record: ClusterRecord, store: Store) -> None
     if stored is None:
         return
     if stored.record.cluster_id != record.cluster_id:
-        hint = "Choose another name, or another directory with --pki DIR"
+        hint = "Choose another cluster name, or another directory with --pki DIR"
         raise ImagegenError("is the store of another cluster", where=str(store.path), hint=hint)
     if stored.record.built_members or stored.record.current_members != record.current_members:
         hint = (
-            "Continue the move with the spec from the earlier adoption: `imagegen status SPEC`. "
+            "To continue the move, run `imagegen status SPEC` with the earlier adoption's spec. "
             "To adopt the cluster again, pass an empty directory with --pki"
         )
         raise ImagegenError("already has this cluster", where=str(store.path), hint=hint)

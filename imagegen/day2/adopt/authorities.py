@@ -35,16 +35,16 @@ from imagegen.specification.model import Import, ImportedCa, PkiSpec, Spec
 
 #: What to do if a port rejects a certificate that the store's CA has signed.
 _REJECTED_HINTS = {
-    Role.SERVER: "Add the CA whose key you passed to the member's ETCD_TRUSTED_CA_FILE, remove "
+    Role.SERVER: "Add the CA that matches --ca-key to the member's ETCD_TRUSTED_CA_FILE, remove "
     "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME if it is set, and restart the member. Also check its clock",
     Role.PEER: "If peers have their own CA, pass it with --peer-ca and --peer-ca-key. Otherwise "
-    "add the CA whose key you passed to the member's ETCD_PEER_TRUSTED_CA_FILE, remove "
+    "add the CA that matches --ca-key to the member's ETCD_PEER_TRUSTED_CA_FILE, remove "
     "ETCD_PEER_CERT_ALLOWED_CN and ETCD_PEER_CERT_ALLOWED_HOSTNAME, and restart the member",
 }
 #: What to do if new members and clients would reject the certificate of a port.
 _UNTRUSTED_HINTS = {
     Role.SERVER: "Pass a --ca file with every CA that has signed server certificates. The "
-    "certificate must contain the host of this URL",
+    "member's certificate must contain the host of this URL",
     Role.PEER: "If peers have their own CA, pass it with --peer-ca and --peer-ca-key. The "
     "certificate must contain the member's IP address",
 }

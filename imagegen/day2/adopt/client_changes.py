@@ -73,7 +73,7 @@ def _check_client_certificates(
         yield create_warning(
             names,
             "clients can connect without a certificate, but new members will require one",
-            "Give every client a certificate before the move, including health checks and "
+            "Before the move, give a certificate to every client, including health checks and "
             "Prometheus. " + _SEE_PAGE.format("Clients with a password"),
         )
     elif not any(is_issued_by(item, ca) for item in old.client_chain for ca in cas):
@@ -88,8 +88,8 @@ def _check_logins(old: OldService) -> Iterator[Problem]:
     if names := old.name_members(lambda port: port.serves_gateway):
         yield create_warning(
             names,
-            "the JSON gateway accepts certificates with a common name, but on new members it will "
-            "reject them",
+            "the JSON gateway accepts certificates with a common name, but will reject them on "
+            "new members",
             "Before the move, give Patroni and other clients of the gateway a certificate without "
             f"a common name. {_SEE_PAGE.format('Clients with a password')}",
         )
