@@ -1,10 +1,10 @@
 # Three members on Proxmox VE; see `imagegen docs platforms proxmox-ve`.
-cluster: lab
+cluster: demo
 distribution: debian-13
 members:
-  - {name: lab-1, address: 10.240.0.11, mac: "52:54:00:f1:00:0b"}
-  - {name: lab-2, address: 10.240.0.12, mac: "52:54:00:f1:00:0c"}
-  - {name: lab-3, address: 10.240.0.13, mac: "52:54:00:f1:00:0d"}
+  - {name: demo-1, address: 10.240.0.11, mac: "52:54:00:f1:00:0b"}
+  - {name: demo-2, address: 10.240.0.12, mac: "52:54:00:f1:00:0c"}
+  - {name: demo-3, address: 10.240.0.13, mac: "52:54:00:f1:00:0d"}
 network:
   prefix: 24
   gateway: 10.240.0.1   # your router on this bridge

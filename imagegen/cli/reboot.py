@@ -42,8 +42,7 @@ def reboot(
 
     Before each reboot, all members must be healthy, dpkg must have finished, and another member
     becomes the leader. The next reboot waits until the member is healthy again. After an
-    interruption, run it again: it continues with the other machines. If authentication
-    is enabled in etcd, this requires a --user with the root role.
+    interruption, run it again: it continues with the other machines.
     """
     from imagegen.cli.rollout import open_rollout
     from imagegen.cluster.adopted import note_skipped_members

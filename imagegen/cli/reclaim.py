@@ -25,8 +25,7 @@ def reclaim(
 
     All keys keep their current values. Earlier values are deleted, so a client that watches from
     an old revision must read its keys again. A member does not answer while it defragments;
-    another member becomes the leader before that. If authentication is enabled in etcd, this
-    requires a --user with the root role.
+    another member becomes the leader before that.
     """
     from imagegen.day2.data.reclaim import reclaim_space
 

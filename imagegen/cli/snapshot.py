@@ -36,9 +36,8 @@ def save(
 ) -> None:
     """Save all data of the cluster to a file, and check the file.
 
-    The snapshot comes from a member that is not the leader, if there is one. If authentication
-    is enabled in etcd, pass a --user with the root role. The file contains everything that
-    clients have written, but none of imagegen's private keys.
+    The snapshot comes from a member that is not the leader, if there is one. The file contains
+    everything that clients have written, but none of imagegen's private keys.
     """
     from imagegen.day2.data.snapshot import save_snapshot
     from imagegen.etcd.ids import format_id

@@ -44,8 +44,7 @@ def upgrade(
 
     imagegen checks the members first. If they must run another version before that, or if a
     problem must be fixed first, it reports this and writes no script. Before an upgrade from 3.5
-    to 3.6 it also makes etcd save its member list again. If authentication is enabled in etcd,
-    this requires a --user with the root role.
+    to 3.6 it also makes etcd save its member list again.
     """
     from imagegen.base.problems import raise_errors
     from imagegen.day2 import upgrade as upgrading
@@ -122,7 +121,7 @@ def _print_next_steps(plan: "UpgradePlan") -> None:
     print_message(f"""wrote {plan.directory}
 
 Next:
-  1. Save a snapshot. If authentication is enabled in etcd, pass a --user with the root role.
+  1. Save a snapshot:
        imagegen snapshot save SPEC FILE
   2. Copy each directory in {plan.directory} to its member. In that directory, run as root:
        sh apply.sh{bundle}

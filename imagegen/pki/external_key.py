@@ -145,7 +145,9 @@ def _run_signer(command: list[str], data: bytes, cluster: str) -> bytes:
         raise ImagegenError(f"cannot be run: {error.strerror}", where=where, hint=hint) from None
     except subprocess.TimeoutExpired:
         hint = "check that the program can access its key and is not waiting for a PIN"
-        raise ImagegenError(f"has not signed within {TIMEOUT} s", where=where, hint=hint) from None
+        raise ImagegenError(
+            f"did not return a signature within {TIMEOUT} s", where=where, hint=hint
+        ) from None
     if done.returncode:
         one_line = " ".join(done.stderr.decode(errors="replace").split())
         output = "".join(filter(str.isprintable, one_line))

@@ -125,7 +125,7 @@ def test_a_signer_builds_renews_and_revokes(project, company, digest):
         ("true", "returned no signature"),
         ("echo text", "returned a signature that does not match"),
         ("echo other | openssl dgst -sha256 -sign ca-key.pem", "does not match"),
-        ("sleep 20", "has not signed within 0.2 s"),
+        ("sleep 20", "did not return a signature within 0.2 s"),
     ],
 )
 def test_a_faulty_signer_changes_nothing(project, script, error, monkeypatch):

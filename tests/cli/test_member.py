@@ -28,7 +28,7 @@ def check_refused(cluster: SimulatedCluster, command: str, reason: str) -> None:
         ({}, "add a", "is already in the store's member list"),
         ({}, "remove x", "is not a member of the cluster"),
         ({"members:\n": NEW}, "replace d", "is not in the store's member list"),
-        ({"2.12": "2.22", "2.13": "2.23"}, "replace b", "have changed their addresses in the spec"),
+        ({"2.12": "2.22", "2.13": "2.23"}, "replace b", "have new addresses in the spec"),
         ({"members:\n": f"etcd: {{quota: 1GiB}}\n{NEW}"}, "add d", "would have a quota"),
         ({"members:\n": install_section("3.7.3") + NEW}, "add d", "etcd.version"),
     ],

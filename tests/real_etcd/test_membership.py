@@ -418,7 +418,7 @@ def test_a_new_member_needs_the_quota_of_the_others(etcd, tmp_path, verb, names,
             cluster["c"].kill()
         set_quota(wanted)
         refusal = command(cluster, verb, "cluster.yaml", names[-1], refused=True)
-        assert ("the database has" if wanted else "the other members have 8.0 GiB") in refusal
+        assert ("the database is" if wanted else "quota is 8.0 GiB") in refusal
         assert listed(cluster) == ids
         assert not record(tmp_path).joined_members
         set_quota(refusal.split("`etcd.quota: ")[1].partition("`")[0])

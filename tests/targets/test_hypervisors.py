@@ -560,14 +560,14 @@ def test_the_page_about_libvirt(libvirt, work, image):
     change_owner(work)
     # The machines have no operating system, which would have to release the disk.
     changes = {'virt-install.sh"': 'virt-install.sh" --virt-type qemu', "--persistent": "--config"}
-    names = ("lab-1", "lab-2", "lab-3")
+    names = ("demo-1", "demo-2", "demo-3")
     try:
         for command in (command for command in commands if command.startswith("for ")):
             for old, new in changes.items():
                 command = command.replace(old, new)
             libvirt("bash", "-ec", command, IMAGE=str(image), MEMORY="64", NET_0="user")
         assert {path.name for path in (work / "pool").iterdir()} == {
-            f"lab.{n}.qcow2" for n in names
+            f"demo.{n}.qcow2" for n in names
         }
         for name in names:
             assert "seed" not in libvirt("virsh", "dumpxml", name, "--inactive")

@@ -43,7 +43,8 @@ members:
 # The operating system of new machines. They install its etcd package, unless `install` is set.
 distribution: {distribution}
 
-# SSH keys of the image's default user, who can become root. Later maintenance needs one.
+# SSH keys of the image's default user, who can become root.
+# Later maintenance requires at least one key.
 # ssh_authorized_keys:
 #   - ssh-ed25519 AAAA... you@example.org
 

@@ -58,7 +58,7 @@ def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> Re
         raise ImagegenError(f"--from: {name} is not a member", hint=hint)
     if records and records[0].is_adopted and not _was_added(name, records[0]):
         raise ImagegenError(
-            "imagegen has not built this machine, and does not run scripts on it",
+            "imagegen did not build this machine, so it does not run scripts on it",
             where=name,
             hint="Stop etcd there, and keep a copy of its whole data directory",
         )

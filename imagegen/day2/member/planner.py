@@ -124,7 +124,7 @@ def find_joining_member(
     members = record.current_members
     moved = [m.name for m in members.values() if urls.get(m.name, m.peer_url) != m.peer_url]
     if len(moved) > 1:
-        message, hint = "have changed their addresses in the spec", suggest_move(moved, members)
+        message, hint = "have new addresses in the spec", suggest_move(moved, members)
         raise ImagegenError(message, where=", ".join(moved), hint=hint)
     if is_new and recorded and (name in moved or name not in record.joined_members):
         nothing = "There is nothing to add. To check the member: imagegen status SPEC"

@@ -245,10 +245,10 @@ def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iter
     ]
     size = max(sizes, default=0)
     if quota <= size:
-        reason = f"the database has {format_size(size)}, so all members would reject writes"
+        reason = f"the database is already {format_size(size)}, so all members would reject writes"
     elif quotas and not 0 < limit <= quota:
         theirs = format_size(limit) if limit > 0 else "none"
-        reason = f"the other members have {theirs}, so all would reject writes at the lower quota"
+        reason = f"the other members' quota is {theirs}, and the lower one would stop all writes"
     else:
         return
     if quotas and limit == NO_QUOTA:

@@ -17,9 +17,9 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         is_mutual = (target_id, source_id) in view.broken_links
         if view.is_split_off(target) or (is_mutual and target.name < source.name):
             continue
-        message = f"{source.name} does not reach {target.name} at {peer_urls[target_id]}"
+        message = f"{source.name} cannot reach {target.name} at {peer_urls[target_id]}"
         if is_mutual:
-            message += f", and {target.name} does not reach {source.name} at {peer_urls[source_id]}"
+            message += f", and {target.name} cannot reach {source.name} at {peer_urls[source_id]}"
         hint = (
             "Check routes and firewalls between these machines. `journalctl --unit=etcd` on "
             f"{source.name} shows failed connections; on {target.name}, it shows rejected "

@@ -282,7 +282,7 @@ def test_snapshots_come_from_old_members_only_through_their_etcd(mixed):
     spec, options = mixed.loaded.spec, mixed.options
     assert choose_source(spec, options.pki, name="Node_3", who=mixed.who).name == "Node_3"
     for name in ("Node_3", "node-3"):
-        with pytest.raises(ImagegenError, match="has not built this machine"):
+        with pytest.raises(ImagegenError, match="did not build this machine"):
             write_rescue_script(spec, name, output=options.output, pki=options.pki)
     assert write_rescue_script(spec, "etcd1", output=options.output, pki=options.pki).path.exists()
     with pytest.raises(ImagegenError, match="does not change old members"):

@@ -18,10 +18,10 @@ from tests.live.builders import answering, build_report, get_finding, get_ids, g
 @pytest.mark.parametrize(
     ("blocked", "message"),
     [
-        (["cb"], "c does not reach b at https://192.0.2.12:2380"),
+        (["cb"], "c cannot reach b at https://192.0.2.12:2380"),
         (
             ["bc", "cb"],
-            "b does not reach c at https://192.0.2.13:2380, and c does not reach b at "
+            "b cannot reach c at https://192.0.2.13:2380, and c cannot reach b at "
             "https://192.0.2.12:2380",
         ),
     ],
@@ -48,13 +48,13 @@ def test_a_link_that_drops_packets(tmp_path: Path) -> None:
     assert "link" not in get_kinds(check().findings)
     assert cluster.time < 62
     cluster.server("b").dropped = frozenset({cluster.server("c").member_id})
-    assert get_finding(check(), "link").what == "b does not reach c at https://192.0.2.13:2380"
+    assert get_finding(check(), "link").what == "b cannot reach c at https://192.0.2.13:2380"
 
 
 def test_a_peer_without_a_metric_was_never_reached() -> None:
     metrics = MemberMetrics(peers={get_ids()["a"]: True})
     report = build_report(answering("a"), answering("b", metrics=metrics), answering("c"))
-    assert get_finding(report, "link").what.startswith("b does not reach c ")
+    assert get_finding(report, "link").what.startswith("b cannot reach c ")
 
 
 def test_a_member_that_is_down_is_not_a_broken_link() -> None:

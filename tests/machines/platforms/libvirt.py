@@ -84,7 +84,7 @@ class Host:
     def etcdctl(self, *arguments: str) -> str:
         """Run etcdctl with the client files of the build."""
         command = shlex.join(("etcdctl", "--command-timeout=60s", *arguments))
-        return self.log_in("cd out/lab/client", "set -a", ". ./etcdctl.env", command)
+        return self.log_in("cd out/demo/client", "set -a", ". ./etcdctl.env", command)
 
 
 def follow_page(testbed: Testbed, members: int) -> str:
@@ -96,7 +96,7 @@ def follow_page(testbed: Testbed, members: int) -> str:
         host.log_in(*steps.preparation)
         host.log_in("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519")
         host.log_in("set -v", *steps.commands, timeout=FIRST_BOOT)
-        manifest = json.loads((testbed.work / "home/out/lab/manifest.json").read_text())
+        manifest = json.loads((testbed.work / "home/out/demo/manifest.json").read_text())
         names = [member["name"] for member in manifest["members"]]
         volumes = host.virsh("vol-list", "default")
         require(".iso" not in volumes, f"the pool still has private keys:\n{volumes}")
