@@ -99,7 +99,7 @@ def _plan_network(
         raise ImagegenError(message, hint=hint)
     router = explicit_gateway or lan[1]
     if int(router) in used:
-        hint = f"set --first-address to {router + 1} or higher, or use a different gateway"
+        hint = f"use a first address of {router + 1} or higher, or use a different gateway"
         raise ImagegenError(f"--gateway: {router} is also the address of a member", hint=hint)
     return [first + index for index in range(members)], lan, router
 

@@ -82,6 +82,6 @@ def test_suggested_commands_quote_paths_and_keep_the_store(workdir):
     restored = Run("store", "use", "1", *arguments, cwd=workdir)
     assert "back to generation 3" in run_suggested(restored.out, "undo this: ", workdir).out
     created = Run("init", "-o", "my own.yaml", cwd=workdir)
-    assert run_suggested(created.out, "then: ", workdir).status == 0
+    assert run_suggested(created.out, "then run: ", workdir).status == 0
     exported = Run("templates", "export", "my texts", cwd=workdir)
-    assert run_suggested(exported.out, "then: ", workdir, SPEC="my own.yaml").status == 0
+    assert run_suggested(exported.out, "then run: ", workdir, SPEC="my own.yaml").status == 0

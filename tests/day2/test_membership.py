@@ -728,7 +728,7 @@ def test_two_of_five_members_are_lost(tmp_path: Path, etcd: str, adds: bool) -> 
     place.etcd.pass_time(30)
     if not adds:
         plan = plan_replacement(place.write_spec(FIVE), place.options, "d", who=place.who)
-        assert "start or replace e: " in plan.steps[1].why
+        assert "start or replace e, " in plan.steps[1].why
         for _ in range(2):
             with pytest.raises(ImagegenError, match=r"replace SPEC e \("):
                 replace_member(place.write_spec(FIVE), place.options, "d", who=place.who)

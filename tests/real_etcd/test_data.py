@@ -137,7 +137,7 @@ def test_permissions_during_an_alarm(release: str, tmp_path: Path) -> None:
         [machine] = cluster.members
         script = cluster.run_script(machine.name, "apply")
         assert script.returncode == int(is_unchecked), script.stdout + script.stderr
-        assert ("the alarm NOSPACE is raised" in script.stderr) is is_unchecked
+        assert ("the NOSPACE alarm is active" in script.stderr) is is_unchecked
         assert (machine.settings["ETCD_QUOTA_BACKEND_BYTES"] == "1000000") is is_unchecked
         assert "quota" not in finding["hint"].partition("disarms the alarm")[0]
         assert "`imagegen reclaim SPEC`" in finding["hint"]

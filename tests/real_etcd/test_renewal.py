@@ -311,7 +311,7 @@ def test_two_copies_of_a_store_can_be_reconciled(etcd, tmp_path):
         assert cluster.run_script(first.name, "renew").returncode == 0
         for member, store in ((first, ()), (third, copy)):
             output = cluster.try_imagegen("status", "cluster.yaml", *store)
-            assert "Keep every copy" in output.stdout + output.stderr
+            assert "Keep all copies" in output.stdout + output.stderr
             assert re.search(
                 f"renew cluster.yaml .*--member {member.name} --new-keys",
                 output.stdout + output.stderr,

@@ -50,7 +50,7 @@ def test_invalid_arguments_are_an_error(cluster, members, first):
         ),
         ({"members": 3, "prefix": 30, "first_address": "10.0.0.1"}, "another --first-address"),
         ({"members": 3, "first_address": "10.0.0.254"}, "from 10.0.0.2 to 10.0.0.252"),
-        ({"members": 3, "first_address": "10.0.0.1"}, "from 10.0.0.2 on"),
+        ({"members": 3, "first_address": "10.0.0.1"}, "10.0.0.2 or higher"),
     ],
 )
 def test_hint_suggests_valid_arguments(arguments, hint):

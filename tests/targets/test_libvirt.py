@@ -17,7 +17,7 @@ from tests.helpers.command import Run
 def upload(tmp_path) -> Path:
     """Return a member's upload.sh."""
     Run("build", str(EXAMPLES / "libvirt/cluster.yaml"), cwd=tmp_path)
-    return tmp_path / "out/lab/members/lab-1/libvirt/upload.sh"
+    return tmp_path / "out/demo/members/demo-1/libvirt/upload.sh"
 
 
 def read_hint(script: Path, **settings: str) -> str:

@@ -99,7 +99,7 @@ def _check_members(session: Session) -> None:
     """Check that the spec describes the present machines, because only their data changes."""
     if adopted := session.stored.record.adopted_members:
         raise ImagegenError(
-            "imagegen does not change old members, so it cannot restore a snapshot on them",
+            "imagegen does not change old members, so it cannot replace their data",
             where=", ".join(adopted),
             hint="Restore it on new machines: see `imagegen docs restore new-machines`",
         )

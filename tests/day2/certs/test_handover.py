@@ -74,5 +74,5 @@ def test_a_renewed_ca_is_not_known_to_be_on_the_members(tmp_path):
     run = operator.run(386, "certs list", "--within", "30")
     assert run.status == 0
     for name in ("client-ca", "peer-ca"):
-        assert f"warning: small: {name}: was renewed, and it is cannot tell offline" in run.err
-    assert "members' certificates: were renewed, and it is cannot tell offline" in run.err
+        assert f"warning: small: {name}: was renewed, and imagegen cannot tell offline" in run.err
+    assert "members' certificates: were renewed, and imagegen cannot tell offline" in run.err

@@ -140,7 +140,7 @@ class TestNetworkConfig:
     @pytest.mark.parametrize(
         ("device", "what", "severity"),
         [
-            ("routes: [{to: default, via: 10.0.0.1}]", "`default`", "note"),
+            ("routes: [{to: default, via: 10.0.0.1}]", "`to: default`", "note"),
             ("gateway4: 10.0.0.1", "deprecated gateway4", "warning"),
         ],
     )

@@ -62,7 +62,7 @@ def test_a_member_that_only_this_machine_cannot_reach() -> None:
     metrics = MemberMetrics(peers={get_ids()["c"]: True})
     others = [answering(name, metrics=metrics) for name in "ab"]
     hint = get_finding(build_report(*others, silent("c", Cause.UNREACHABLE)), "unreachable").hint
-    assert "network" in hint
+    assert "route and firewall" in hint
     assert "systemctl" not in hint
 
 

@@ -108,5 +108,5 @@ def test_a_leader_with_an_older_log_prevents_writes() -> None:
     leader = answering("a", status=build_status("a", raft_index=10))
     report = hashed(build_report(leader, answering("b"), answering("c")), {"a": 1, "b": 2, "c": 2})
     finding = get_finding(report, "data-differs")
-    assert "cannot write" in finding.what
+    assert "cannot accept writes" in finding.what
     assert "stop its etcd" in finding.hint

@@ -187,7 +187,7 @@ def test_a_full_database() -> None:
     report = build_report(*(answering(name, status=status(name)) for name in "abc"))
     finding = get_finding(report, "alarm-nospace")
     assert finding.where == "b"
-    steps = ("imagegen reclaim SPEC`", "disarms", "Restart", "quota")
+    steps = ("imagegen reclaim SPEC`", "disarms", "Do not restart", "quota")
     positions = [finding.hint.index(step) for step in steps]
     assert positions == sorted(positions)
     hints = {item.hint for item in report.findings if item.kind == "database"}
@@ -242,7 +242,12 @@ def test_members_that_panic_while_systemd_restarts_them(waiting: str, name: str)
     )
     findings = build_report(*probes, cluster=cluster).findings
     [hint] = (finding.hint for finding in findings if "quorum" in finding.kind)
-    steps = ("need non-empty snapshot", "Stop etcd", f"rescue SPEC FILE --from {name}", "replace")
+    steps = (
+        "need non-empty snapshot",
+        "Stop etcd",
+        f"rescue SPEC FILE --from {name}",
+        "member replace",
+    )
     assert sorted(steps, key=hint.index) == list(steps)
     assert not any("are down" in finding.hint or "token" in finding.hint for finding in findings)
 

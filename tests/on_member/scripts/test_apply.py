@@ -73,7 +73,7 @@ def test_the_operator_can_force_a_restart(cluster):
 def test_no_restart_during_an_alarm_that_could_split_the_data(cluster):
     cluster.etcd.roots = {"root"}
     cluster.etcd.raise_alarm(cluster["a"].server.member_id, "NOSPACE")
-    check_refused(cluster, "b", "apply", "the alarm NOSPACE is raised")
+    check_refused(cluster, "b", "apply", "the NOSPACE alarm is active")
 
 
 def test_a_killed_script_still_restarts_and_checks_the_others_first(cluster, tmp_path):
