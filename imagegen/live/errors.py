@@ -86,7 +86,7 @@ _DENIAL_REASONS = {
     "user not found": "permission denied for user {}, which does not exist",
     "user name not found": "permission denied for user {}, which does not exist",
     "user name is empty": "permission denied: imagegen's client certificate has no common name",
-    "invalid user ID or password": "user {} does not exist, or the password is wrong",
+    "invalid user ID or password": "user {} does not exist, or the password is incorrect",
 }
 
 

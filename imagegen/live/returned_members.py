@@ -24,8 +24,9 @@ def find_returned_members(
     for member in view.members if view.serving else ():
         if member.member_id in recorded_ids or member.peer_urls[0] not in record.adopted_peer_urls:
             continue
-        probe = view.find_probe(member)
-        if probe and probe.member_id == member.member_id and _is_foreign(known, probe.certificates):
+        probe = view.find_probe(member) if member.client_urls else None  # only if it has started
+        # A member that is still catching up may answer only at its peer port.
+        if probe and _is_foreign(known, probe.certificates or probe.peer.certificates):
             yield MemberAdopted(
                 at=at,
                 name=member.name,

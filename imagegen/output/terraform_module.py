@@ -81,9 +81,9 @@ def _warn_about_new_instance_ids(where: str, names: Sequence[str]) -> Problem:
         where,
         f"new instance_id for {', '.join(names)}. Terraform will replace these machines, and "
         "their etcd data will be lost",
-        "after `member replace` or --new-cluster, check that `terraform plan` replaces exactly "
-        "these machines; if it keeps one, pass -replace=ADDRESS. If you raised `generation` to "
-        "run first boot again, revert that change and rebuild before `terraform apply`",
+        "If you ran `member replace` or used --new-cluster, check that `terraform plan` replaces "
+        "exactly these machines. Pass -replace=ADDRESS for any that the plan would keep. If you "
+        "raised `generation` to rerun first boot, revert that and rebuild before `terraform apply`",
     )
 
 

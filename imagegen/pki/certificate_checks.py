@@ -170,7 +170,7 @@ def _check_usages(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem
         yield report(
             "lacks digitalSignature in its key usage",
             "reissue it with digitalSignature. Otherwise Java, Python and C++ programs reject the "
-            "certificate, as does the members' first boot",
+            "certificate, and so do the members at first boot",
         )
 
 

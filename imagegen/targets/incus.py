@@ -106,8 +106,8 @@ def _check_data_disk(spec: Spec) -> Iterator[Problem]:
     if ("incus_" in device or "lxd_" in device) and not _DISK_PATH.fullmatch(device):
         yield create_warning(
             "data_disk.device",
-            f"incus: machines do not have {device}. Incus and LXD double each hyphen in a "
-            "disk's name, and limit the name to 20 characters, including its prefix",
+            f"incus: {device} will not exist. In this path, each hyphen in the disk's name is "
+            "doubled, and the name is cut to 20 characters, including incus_ or lxd_",
             f"set it to {_DATA_DISK}; for LXD, replace incus_ with lxd_",
         )
 

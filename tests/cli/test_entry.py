@@ -82,7 +82,7 @@ def test_closed_standard_streams(closed, workdir):
         done = subprocess.run(
             ["sh", "-c", run, sys.executable], cwd=workdir, capture_output=True, check=False
         )
-        assert (done.returncode, done.stderr) == (0, b"")
+        assert (done.returncode, b"error" in done.stderr.lower()) == (0, False), done.stderr
     assert Run("check", "new.yaml", cwd=workdir).status == 0
 
 

@@ -469,7 +469,7 @@ FAULTS = {
     ),
     "CA of the same name": Fault(
         lambda t: t.replace("/etc/etcd/peer-ca.pem", issue_other_pki().peer_ca.certificate_pem),
-        "peer.pem: .* another CA", also=("the peer CA differs",),
+        "peer.pem: .* a different CA", also=("the peer CA differs",),
     ),
     "member of another store": Fault(
         use_other_ca, "b/user-data: the client CA differs",

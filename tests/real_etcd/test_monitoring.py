@@ -132,6 +132,10 @@ def cause_faults_of_timers(cluster: NamespaceCluster, server: Prometheus, folder
     report_client_file(first, cluster.client / "app.pem")
     for member in cluster.members:
         report_backup(member, timedelta(days=20), 10)
+    # Only one member has the CRLs of a revocation.
+    cluster.imagegen("certs", "revoke", "cluster.yaml", "--serial", "1234")
+    for crl in (folder / "out/small/revoke" / second.name).glob("*.der"):
+        (second.folder / "etc/etcd" / crl.name).write_bytes(crl.read_bytes())
     for member, offset in ((second, "+1 hour"), (third, "-1 day")):
         program = (require_program("faketime"), offset, guest.RENEWAL_PROGRAM)
         assert member.run("env", "STATE_DIRECTORY=/tmp", *program).returncode == 0
@@ -140,6 +144,7 @@ def cause_faults_of_timers(cluster: NamespaceCluster, server: Prometheus, folder
         *("EtcdRenewalFails", "EtcdCertificateExpires", "EtcdClientCertificateExpires"),
         *("EtcdBackupOld", "EtcdBackupUnproven", "EtcdBackupFails"),
         *("EtcdClockWrong", "EtcdRenewalStopped", "EtcdDiskNearlyFull"),
+        "EtcdRevocationMissing",
     )
 
 

@@ -21,7 +21,8 @@ from imagegen.day2.adopt.survey import UNSPECIFIED, Survey
 from imagegen.pki.chain import is_issued_by
 from imagegen.pki.pem import get_sans
 
-_SEE_PAGE = 'See "{}" in `imagegen docs adopt`'
+_SEE_V2 = 'See "The v2 API" in `imagegen docs adopt`'
+_SEE_PASSWORDS = 'See "Clients with a password" in `imagegen docs adopt`'
 
 
 @frozen
@@ -57,7 +58,7 @@ def _check_v2_api(old: OldService) -> Iterator[Problem]:
     names = old.name_members(lambda port: port.serves_v2)
     hint = (
         "Change all clients to the v3 API, and copy the keys that they need. Then restart one "
-        f"member at a time with ETCD_ENABLE_V2=false. {_SEE_PAGE.format('The v2 API')}"
+        f"member at a time with ETCD_ENABLE_V2=false. {_SEE_V2}"
     )
     if keys := sorted({key for port in old.ports for key in port.v2_keys}):
         message = f"the v2 API has keys, such as {keys[0]!r}. New members do not serve them, and "
@@ -74,7 +75,7 @@ def _check_client_certificates(
             names,
             "clients can connect without a certificate, but new members will require one",
             "Before the move, give a certificate to every client, including health checks and "
-            "Prometheus. " + _SEE_PAGE.format("Clients with a password"),
+            f"Prometheus. {_SEE_PASSWORDS}",
         )
     elif not any(is_issued_by(item, ca) for item in old.client_chain for ca in cas):
         message = "new members will reject this certificate, because its CA is not in the --ca file"
@@ -91,7 +92,7 @@ def _check_logins(old: OldService) -> Iterator[Problem]:
             "the JSON gateway accepts certificates with a common name, but will reject them on "
             "new members",
             "Before the move, give Patroni and other clients of the gateway a certificate without "
-            f"a common name. {_SEE_PAGE.format('Clients with a password')}",
+            f"a common name. {_SEE_PASSWORDS}",
         )
     yield create_note(
         "clients with a password",
@@ -161,7 +162,7 @@ def _serves(member: Member, url: str) -> bool:
 
 def _list_unknown(old: OldService) -> Iterator[Problem]:
     questions: dict[str, Callable[[ClientPort], object]] = {
-        "which names the server certificate has": lambda port: port.certificate,
+        "which host names its server certificate covers": lambda port: port.certificate,
         "whether clients need a certificate": lambda port: port.accepts_anonymous,
         "which clients the JSON gateway serves": lambda port: port.serves_gateway,
         "whether the v2 API is served": lambda port: port.serves_v2,
@@ -169,7 +170,8 @@ def _list_unknown(old: OldService) -> Iterator[Problem]:
     for port in old.ports:
         if unanswered := [text for text, read in questions.items() if read(port) is None]:
             hint = "Compare its configuration with that of the other members"
-            yield create_warning(port.member.name, f"not known: {'; '.join(unanswered)}", hint)
+            message = f"it is not known {', or '.join(unanswered)}"
+            yield create_warning(port.member.name, message, hint)
     if not old.settings:
         yield create_warning(
             "--config",

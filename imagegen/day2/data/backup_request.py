@@ -14,7 +14,7 @@ grep -qs start-over {guest.BACKUP_PROGRAM} && exec {guest.BACKUP_PROGRAM} REQUES
 echo "this member lacks the present backup program; to install it, run: imagegen apply SPEC --ssh"
 exit 1
 """
-#: How the result of a member begins if it finds no repository, and has never seen one.
+#: How the result of a member begins if the repository is missing, and it has never seen one.
 _NEVER_SEEN = "repository: it does not exist yet"
 
 

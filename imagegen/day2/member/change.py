@@ -23,6 +23,7 @@ from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.day2.member.executor import MembershipExecutor
 from imagegen.day2.member.planner import (
     MembershipPlan,
+    PlannedMember,
     StepKind,
     find_joining_member,
     find_leaving_member,
@@ -43,6 +44,7 @@ from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.clock_check import find_early_signing
+from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import DeniedError, RefusedError, UnreachableError
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.trust import find_unknown_cas
@@ -314,8 +316,26 @@ def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> Membersh
     for old in find_returned_members(expected, view, request.options.now):
         hint = "To update the store and see the next step, run: imagegen status SPEC"
         raise ImagegenError("is an old member again", where=old.name, hint=hint)
+    _check_builder_is_known(expected, view, subject)
     steps = plan_add(view, subject) if is_new else plan_replace(view, subject, request.lost)
     return MembershipPlan(subject=subject, view=view, steps=steps)
+
+
+def _check_builder_is_known(
+    expected: ExpectedCluster, view: ClusterState, subject: PlannedMember
+) -> None:
+    """Refuse to record a silent member at an old member's address: it may be the old machine."""
+    if subject.peer_url not in expected.record.adopted_peer_urls:
+        return
+    for member in view.members:
+        is_unrecorded = member.member_id not in subject.recorded_ids
+        is_silent = bool(member.client_urls) and member.member_id not in view.statuses
+        if subject.peer_url in member.peer_urls and is_unrecorded and is_silent:
+            raise ImagegenError(
+                "does not answer, so it is not known whether it is an old member again",
+                where=member.name,
+                hint="Wait until it answers, then run: imagegen status SPEC",
+            )
 
 
 def _check_new_member(

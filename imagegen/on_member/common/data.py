@@ -59,7 +59,7 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
     if owner[1] == expected[1] and f"{owner[0]:x}" in config.get("earlier_ids", ()):
         raise StrangeDataError(
             f"{path.parent} contains this member's own data from before it was replaced",
-            f"this data is obsolete: save a copy of {config['data_dir']}, empty it, and reboot",
+            f"that member was removed: save a copy of {config['data_dir']}, empty it, and reboot",
         )
     if owner != expected:
         names = {int(member["member_id"], 16): member["name"] for member in config["others"]}

@@ -107,8 +107,8 @@ def check_new_certificate(file: NewFile, staged: dict[str, str], member: str) ->
     )
     if not is_key_of(new, private_key):
         raise FailedError(
-            f"the new certificate for {file.path} does not match {key}: this is another machine, "
-            "or its key was replaced, for example from another copy of the store",
+            f"the new certificate for {file.path} does not match {key}. Either this is the wrong "
+            "machine, or the key was replaced, for example by another copy of the store",
             "if the key changed, create a new one: "
             f"imagegen certs renew SPEC --member {member} --new-keys",
         )

@@ -65,7 +65,10 @@ def check_machine(config: ScriptConfig) -> None:
         raise FailedError(f"ETCD_NAME in {settings} is not {member}")
     # In an adopted cluster, the machine of an old member can have the same names.
     if config.get("token", "") not in settings.read_text():
-        raise FailedError(f"this is the machine of an old member: {settings} has another token")
+        raise FailedError(
+            f"this is the machine of an old member: {settings} has a different cluster token",
+            "run this script on the new machine",
+        )
 
 
 def stop(number: int, _: object) -> None:

@@ -111,7 +111,7 @@ def test_nothing_changes(old):
         (listening(f"{URL},https://10.0.0.1:4001"), ":4001"),
         (listening(f"{URL},https://10.1.0.1:2379"), "10.1.0.1"),
         (listening("https://[:x"), "will not listen"),
-        (replace(OLD, ports=[ClientPort(member=MEMBER)]), "not known: which names"),
+        (replace(OLD, ports=[ClientPort(member=MEMBER)]), "not known which host names"),
         (replace(OLD, settings={}), "settings such as compaction"),
     ],
 )

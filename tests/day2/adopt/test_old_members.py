@@ -32,11 +32,12 @@ from imagegen.day2.rollout.ssh import SshHosts
 from imagegen.day2.upgrade import upgrade
 from imagegen.etcd.ids import format_id
 from imagegen.live.report import save_observation
+from imagegen.live.returned_members import list_return_events
 from imagegen.output.build import build_cluster
 from imagegen.pki.pem import parse_certificates
 from imagegen.pki.sign import create_authority
 from imagegen.store.identity import determine_identity
-from imagegen.store.record import ClusterRecord
+from imagegen.store.record import ClusterRecord, MemberRemoved
 from tests.conftest import NOW
 from tests.day2.adopt.adopted import NEW_MEMBER, OLD_NAMES, AdoptedCluster
 from tests.harness.simulation.etcd import Killed
@@ -287,3 +288,24 @@ def test_snapshots_come_from_old_members_only_through_their_etcd(mixed):
     assert write_rescue_script(spec, "etcd1", output=options.output, pki=options.pki).path.exists()
     with pytest.raises(ImagegenError, match="does not change old members"):
         review_restore(mixed.loaded, options, Path("saved.db"))
+
+
+@pytest.mark.parametrize("is_old_machine", [True, False])
+def test_only_a_foreign_key_makes_an_old_member_again(mixed, is_old_machine):
+    """A member runs at the address of etcd1, and the store does not have its ID."""
+    report = mixed.check_status()
+    known = report.known.with_events([MemberRemoved(at=NOW, name="etcd1")])
+    own = known.stored.pki.members["etcd1"].server.certificate_pem
+    foreign = create_authority("ca", cluster="x", algorithm="ecdsa-p256", days=1, now=NOW)
+    chain = parse_certificates(foreign.certificate_pem if is_old_machine else own)
+    probes = tuple(replace(probe, certificates=chain) for probe in report.view.probes)
+    events = list_return_events(known, replace(report.view, probes=probes), NOW)
+    assert ("etcd1" in known.with_events(events).adopted) is is_old_machine
+
+
+def test_a_silent_member_at_an_old_address_is_not_recorded(mixed):
+    with mixed.store.lock():
+        mixed.store.record_event(MemberRemoved(at=NOW, name="etcd1"))
+    mixed.cluster.stop("etcd1")
+    with pytest.raises(ImagegenError, match="whether it is an old member again"):
+        plan_addition(mixed.loaded, mixed.options, "etcd1", who=mixed.who)

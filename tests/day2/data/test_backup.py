@@ -12,11 +12,17 @@ from pathlib import Path
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.day2.data.backup import Backup, choose_backup, list_backups, restore_backup
+from imagegen.day2.data.backup import (
+    Backup,
+    add_backup_ages,
+    choose_backup,
+    list_backups,
+    restore_backup,
+)
 from imagegen.inputs.load import LoadedSpec, load_spec
 from tests.conftest import NOW
 from tests.harness.simulation.client import SNAPSHOT
-from tests.live.builders import SPEC
+from tests.live.builders import SPEC, build_cluster, build_report
 
 
 def _make_backup(backup_id: str, hours: int, cluster_id: str = "a") -> Backup:
@@ -89,3 +95,14 @@ def test_each_backup_is_listed_with_its_own_proof(tmp_path) -> None:
     loaded, environment = _install_restic(tmp_path, f"echo '{json.dumps(entries)}'")
     listed = [(backup.id, backup.keys) for backup in list_backups(loaded, environment)]
     assert listed == [("11111111", 7), ("33333333", None)]
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_warning"), [("<config/> does not exist", True), ("connection refused", False)]
+)
+def test_status_warns_only_of_a_repository_that_is_missing(reason, is_warning, tmp_path) -> None:
+    script = f"echo 'Fatal: unable to open config file: {reason}' >&2; exit 1"
+    loaded, environment = _install_restic(tmp_path, script)
+    cluster = build_cluster(spec=loaded.path.read_text())
+    report = add_backup_ages(build_report(cluster=cluster), loaded.path, environment)
+    assert ("backup" in {finding.kind for finding in report.findings}) is is_warning
