@@ -10,8 +10,11 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from imagegen.documents import guest
+from imagegen.store.generation import CRL
 from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.harness.namespaces.cluster import (
     NamespaceCluster,
@@ -132,10 +135,10 @@ def cause_faults_of_timers(cluster: NamespaceCluster, server: Prometheus, folder
     report_client_file(first, cluster.client / "app.pem")
     for member in cluster.members:
         report_backup(member, timedelta(days=20), 10)
-    # Only one member has the CRLs of a revocation.
+    # Only one member has the CRL of a revocation.
     cluster.imagegen("certs", "revoke", "cluster.yaml", "--serial", "1234")
-    for crl in (folder / "out/small/revoke" / second.name).glob("*.der"):
-        (second.folder / "etc/etcd" / crl.name).write_bytes(crl.read_bytes())
+    crl = x509.load_pem_x509_crl((folder / "pki/small" / CRL).read_bytes())
+    (second.folder / "etc/etcd/client-crl.der").write_bytes(crl.public_bytes(Encoding.DER))
     for member, offset in ((second, "+1 hour"), (third, "-1 day")):
         program = (require_program("faketime"), offset, guest.RENEWAL_PROGRAM)
         assert member.run("env", "STATE_DIRECTORY=/tmp", *program).returncode == 0
