@@ -84,7 +84,7 @@ def test_a_platform_has_its_own_step(target, step, tmp_path):
         (
             "incus",
             "data_disk: {device: /dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_incus_etcd-data}",
-            "double each hyphen",
+            "each hyphen in the",
         ),
     ],
 )
