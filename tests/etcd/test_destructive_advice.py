@@ -123,7 +123,7 @@ ALLOWED = {
     "imagegen/on_member/firstboot/rule.py": r"^run: imagegen member replace ",
     "imagegen/on_member/firstboot/start_check.py": r"^run: imagegen member replace ",
     "imagegen/on_member/scripts/upgrade_checks.py": r"^imagegen member replace ",
-    "imagegen/output/terraform_module.py": r"^If you ran `member replace` or --new-cluster, check",
+    "imagegen/output/terraform_module.py": r"^If you ran `member replace` or used --new-cluster",
     "imagegen/specification/first_boot.py": r"^--from-snapshot$",
     "imagegen/specification/reference.py": r"^# Settings",
     "imagegen/store/identity.py": r"^--new-cluster needs a new token",
