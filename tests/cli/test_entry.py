@@ -77,12 +77,14 @@ def test_unreadable_output_is_not_reported_as_missing(workdir):
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
 def test_closed_standard_streams(closed, workdir):
     """Check that commands work, and that a file written by them is complete."""
-    for command in ("targets", "init -o new.yaml"):
+    create_key = (require_program("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f", "key")
+    subprocess.run(create_key, cwd=workdir, check=True)
+    for command in ("targets", "init -o new.yaml --ssh-key key.pub"):
         run = f'"$0" -m imagegen {command} {closed}'
         done = subprocess.run(
             ["sh", "-c", run, sys.executable], cwd=workdir, capture_output=True, check=False
         )
-        assert (done.returncode, b"error" in done.stderr.lower()) == (0, False), done.stderr
+        assert (done.returncode, done.stderr) == (0, b"")
     assert Run("check", "new.yaml", cwd=workdir).status == 0
 
 
