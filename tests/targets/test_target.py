@@ -10,6 +10,7 @@ import re
 import shutil
 import stat
 import subprocess
+import zlib
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -132,10 +133,6 @@ def test_split_keys_are_only_on_the_key_iso(name, tmp_path):
 
 def decode_all(data: bytes) -> bytes:
     """Return a file with all base64 and gzip data in it, decoded at every level."""
-    import base64
-    import gzip
-    import re
-
     decoded, waiting = b"", [data]
     while waiting:
         part = waiting.pop()
@@ -143,7 +140,7 @@ def decode_all(data: bytes) -> bytes:
         for at in (m.start() for m in re.finditer(rb"\x1f\x8b\x08", part)):
             try:
                 waiting.append(gzip.decompress(part[at:]))
-            except (OSError, EOFError):
+            except (OSError, EOFError, zlib.error):  # random bytes can look like a header
                 continue
         for word in re.findall(rb"[A-Za-z0-9+/]{200,}={0,2}", part):
             try:
