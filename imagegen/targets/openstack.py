@@ -76,10 +76,14 @@ keys=$(openstack image list --name {label} --format value --column ID)
             '  --block-device "uuid=$keys,source_type=image,destination_type=volume,volume_size=1,'
             'boot_index=-1,delete_on_termination=true" \\\n'
         )
-        cleanup = (
-            'echo "When the member is healthy, remove its keys: openstack server remove volume,'
-            ' openstack volume delete, openstack image delete $keys" >&2\n'
-        )
+        cleanup = f"""cat >&2 <<END
+When the member is healthy, remove its keys. Find the keys volume with 'openstack volume list':
+its size is 1 GiB, and 'openstack volume show VOLUME' lists the image {label}. Then run:
+  openstack server remove volume {name} VOLUME
+  openstack volume delete VOLUME
+  openstack image delete $keys
+END
+"""
     return f"""#!/usr/bin/env bash
 # Creates the server of {name}. Arguments, such as --key-name NAME or --use-config-drive, are
 # passed to `openstack server create`.
@@ -124,11 +128,11 @@ TARGETS = (
         source="https://docs.openstack.org/nova/latest/user/metadata.html",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
-        keys_removal="run the commands that each script printed",
+        keys_removal="run the cleanup commands that create-server printed for each member",
         proof=Proof.BOOTED,
         has_vendor_data=True,
-        unverified="booting on an OpenStack cloud (tested only with a simulated metadata service);"
-        " running the script there (its options were only checked with the OpenStack client);"
-        " whether Cinder can create a volume from an ISO image",
+        unverified="booting on an OpenStack cloud (tested only with a simulated metadata"
+        " service); running create-server against a real cloud (only its options were checked,"
+        " using the OpenStack client); whether Cinder can create a volume from an ISO image",
     ),
 )

@@ -362,6 +362,7 @@ def parse_call(call: list[str]) -> Any:
     from openstackclient.compute.v2 import server
     from openstackclient.image.v2 import image
     from openstackclient.network.v2 import port
+    from openstackclient.volume.v3 import volume
 
     kind = {
         ("server", "list"): server.ListServer,
@@ -370,6 +371,9 @@ def parse_call(call: list[str]) -> Any:
         ("port", "create"): port.CreatePort,
         ("image", "list"): image.ListImage,
         ("image", "create"): image.CreateImage,
+        ("image", "delete"): image.DeleteImage,
+        ("volume", "delete"): volume.DeleteVolume,
+        ("server", "remove volume"): server.RemoveServerVolume,
     }[call[0], call[1]]
     manager = SimpleNamespace(is_network_endpoint_enabled=lambda: True)
     command = kind(SimpleNamespace(client_manager=manager, options=SimpleNamespace()), None)
@@ -411,6 +415,19 @@ def test_the_openstack_client_accepts_the_commands(example, secrets, tmp_path):
     data = Path(server.user_data).read_bytes()
     for version in VERSIONS:
         assert_same_config(run_in(version, READ_NOVA, data), documents)
+
+
+@pytest.mark.programs
+def test_the_openstack_client_accepts_the_commands_that_remove_the_keys(tmp_path):
+    documents = render_example(RENDERED[0], "split")
+    run, _ = create_server(documents, tmp_path, **PLACE)
+    detach, volume, image = (
+        line.split()[1:] for line in run.stderr.splitlines() if line.startswith("  openstack ")
+    )
+    detached = parse_call([detach[0], " ".join(detach[1:3]), *detach[3:]])
+    assert (detached.server, detached.volume) == (documents.member.name, "VOLUME")
+    assert parse_call(volume).volumes == ["VOLUME"]
+    assert parse_call(image).images == ["id-image-create"]
 
 
 READ_NOVA = f"""{SERVER}
