@@ -137,13 +137,14 @@ def choose_backup(
         chosen = [backup for backup in backups if backup.id == backup_id]
     else:
         chosen = _sort_past([b for b in backups if cluster_id in (None, b.cluster_id)], now)
-    if len({backup.cluster_id for backup in chosen}) != 1:
-        raise ImagegenError(
-            "the repository has backups of several clusters with this name"
-            if chosen
-            else f"the repository has no backup {backup_id or f'of cluster ID {cluster_id}'}",
-            hint="Choose a backup from `imagegen backup list SPEC`, and pass it with --id ID",
-        )
+    hint = "Choose a backup from `imagegen backup list SPEC`, and pass it with --id ID"
+    if not chosen:
+        cluster = f"cluster ID {cluster_id}" if cluster_id else "this cluster"
+        wanted = backup_id or f"of {cluster}"
+        raise ImagegenError(f"the repository has no backup {wanted}", hint=hint)
+    if len({backup.cluster_id for backup in chosen}) > 1:
+        message = "the repository has backups of several clusters that have the same name"
+        raise ImagegenError(message, hint=hint)
     return chosen[-1]
 
 
@@ -199,8 +200,13 @@ def _run_restic(
         **_select_credentials(loaded.backup_secrets.get("environment_file", "")),
     }
     if _RCLONE_WITH_OPTIONS.match(settings["RESTIC_REPOSITORY"]):
-        message = "has options for rclone, which could run a program on this machine"
-        hint = "define the remote with `rclone config`, and use the address rclone:REMOTE:PATH"
+        message = (
+            "contains rclone options, which are not allowed because they can run programs on this"
+            " machine"
+        )
+        hint = (
+            "define the remote with `rclone config`, and set the repository to rclone:REMOTE:PATH"
+        )
         raise ImagegenError(message, where="backup.repository", hint=hint)
     with (
         subprocess.Popen(  # noqa: S603 - with values from the spec

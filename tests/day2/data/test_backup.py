@@ -54,6 +54,11 @@ def test_the_default_is_the_newest_backup_with_a_right_clock() -> None:
     assert choose_backup(backups, now=NOW, backup_id="future").id == "future"
 
 
+def test_an_empty_repository_is_reported_without_a_cluster_id() -> None:
+    with pytest.raises(ImagegenError, match="has no backup of this cluster"):
+        choose_backup([], now=NOW)
+
+
 def test_the_default_needs_a_known_cluster() -> None:
     backups = [_make_backup("one", -2), _make_backup("other", -1, cluster_id="b")]
     assert choose_backup(backups, now=NOW, cluster_id="a").id == "one"
