@@ -6,7 +6,9 @@ import sys
 def main() -> None:
     """Run the command line, as the ``imagegen`` program does."""
     if not _is_unix():
-        sys.exit("error: imagegen does not run on Windows; use it in WSL (wsl --install)")
+        sys.exit(
+            "error: imagegen does not run on Windows; run it in WSL (to set up WSL: wsl --install)"
+        )
     try:
         from imagegen.cli.entry import main as run
 

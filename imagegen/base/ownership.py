@@ -44,7 +44,9 @@ def make_owner_error(path: Path, top: Path) -> ImagegenError:
     hint = f"Run the command as {owner}, or take ownership: {chown}"
     if path != top and top.stat().st_uid == os.geteuid():
         hint = f"Take ownership again: {chown}"
-    return ImagegenError(f"belongs to user {owner}, not to {user}", where=str(path), hint=hint)
+    return ImagegenError(
+        f"is owned by {owner}, but you are running as {user}", where=str(path), hint=hint
+    )
 
 
 @contextmanager

@@ -55,7 +55,9 @@ def adopt(
     ] = None,
     user: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="Connect as this etcd user, which needs the root role."),
+        typer.Option(
+            metavar="NAME", help="Connect as this etcd user. The user must have the root role."
+        ),
     ] = None,
     password_file: parameters.PasswordFile = None,
     config: Annotated[
@@ -147,7 +149,10 @@ def _print_cluster(adoption: "Adoption", spec_path: Path) -> None:
     print_problems(adoption.problems)
     packaged = spec.install.etcd_version(spec.distribution)
     if packaged < spec.etcd_version:
-        message = f"new machines would install etcd {packaged}, older than {spec.etcd_version}"
+        message = (
+            f"new machines would install etcd {packaged}, which is older than the cluster's"
+            f" {spec.etcd_version}"
+        )
         hint = suggest_pinning(spec.etcd_version, quote(str(spec_path)))
         print_problems([create_warning("install", message, hint)])
 
@@ -163,8 +168,8 @@ def _print_next_steps(
     print_message(f"""
 Next:
   1. Add the new machines' network settings and your SSH key to {spec}.
-  2. Prepare the clients as the warnings and notes above describe.
-  3. Save the cluster's data:
+  2. Prepare the clients as described in the warnings and notes above.
+  3. Take a snapshot of the cluster:
        {format_command("snapshot", "save", spec, "before-move.db", *login, pki=pki)}
-  4. Move one member at a time. To see which command to run next:
+  4. Move the members to the new machines, one at a time. To see which command to run next:
        {format_command("status", spec, *login, pki=pki)}""")

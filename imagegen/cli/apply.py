@@ -68,9 +68,9 @@ def apply(
         return
     print_message(f"""
 Next:
-  1. Copy each directory in {delivery.directory} to its member. In that directory, run as root:
+  1. Copy each member's directory from {delivery.directory} to that member. There, run as root:
        sh {SCRIPT}
-     Update one member at a time: wait until the script prints "done". It restarts etcd if a
+     Update one member at a time: wait until the script prints "done". The script restarts etcd if a
      setting changed. If etcd then fails to start, the script restores the old settings.
   2. Rebuild the seeds, so that new machines get the same settings:
        {REBUILD}""")

@@ -41,7 +41,9 @@ def apply(
     yes: Annotated[
         bool,
         typer.Option(
-            "--yes", help="Do not ask for confirmation if clients would lose access to all keys."
+            "--yes",
+            help="Do not ask for confirmation, even if clients would lose all access to etcd's"
+            " data.",
         ),
     ] = False,
 ) -> None:
@@ -117,14 +119,12 @@ def rotate(
 def _confirm_loss_of_access(made: "AccessPlan") -> None:
     clients = list(made.without_access)
     if made.may_lock_out_old_clients:
-        clients.append("every client that predates `imagegen adopt` and is not in the spec")
+        clients.append("any client that predates `imagegen adopt` and is not in the spec")
     if not clients:
         return
-    message = f"these users would lose access to all keys: {', '.join(clients)}"
+    message = f"these clients would lose all access to etcd's data: {', '.join(clients)}"
     if not sys.stdin.isatty():
-        hint = (
-            "List these clients in the spec, with `grants`. If they do not need access, pass --yes"
-        )
+        hint = "Give these clients `grants` in the spec. If they do not need access, pass --yes"
         raise ImagegenError(message, hint=hint)
     typer.confirm(f"{message}. Continue?", abort=True, err=True)
 
@@ -139,7 +139,9 @@ def _print_plan(made: "AccessPlan") -> None:
     if made.without_access:
         print_message(f"cannot read or write keys: {', '.join(made.without_access)}")
     if made.unknown_users:
-        print_message(f"not in the spec, and not changed: {', '.join(made.unknown_users)}")
+        print_message(
+            f"etcd users that are not in the spec (left unchanged): {', '.join(made.unknown_users)}"
+        )
     if made.removal_commands:
         print_message("These users keep their access. To delete any that you no longer need, run:")
         for command in made.removal_commands:

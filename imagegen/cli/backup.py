@@ -50,7 +50,8 @@ def now(
         bool,
         typer.Option(
             "--start-over",
-            help="Accept that the earlier backups are gone; create the repository if necessary.",
+            help="Acknowledge that earlier backups are gone, and create the repository if it is"
+            " missing.",
         ),
     ] = False,
     pki: parameters.Pki = PKI,
@@ -60,9 +61,7 @@ def now(
     from imagegen.day2.data.backup_request import request_backup
 
     if not ssh:
-        raise typer.BadParameter(
-            f"pass --ssh, or run this on a member as root: {BACKUP_PROGRAM} now"
-        )
+        raise typer.BadParameter(f"pass --ssh, or run `{BACKUP_PROGRAM} now` as root on a member")
     loaded, options = load_spec_and_options(spec, None, pki=pki)
     with open_rollout(loaded, options, yes=True, as_json=False) as rollout:
         request_backup(rollout, start_over=start_over)
@@ -100,6 +99,6 @@ def restore(
     print_message("To restore this data to the running machines:")
     print_message(f"  imagegen snapshot restore SPEC {quote(str(file))} --ssh")
     print_message(
-        "To start a new cluster from this data on new machines, stop etcd on all members, then run:"
+        "To restore it to a new cluster on new machines, stop etcd on all old members, then run:"
     )
     print_message(f"  imagegen build SPEC --from-snapshot {quote(str(file))} --new-cluster --force")

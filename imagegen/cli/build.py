@@ -55,12 +55,14 @@ def build(
     ] = None,
     limit: Annotated[
         int | None,
-        typer.Option(help="Payload size limit for targets generic and terraform, in bytes.", min=1),
+        typer.Option(
+            help="Payload size limit in bytes, for the generic and terraform targets.", min=1
+        ),
     ] = None,
     served: Annotated[
         list[Software] | None,
         typer.Option(
-            "--for", help="Also write the client configuration for this program; repeatable."
+            "--for", help="Also write client configuration for the given program; repeatable."
         ),
     ] = None,
     member: parameters.Members = None,
@@ -68,7 +70,7 @@ def build(
     forget: Annotated[
         list[Remembered] | None,
         typer.Option(
-            help="Discard the value that earlier builds saved for this option; repeatable."
+            help="Discard the value that earlier builds saved for the given option; repeatable."
         ),
     ] = None,
     reissue: parameters.Reissue = False,
@@ -93,7 +95,8 @@ def build(
     existing_store: Annotated[
         bool,
         typer.Option(
-            "--existing-store", help="Fail if the store is missing instead of creating it; for CI."
+            "--existing-store",
+            help="If the store is missing, fail instead of creating it. Useful in CI.",
         ),
     ] = False,
     from_snapshot: Annotated[
@@ -206,8 +209,10 @@ def _warn_if_not_ignored(*roots: Path) -> None:
         command = (git, "check-ignore", "--quiet", str(directory / "key"))
         result = subprocess.run(command, cwd=parents[0], capture_output=True, check=False)  # noqa: S603
         if result.returncode == 1:  # 1 means not ignored, 0 ignored, and 128 not a work tree
-            message = "is inside a git work tree that does not ignore it"
-            hint = f"add `{root.name}/` to .gitignore, because the directory will hold private keys"
+            message = "is inside a git work tree and is not ignored by git"
+            hint = (
+                f"add `{root.name}/` to .gitignore, because the directory will contain private keys"
+            )
             print_problems([create_warning(str(root), message, hint)])
 
 
@@ -244,7 +249,8 @@ def _check_old_clusters_stopped(
 def _announce_requests(urls: Iterable[str]) -> None:
     hosts = ", ".join(dict.fromkeys(urlsplit(url).netloc for url in urls))
     print_message(
-        f"checking {hosts} for an old cluster; --offline skips this check", file=sys.stderr
+        f"checking whether an old cluster is still running at {hosts}; --offline skips this check",
+        file=sys.stderr,
     )
 
 

@@ -16,8 +16,8 @@ def request(
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="Private key of the CA, or its public key with --ca-signer. Default: the key of "
-            "the CA in pki.imports.",
+            help="The CA's private key, or its public key if you use --ca-signer. Default: the"
+            " key of the CA in pki.imports.",
         ),
     ] = None,
     ca_passphrase_file: parameters.PassphraseFile = None,

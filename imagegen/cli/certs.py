@@ -34,7 +34,7 @@ def list_(
         typer.Option(
             "-o",
             "--output",
-            help="Compare with the build output in this directory.",
+            help="Show whether each certificate is in the build output in this directory.",
             readable=False,
         ),
     ] = None,
@@ -138,8 +138,8 @@ def renew(
         Path | None,
         typer.Option(
             metavar="DIR",
-            help="Renew only certificates that expire soon, and write certificates and CRLs for "
-            "the members to this directory.",
+            help="Publish the members' certificates and CRLs to this directory, renewing only"
+            " certificates that expire soon.",
         ),
     ] = None,
     ssh: parameters.Ssh = False,
@@ -214,7 +214,7 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
     print_problems(plan.problems)
     if plan.continues:
         print_message(
-            f"continuing an interrupted renewal from {plan.continues}, with the same keys"
+            f"resuming an interrupted renewal (started {plan.continues}) with the same keys"
         )
     for line in plan.signed:
         print_message(f"sign {line}")
@@ -224,10 +224,10 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
         keys = " and private keys" if name in plan.with_keys or plan.with_token_key else ""
         print_message(f"write {plan.directory / name / SCRIPT}{keys}")
     if plan.with_cas and plan.pki.ca.issuers_pem:
-        print_message(f"if the CA is new, copy to all clients: {CLIENT}/ca.pem from the next build")
+        print_message(f"if the CA is new, rebuild, then copy {CLIENT}/ca.pem to all clients")
     elif plan.with_cas:
         ca = pki / plan.cluster.name / name_certificate_file(plan.pki.ca.name)
-        print_message(f"copy to all clients: {ca}, the renewed CA certificate")
+        print_message(f"copy the renewed CA certificate to all clients: {ca}")
     for name in plan.clients:
         keys = f" and {name}-key.pem" if name in plan.new_keys else ""
         file = pki / plan.cluster.name / "clients" / f"{name}.pem"
@@ -246,11 +246,11 @@ def _print_published(plan: "RenewalPlan", options: "Options") -> None:
     if plan.clients:
         print_message(f"""
 These clients still use their old certificates: {", ".join(plan.clients)}
-Next: rebuild, then give them their new files from {options.output / plan.cluster.name / CLIENT}:
+Next: rebuild, then send them their new files from {options.output / plan.cluster.name / CLIENT}:
   {REBUILD}""")
     if plan.signed and plan.with_cas:
         print_message("""
-Next: a CA was renewed, but members read CAs only at startup. Write the scripts that install it:
+A CA was renewed, but members read CAs only at startup. Next, generate the scripts to install it:
   imagegen certs renew SPEC --before 0""")
 
 
@@ -259,14 +259,14 @@ def _print_steps_after_renewal(plan: "RenewalPlan", options: "Options") -> None:
     if plan.ended:
         order = """
      A CA has expired, so members no longer accept connections from each other. Run the scripts
-     on all members, one right after another: the cluster works again when a majority has the
+     on all members, one right after another: the cluster recovers once a majority has the
      new certificates. Then run each script again, to check the result."""
     elif plan.with_keys or plan.with_cas or plan.with_token_key:
         order = """
      Update one member at a time, because the script may restart etcd."""
     print_message(f"""
 Next:
-  1. Copy each directory in {plan.directory} to its member. In that directory, run as root:
+  1. Copy each member's directory from {plan.directory} to that member. There, run as root:
        sh {SCRIPT}
      The script prints "done" once etcd uses the new certificates, and is safe to rerun.{order}
   2. Rebuild the seeds and {options.output / plan.cluster.name / CLIENT} with the new certificates:
@@ -278,7 +278,7 @@ def revoke(
     client: Annotated[
         list[str] | None,
         typer.Option(
-            help="Revoke all certificates that this client has ever had; repeatable.",
+            help="Revoke all certificates ever issued to this client; repeatable.",
             autocompletion=parameters.complete_clients,
         ),
     ] = None,
@@ -357,7 +357,7 @@ def revoke(
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(revocation.describe_revocation(request), plan.directory, names)
         restart = "imagegen apply SPEC --ssh --restart"
-        print_message(f"etcd does not recheck open connections. To close them, run: {restart}")
+        print_message(f"Revocation does not affect open connections. To close them, run: {restart}")
         print_rebuild()
         return
     _print_steps_after_revocation(plan, options)
@@ -378,7 +378,7 @@ def _print_revocation(plan: "RevocationPlan") -> None:
         print_message(f"{verb} {entry.of}: serial {entry.serial:x}")
     if plan.own:
         print_message(
-            "`client` gets a new certificate, because imagegen itself connects as `client`"
+            "the `client` certificate is reissued, because imagegen itself uses it to connect"
         )
     for member in plan.cluster.members:
         print_message(f"write {plan.directory / member.name / SCRIPT}")
@@ -389,14 +389,15 @@ def _print_steps_after_revocation(plan: "RevocationPlan", options: "Options") ->
     client_note = ""
     if plan.own:
         client_note = f"""
-     Until then, members reject the certificate in {options.output / plan.cluster.name / CLIENT}."""
+     Until you rebuild, members reject the certificate in
+     {options.output / plan.cluster.name / CLIENT}."""
     print_message(f"""
 Next:
-  1. Copy each directory in {plan.directory} to its member. In that directory, run as root:
+  1. Copy each member's directory from {plan.directory} to that member. There, run as root:
        sh {SCRIPT}
-     Update one member at a time: wait until the script prints "done". It restarts etcd if the
-     member has no CRL yet. Later revocations only replace the CRL file.
-  2. etcd does not recheck open connections. To close them, run `sh {SCRIPT} restart`.
+     Update one member at a time: wait until the script prints "done". The script restarts etcd if
+     the member has no CRL yet. Later revocations only replace the CRL file.
+  2. Revocation does not affect open connections. To close them, run `sh {SCRIPT} restart`.
   3. Rebuild the seeds, so that they contain the CRLs. This also issues a new certificate with a
      new key for each revoked client that is still in the spec:
        {REBUILD}{client_note}""")

@@ -33,7 +33,7 @@ COMMANDS: dict[str, Command | Group] = {
     "reclaim": Command("Compact and defragment the members' databases.", "cluster.yaml"),
     "docs": Command("List, print and search the pages of the manual.", "recovery"),
     "schema": Command(
-        "Print the JSON Schema of the spec or of --json output.", "> cluster.schema.json"
+        "Print the JSON Schema for specs or for --json output.", "> cluster.schema.json"
     ),
     "pin": Command(
         "Pin local etcd archives or packages by SHA-256.", "etcd-v3.7.4-linux-amd64.tar.gz"
@@ -96,7 +96,7 @@ COMMANDS: dict[str, Command | Group] = {
                 "Add a new member from the spec to the cluster.", "cluster.yaml demo-6 --wait 10m"
             ),
             "send-keys": Command(
-                "Send private keys over SSH to waiting new machines.", "cluster.yaml"
+                "Send private keys over SSH to newly booted machines.", "cluster.yaml"
             ),
             "remove": Command("Remove a member from the cluster.", "cluster.yaml demo-3"),
         },
@@ -115,9 +115,11 @@ COMMANDS: dict[str, Command | Group] = {
     "snapshot": Group(
         "Save, restore and rescue snapshots of a cluster's data.",
         {
-            "save": Command("Save all data of the cluster to a file.", "cluster.yaml demo.db"),
+            "save": Command(
+                "Save a snapshot of the cluster's data to a file.", "cluster.yaml demo.db"
+            ),
             "restore": Command(
-                "Replace the data of the running machines with a snapshot.",
+                "Replace the data on the running machines with a snapshot.",
                 "cluster.yaml demo.db --ssh",
                 module="snapshot_restore",
             ),
@@ -128,7 +130,7 @@ COMMANDS: dict[str, Command | Group] = {
         },
     ),
     "backup": Group(
-        "Request, list and restore the backups that the members make.",
+        "Request, list and restore the members' backups.",
         {
             "now": Command("Make a backup now, on one of the members.", "cluster.yaml --ssh"),
             "list": Command("List the backups in the repository.", "cluster.yaml"),
@@ -136,7 +138,7 @@ COMMANDS: dict[str, Command | Group] = {
         },
     ),
     "lab": Group(
-        "Run a test cluster in virtual machines on this machine.",
+        "Run a test cluster in local virtual machines.",
         {
             "up": Command("Boot a spec's cluster in virtual machines.", "cluster.yaml"),
             "images": Command("List download URLs of cloud images."),

@@ -81,7 +81,7 @@ def _print_matches(query: str, width: int) -> None:
     matches = manual.search_pages(map(manual.load_page, manual.find_pages()), query)
     if not matches:
         raise ImagegenError(
-            f"no section of the manual contains all the words in {query!r}",
+            f"no section of the manual contains all of these words: {query!r}",
             hint="search for fewer words, or list the pages with `imagegen docs`",
         )
     for match in matches:

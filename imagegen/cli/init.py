@@ -26,10 +26,10 @@ KEYS = ("id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub")
 #: The question to ask on a terminal if an option is missing, by the option's name.
 QUESTIONS = {
     "cluster": "Name of the cluster, also used as the prefix of member names",
-    "members": "Number of members (5 tolerate two failures, 3 tolerate one)",
-    "first_address": "IP address of the first member. The other members get consecutive addresses",
+    "members": "Number of members (5 members tolerate two failures, 3 tolerate one)",
+    "first_address": "IP address of the first member (the others get consecutive addresses)",
     "distribution": "Operating system of the VMs; the default is Debian stable",
-    "for": "Program that will use the cluster: kubeadm, patroni, or none for anything else",
+    "for": "Program that will use the cluster (kubeadm or patroni; otherwise enter none)",
 }
 #: The default of the question. That of --cluster has to stay, because scripts rely on it.
 SUGGESTED_NAME = "etcd"
@@ -54,7 +54,7 @@ def init(
     ] = None,
     gateway: Annotated[
         str | None,
-        typer.Option(help="Default gateway. Default: the first address of the network."),
+        typer.Option(help="Gateway address. Default: the first address in the network."),
     ] = None,
     mac: Annotated[
         list[str] | None,
@@ -64,7 +64,10 @@ def init(
         ),
     ] = None,
     distribution: Annotated[
-        str, typer.Option(help="Distribution on the machines, such as debian-12 or ubuntu-24.04.")
+        str,
+        typer.Option(
+            help="Linux distribution for the machines, such as debian-12 or ubuntu-24.04."
+        ),
     ] = "debian-13",
     etcd: Annotated[
         list[Path] | None,
@@ -79,11 +82,11 @@ def init(
     ] = "",
     served: Annotated[
         Software | None,
-        typer.Option("--for", help="Write a spec that works with this program."),
+        typer.Option("--for", help="Tailor the spec to the program that will use the cluster."),
     ] = None,
     ssh_key: Annotated[
         list[Path] | None,
-        typer.Option(help="SSH public key file of a user who may log in; repeatable."),
+        typer.Option(help="SSH public key file for logging in to the members; repeatable."),
     ] = None,
     output: Annotated[
         Path, typer.Option("-o", "--output", help="File to write; - for standard output.")
@@ -195,7 +198,7 @@ def _select_error(error: ImagegenError) -> Problem:
 
 
 def _confirm_even_number(members: int) -> bool:
-    print_message(f"{members} members tolerate only as many failures as {members - 1}.")
+    print_message(f"{members} members tolerate no more failures than a cluster of {members - 1}.")
     return typer.confirm(f"Use {members} anyway?")
 
 
@@ -206,7 +209,10 @@ def _warn_of_missing_key(spec: Path) -> Problem:
     )
     if keys:
         hint = f"Add the contents of {keys[0]} to ssh_authorized_keys, or pass --ssh-key next time"
-    message = "does not have an SSH key, so you cannot log in to maintain the members"
+    message = (
+        "does not contain an SSH key, so you will not be able to log in to the members for"
+        " maintenance"
+    )
     return create_warning(str(spec), message, hint)
 
 
@@ -227,7 +233,10 @@ def _suggest_key(missing: Path) -> str:
     private = missing.with_name(missing.name.removesuffix(".pub"))
     quoted = shlex.quote(str(private))
     if private.exists():
-        return f"derive it from the private key: ssh-keygen -y -f {quoted} > {quoted}.pub"
+        return (
+            f"regenerate the public key from the private key: ssh-keygen -y -f {quoted} >"
+            f" {quoted}.pub"
+        )
     kind = next((kind for kind in ("ecdsa", "rsa") if kind in missing.name), "ed25519")
     create = f"create a key: ssh-keygen -t {kind} -f {quoted}"
     if private == missing:
@@ -260,7 +269,7 @@ def _require_kubeadm_minimum(text: str, arguments: Sequence[str]) -> None:
         command = format_command("init", *arguments, "--etcd", EXAMPLE_URL.rpartition("/")[2])
         raise ImagegenError(
             problem.what,
-            hint="download a newer release, then repeat the command with it. For ARM machines, "
+            hint="download a newer etcd release, then rerun init with it. For ARM machines, "
             "replace amd64 with arm64:\n"
             f"  curl -LO {EXAMPLE_URL}\n  {command}",
         )

@@ -38,7 +38,7 @@ def parse_now(text: str | None) -> datetime:
             return parse_timestamp(text).replace(microsecond=0)
         chosen = datetime.fromtimestamp(int(epoch), tz=UTC) if epoch else now
     except (ValueError, OverflowError, OSError):
-        message, hint = f"SOURCE_DATE_EPOCH: {epoch!r}", "use the number of seconds since 1970"
+        message, hint = f"SOURCE_DATE_EPOCH: {epoch!r}", "use a Unix timestamp (seconds since 1970)"
         if text:
             message, hint = f"--now: {text!r}", "use RFC 3339, such as 2026-12-01T00:00:00Z"
         raise ImagegenError(f"{message} is not a time", hint=hint) from None
@@ -151,7 +151,9 @@ def _read_secret(file: Path | None, variable: str) -> bytes | None:
     with explain_os_errors(file):
         secret = file.read_bytes().rstrip(b"\r\n")
     if not secret:
-        raise ImagegenError("is empty", where=str(file), hint="write the secret to this file")
+        raise ImagegenError(
+            "is empty", where=str(file), hint="put the password or passphrase in this file"
+        )
     return secret
 
 

@@ -27,8 +27,8 @@ def inspect(
         str | None,
         typer.Option(
             metavar="PATH",
-            help="Print only this file: a file on the seed, or one that the seed writes to the "
-            "machine. Files with private keys are not printed.",
+            help="Print only this file: a file on the seed, or an entry in write_files. Files with"
+            " private keys are not printed.",
         ),
     ] = None,
     as_json: parameters.Json = False,

@@ -60,9 +60,8 @@ def up(
     image: Annotated[
         str | None,
         typer.Option(
-            help="Cloud image file, which is left unchanged. Or pass debian-12 or debian-13 to "
-            "create an image from packages on first use. Default: the spec's distribution, or "
-            "debian-13."
+            help="Cloud image file (not modified), or debian-12 or debian-13 to build an image"
+            " from packages on first use. Default: the spec's distribution, or debian-13."
         ),
     ] = None,
     member: parameters.Members = None,
@@ -81,7 +80,10 @@ def up(
         bool, typer.Option("--offline", help="Block the machines' access to outside networks.")
     ] = False,
     wait: Annotated[
-        str, typer.Option(metavar="DURATION", help="Wait this long for all members to be healthy.")
+        str,
+        typer.Option(
+            metavar="DURATION", help="Wait up to this long for all members to become healthy."
+        ),
     ] = "30m",
     as_json: parameters.Json = False,
     directory: parameters.LabDirectory = LAB,
@@ -154,7 +156,9 @@ def _prepare_image(options: "LabOptions", progress: TextIO) -> "LabOptions":
     if (path := get_image_path(release)).exists():
         return replace(options, image=path)
     print_message(
-        f"creating {path} from Debian packages; later labs reuse it", file=progress, flush=True
+        f"creating {path} from Debian packages; future labs will reuse this image",
+        file=progress,
+        flush=True,
     )
     with show_steps(progress) as show_step:
         return replace(options, image=make_image(release, show_step))

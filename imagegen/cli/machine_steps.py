@@ -99,7 +99,9 @@ def format_creation(build: Build) -> str:
         parts.insert(0, "Follow the steps of one target.")
     if build.options.new_cluster:
         parts.insert(
-            0, "Create new machines. Any that have already booted belong to the old cluster."
+            0,
+            "Create new machines. Do not reuse machines that have already booted: they belong"
+            " to the old cluster.",
         )
     return LINE.join(parts)
 
@@ -187,7 +189,8 @@ def format_key_delivery(build: Build) -> str:
     if not always and not optional:
         return ""
     embeds_keys = {*build.secrets_by_target.values()} == {Secrets.EMBED}
-    send = f"send the {'programs' if embeds_keys else 'private keys'} over SSH"
+    missing = "imagegen's programs" if embeds_keys else "the private keys"
+    send = f"send {missing} over SSH"
     if not always:
         send = f"if you could not attach {KEYS_DISC}, {send}"
     elif len(always) < len(build.secrets_by_target):
@@ -198,8 +201,8 @@ def format_key_delivery(build: Build) -> str:
     ]
     if not build.spec.ssh.user:
         lines.append(
-            "The command connects to each member's address with your SSH configuration. To use a "
-            "different user or a jump host, set `ssh.user` or `ssh.jump_host` in the spec."
+            "This command uses your SSH configuration to connect to each member's address. To use"
+            " a different user or a jump host, set `ssh.user` or `ssh.jump_host` in the spec."
         )
     if Secrets.EXTERNAL in build.secrets_by_target.values():
         keys = build.format_path(f"{get_member_folder(build.any_member)}/{KEYS}")
@@ -225,6 +228,6 @@ def format_key_removal(build: Build) -> str:
     used = ", ".join(file for way, file in files.items() if way in build.secrets_by_target.values())
     folder = build.format_path(get_member_folder(build.any_member))
     first = (
-        f"Once etcd is healthy, delete the files in {folder} that contain private keys ({used})."
+        f"Once etcd is healthy, delete the files that contain private keys ({used}) from {folder}."
     )
     return LINE.join((first, *_label(build, instructions)))

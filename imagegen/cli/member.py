@@ -36,9 +36,7 @@ def replace(
     name: parameters.MemberName,
     lost: Annotated[
         str | None,
-        typer.Option(
-            "--id", help="ID of the member to replace; required if that member still responds."
-        ),
+        typer.Option("--id", help="ID of the member to replace; required if it still responds."),
     ] = None,
     wait: PromotionOption = None,
     dry_run: parameters.DryRun = False,
@@ -152,9 +150,9 @@ def _print_result(
     if options.dry_run:
         print_message(DRY_RUN)
     elif result.built is None:
-        print_message(f"{name}: nothing to do, it is already a voting member")
+        print_message(f"{name}: already a voting member; nothing to do")
     elif not result.promoted and wait:
-        hint = "check the console of its machine, then run the same command again"
+        hint = "check the machine's console, then run the same command again"
         raise ImagegenError(f"could not be promoted within {wait}", where=name, hint=hint)
     elif not result.promoted:
         _print_steps(result, loaded, options, is_waiting=False)
@@ -179,7 +177,9 @@ def send_keys(
     member: parameters.Members = None,
     wait: Annotated[
         str,
-        typer.Option(metavar="DURATION", help="Wait this long for machines that are booting."),
+        typer.Option(
+            metavar="DURATION", help="Wait up to this long for machines that are still booting."
+        ),
     ] = "15m",
     dry_run: parameters.DryRun = False,
     pki: parameters.Pki = PKI,
@@ -228,8 +228,8 @@ def _print_written(
     print_message(f"wrote {result.folder} (instance-id {member.instance_id})", flush=True)
     if result.plan.subject.is_adopted:
         print_message(
-            "Power off the old machine before you boot the new one, or stop etcd on the old "
-            "machine and free its address.",
+            "Before you boot the new machine, either power off the old one, or stop etcd on it"
+            " and release its IP address.",
             flush=True,
         )
     if wait and any(step.act is StepKind.WAIT for step in result.plan.steps):
@@ -264,9 +264,10 @@ def _suggest_cleanup(plan: "MembershipPlan", spec: Path) -> str:
         return f"You can delete its machine{condition}. Also remove the member from {spec}."
     entry = subject.names.get(subject.peer_url)
     return (
-        "Its machine is unchanged, and may run other services, such as a control plane. Keep "
-        "etcd from starting there again: disable the service, or move kubeadm's etcd.yaml out of "
-        "/etc/kubernetes/manifests." + (f" Also remove {entry} from {spec}." if entry else "")
+        "imagegen has not changed its machine, which may still be running other services, such as"
+        " a control plane. Prevent etcd from starting there again: disable the service, or move"
+        " kubeadm's etcd.yaml out of /etc/kubernetes/manifests."
+        + (f" Also remove {entry} from {spec}." if entry else "")
     )
 
 
@@ -286,7 +287,7 @@ def _print_plan(verb: str, plan: "MembershipPlan") -> None:
     if view.facts.alarms.is_bad:
         print_message(f"  alarms that do not prevent this change: {view.facts.alarms.why}")
     if not running:
-        print_message("  The cluster has no quorum until this member starts.")
+        print_message("  The cluster will not have quorum until this member starts.")
         return
     print_message(
         f"  running: {', '.join(running)}. Of the {len(remaining)} other voting members, {needed} "
@@ -309,7 +310,8 @@ def _format_steps(plan: "MembershipPlan") -> Iterator[str]:
             StepKind.ADD: [
                 *([step.why] if step.why else []),
                 f"add {plan.subject.peer_url} as a learner (without a vote)",
-                "record the member in the store, and write its seed with the new member list",
+                "record the member in the store, and write its seed, which includes the new"
+                " member list",
             ],
             StepKind.RECORD: [
                 f"record member {number} in the store: {step.why}",

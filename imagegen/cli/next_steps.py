@@ -41,8 +41,9 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
         lines.append(f"  (for {build.name}; repeat for each cluster that is not running yet)")
     if build.built.cluster.identity.bootstrap:  # an earlier build has created the cluster
         lines.append(
-            f"  If {build.name} is already running, this build has not changed its members. To "
-            f"apply new etcd settings:{build.format_command('apply SPEC --ssh')}\n  Otherwise:"
+            f"  This build does not affect running members. If {build.name} is already running,"
+            f" apply any new etcd settings with:{build.format_command('apply SPEC --ssh')}\n"
+            "  If it is not running yet:"
         )
     steps = (
         _format_backup(build),
@@ -54,7 +55,7 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
     lines += _number(filter(None, steps))
     if not build.spec.is_plain:
         deadline = build.built.cluster.bootstrap_until
-        lines.append(f"  These seeds can form a new cluster until {deadline:%Y-%m-%d}.")
+        lines.append(f"  These seeds can bootstrap a new cluster until {deadline:%Y-%m-%d}.")
     if verbose:
         lines += _list_details(build)
     return "\n".join(lines)
@@ -86,8 +87,8 @@ def format_steps_for_new_member(build: Build, *, is_replacement: bool, is_waitin
         )
     if not is_waiting:
         steps.append(
-            "When the new machine's console reports a learner or a healthy member, "
-            "run the same command again. This promotes a learner to a voting member."
+            "When the new machine's console shows that the member is a learner or is healthy, run"
+            " the same command again. This promotes the member if it is still a learner."
         )
     heading = "Next, in another terminal:" if is_waiting else "Next:"
     return "\n".join(("", heading, *_number((*steps, format_key_removal(build)))))
@@ -122,7 +123,7 @@ def _format_for_running(build: Build) -> str:
     steps += _list_key_steps(build, key_files, joining)
     if build.built.notes:
         steps.append(_format_backup(build))
-    state = f"{build.name} is running, and this build has not changed its members."
+    state = f"{build.name} is already running. This build does not affect the running members."
     return "\n".join(("", state, *(("Next:", *_number(steps)) if steps else ())))
 
 
@@ -154,8 +155,8 @@ def _describe_end(build: Build) -> str:
 def _format_backup(build: Build) -> str:
     file = f"store-{build.options.now:%Y%m%d-%H%M%S}.tar.gz"
     return (
-        f"Back up {quote(str(build.store.path))} and keep the backup in a safe place, because the "
-        "keys cannot be regenerated:"
+        f"Back up {quote(str(build.store.path))} because its keys cannot be regenerated. Keep the"
+        " backup in a safe place:"
         + COMMAND
         + format_command("store", "backup", file, pki=build.options.pki)
     )
@@ -180,7 +181,7 @@ def _list_details(build: Build) -> Iterator[str]:
         yield "  Their IDs must match those above."
     else:
         yield (
-            "  To query the cluster from here, first provide a client certificate in "
+            "  To query the cluster from this machine, first provide a client certificate in "
             "pki.imports.client."
         )
 
@@ -205,13 +206,13 @@ def _list_key_steps(build: Build, key_files: list[str], joining: list[str]) -> I
     ]
     if unused:
         yield (
-            "The build wrote the members' private keys to these files. Only new machines need "
-            "them, and the next build recreates them. To delete them:"
+            "The build wrote the members' private keys to the files below. These files are needed"
+            " only to create machines, and the next build writes them again. To delete them:"
             + "".join(f"{COMMAND}rm {paths}" for paths in _group_by_folder(build, unused))
         )
     if of_clients:
         yield (
-            "Protect these files, which contain the private keys of clients:"
+            "Protect these files, which contain client private keys:"
             + "".join(COMMAND + build.format_path(name) for name in of_clients)
         )
 

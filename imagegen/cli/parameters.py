@@ -75,7 +75,7 @@ ExportDirectory = Annotated[
 Pki = Annotated[
     Path,
     typer.Option(
-        "--pki", help="Directory with each cluster's store of CAs and keys.", readable=False
+        "--pki", help="Directory that holds each cluster's store (CAs and keys).", readable=False
     ),
 ]
 Output = Annotated[
@@ -94,13 +94,15 @@ ScriptsDirectory = Annotated[
 LabDirectory = Annotated[Path, typer.Option("--directory", help="Directory of the lab.")]
 Templates = Annotated[
     Path | None,
-    typer.Option("--templates", help="Directory of templates to use instead of the shipped ones."),
+    typer.Option(
+        "--templates", help="Directory of templates to use instead of the built-in templates."
+    ),
 ]
 PassphraseFile = Annotated[
     Path | None,
     typer.Option(
         "--ca-passphrase-file",
-        help="File with the passphrase of the CA keys; or set IMAGEGEN_CA_PASSPHRASE.",
+        help="File containing the passphrase for the CA keys; or set IMAGEGEN_CA_PASSPHRASE.",
     ),
 ]
 CaSigner = Annotated[
@@ -146,7 +148,7 @@ def check_targets(names: list[str] | None) -> list[str] | None:
 Targets = Annotated[
     list[str] | None,
     typer.Option(
-        help="Platform to build seeds for, from `imagegen targets`; repeatable.",
+        help="Platform to build seeds for (see `imagegen targets`); repeatable.",
         callback=check_targets,
         autocompletion=complete_targets,
     ),
@@ -187,13 +189,13 @@ JsonEvents = Annotated[
 
 Jobs = Annotated[int, typer.Option(help="Number of clusters to process in parallel.", min=1)]
 Now = Annotated[
-    str | None, typer.Option("--now", help="Use this time as the current time (RFC 3339).")
+    str | None, typer.Option("--now", help="Override the current time (RFC 3339 timestamp).")
 ]
 BumpRevision = Annotated[
     int | None,
     typer.Option(
-        help="Raise the revision by this much when restoring the snapshot, and mark older "
-        "revisions compacted (needs etcdutl). Default: 1000000000 for Kubernetes, otherwise 0.",
+        help="Raise the restored snapshot's revision by this much, and mark older revisions as"
+        " compacted (requires etcdutl). Default: 1000000000 for Kubernetes, otherwise 0.",
         min=0,
     ),
 ]

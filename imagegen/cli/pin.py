@@ -13,14 +13,14 @@ def pin(
         list[Path],
         typer.Argument(
             metavar="FILE...",
-            help="etcd release archives with their original names, or Debian packages.",
+            help="Debian packages or etcd release archives, with their original file names.",
         ),
     ],
     bundle: Annotated[
         bool,
         typer.Option(
             "--bundle",
-            help="Put the archives on the seeds, for members that cannot reach a mirror.",
+            help="Include the archives in the seeds, for members that cannot reach a mirror.",
         ),
     ] = False,
 ) -> None:

@@ -49,7 +49,9 @@ def reboot(
     from imagegen.day2.reboot import reboot_members
 
     if not ssh:
-        raise typer.BadParameter("imagegen can reboot machines only with --ssh")
+        raise typer.BadParameter(
+            "--ssh is required, because imagegen reboots the machines over SSH"
+        )
     check_ssh_options(ssh, yes or dry_run, as_json)
     loaded, options = load_spec_and_options(
         spec, None, pki=pki, members=tuple(member or ()), dry_run=dry_run

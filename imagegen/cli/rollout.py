@@ -30,9 +30,11 @@ _WARNING = "warning: "
 
 def describe_interruption(busy: Sequence[str]) -> str:
     """Return the message for Ctrl-C, which names the members that were being changed."""
-    running = f"Any script or reboot already started on {busy[0]} continues there. " if busy else ""
+    running = (
+        f"Any script or reboot already started on {busy[0]} will keep running. " if busy else ""
+    )
     return (
-        f"interrupted. {running}Members already updated keep their changes.\n"
+        f"interrupted. {running}Members that were already updated keep their changes.\n"
         "hint: to see the result, run `imagegen status SPEC`. To continue, run this command again"
     )
 

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 #: What clients need after each step, before the next one.
 _CLIENT_TASKS = {
-    1: "Copy ca.pem, which contains both CAs, from {folder} to each client. Restart clients that "
-    "read it only at startup",
+    1: "Copy ca.pem, which contains both CAs, from {folder} to each client. If a client reads"
+    " this file only at startup, restart that client",
     2: "Give each client its new certificate from {folder}",
     3: "Copy ca.pem, which contains only the new CA, from {folder} to each client",
 }
@@ -35,10 +35,10 @@ _API_SERVER_TASKS = {
 }
 #: The steps that cut off a client that is not ready.
 _QUESTIONS = {
-    1: "Clients that do not trust the new CA will reject the members. Do all clients use the new "
-    "ca.pem?",
-    2: "Members will reject certificates from the old CA. Do all clients use their new "
-    "certificates?",
+    1: "After the next step, clients that do not trust the new CA will reject the members'"
+    " certificates. Are all clients using the new ca.pem?",
+    2: "After the next step, members will reject certificates from the old CA. Are all clients"
+    " using their new certificates?",
 }
 
 
@@ -63,7 +63,9 @@ def rotate_ca(
     ssh: parameters.Ssh = False,
     yes: Annotated[
         bool,
-        typer.Option("--yes", help="Do not ask whether clients are ready, or for confirmation."),
+        typer.Option(
+            "--yes", help="Skip all prompts, including the one that asks whether clients are ready."
+        ),
     ] = False,
     as_json: parameters.JsonEvents = False,
     dry_run: parameters.DryRun = False,
@@ -148,16 +150,23 @@ def _print_scripts(plan: "RotationPlan") -> None:
     restart = " Each script restarts etcd."
     if plan.step == 2:
         restart = (
-            " Each script restarts etcd only if its member has a new key." if plan.with_keys else ""
+            " The scripts restart etcd only on members that get a new key."
+            if plan.with_keys
+            else ""
         )
-    print_message(f"Run these scripts one at a time, each on its member.{restart}")
+    print_message(f"Run each script on its member, one member at a time.{restart}")
     for name in plan.order:
         remark = "  (leader: run it last)" if name == plan.leader else ""
         print_message(f"  {plan.directory / name / SCRIPT}{remark}")
     if plan.with_keys:
-        print_message("Copy each script's whole directory, because it also contains private keys.")
+        print_message(
+            "Copy the whole directory to each member: the script needs the private keys in it."
+        )
     if plan.leader is None and plan.step != 2:
-        print_message("The leader is unknown. Find it with `imagegen status`, and update it last.")
+        print_message(
+            "imagegen could not identify the leader. Find it with `imagegen status`, and run its"
+            " script last."
+        )
 
 
 def _print_saved(plan: "RotationPlan", options: "Options") -> None:

@@ -26,8 +26,8 @@ def save(
         typer.Option(
             "--from",
             metavar="NAME",
-            help="Save the data of this member, or of the former member at this address. The "
-            "member must respond, but does not need a quorum.",
+            help="Member to take the snapshot from: a name, or the address of a former member."
+            " The member must be reachable; quorum is not required.",
         ),
     ] = None,
     pki: parameters.Pki = PKI,
@@ -115,10 +115,10 @@ def rescue(
     print_message(f"""wrote {script.path}; the data is not saved yet
 
 Next, run this command again with --ssh, or follow these steps:
-  1. Copy the script to the machine of {source}.
+  1. Copy the script to {source}'s machine.
   2. Run it there: sudo sh {script.path.name}{" before-restore" if before_restore else ""}
-     It prints the path of the snapshot, and the term and index of its last entry.
-  3. Copy that file to {shlex.quote(str(file))} on this machine, then delete it on the member.""")
+     It prints the snapshot's path, and the term and index of the last Raft entry.
+  3. Copy the snapshot to {shlex.quote(str(file))} on this machine, and delete the original.""")
 
 
 def _print_rescues(file: Path) -> None:
@@ -128,4 +128,4 @@ def _print_rescues(file: Path) -> None:
     if len(rescues := list_rescues(file)) > 1:
         rows = ((str(p), r.member, str(r.term), str(r.index)) for p, r in rescues.items())
         print_table(("FILE", "MEMBER", "TERM", "INDEX"), rows)
-        print_message(f"Of these, use {next(iter(rescues))}: it has the newest log.")
+        print_message(f"Use {next(iter(rescues))}, which has the newest log.")

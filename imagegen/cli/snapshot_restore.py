@@ -82,7 +82,7 @@ def _restore_over_ssh(
             announce=lambda scripts: print_problems(scripts.problems),
             clock=partial(datetime.now, UTC),
         )
-    print_message(f"restored {file}: all members serve its data")
+    print_message(f"restored {file}: all members are serving the restored data")
     _print_client_steps(loaded)
 
 
@@ -110,18 +110,22 @@ def _describe_loss(review: "RestoreReview") -> str:
     names = ", ".join(review.members)
     if review.continues and not names:
         return (
-            "This continues an unfinished restore. All members have the restored data and keep it."
+            "This resumes an unfinished restore. All members already have the restored data,"
+            " and will keep it."
         )
     if review.continues:
         return (
-            f"This continues an unfinished restore, and replaces the data only on {names}. Clients "
-            "lose everything written to the old cluster since the snapshot."
+            f"This resumes an unfinished restore and replaces the data only on {names}. All writes"
+            " made to the old cluster after the snapshot will be lost."
         )
     text = f"This replaces the data on {names}. All writes made after the snapshot will be lost."
     if review.repeats:
-        text = f"This is a new restore of a file that was restored before. {text}"
+        text = f"This snapshot has already been restored; you are about to restore it again. {text}"
     if not review.running:
-        return f"{text} No member answers, so imagegen cannot count the lost writes."
+        return (
+            f"{text} No members are responding, so imagegen cannot tell how many writes will be"
+            " lost."
+        )
     if (lost := review.running.revision - review.contents.revision) > 0:
         return (
             f"{text} The running cluster is {format_count(lost, 'revision')} ahead of the snapshot."
@@ -134,10 +138,10 @@ def _print_next_steps(scripts: "RestoreScripts", review: "RestoreReview") -> Non
         print_message(f"wrote {scripts.directory / name / SCRIPT}")
     file = review.start.snapshot.path
     print_message(f"""
-The store now describes the new cluster. This command has not changed the members.
+The store now describes the new cluster. Nothing has changed on the members yet.
 Next:
-  1. Copy each of these directories to its member. Copy {file} into each one as snapshot.db.
-  2. On each member in turn, run as root in that directory:
+  1. Copy each directory listed above to its member. Copy {file} into each one as snapshot.db.
+  2. On each member in turn, run this as root in the copied directory:
        sh {SCRIPT}
   3. Wait for the new cluster:
        imagegen status SPEC --wait 10m""")

@@ -48,7 +48,7 @@ def status(
         bool,
         typer.Option(
             "--accept-loss",
-            help="Accept a reported loss of data, so that the cluster can be healthy again.",
+            help="Acknowledge reported data loss, so that the cluster is considered healthy again.",
         ),
     ] = False,
     compare: Annotated[
@@ -228,7 +228,7 @@ def _format_quorum(view: "ClusterState") -> str:
     serving, needed = len(view.serving), view.quorum_size
     return (
         f"{serving} of {format_count(view.voter_count, 'voting member')} "
-        f"{'is' if 1 in (serving, view.voter_count) else 'are'} serving, "
+        f"{'is' if 1 in (serving, view.voter_count) else 'are'} serving; "
         f"{format_count(needed, 'is', 'are')} needed for a quorum"
     )
 

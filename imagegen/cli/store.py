@@ -55,7 +55,7 @@ def use(
     number: Annotated[
         int,
         typer.Argument(
-            metavar="N", help="Number of the generation, from `imagegen store history`."
+            metavar="N", help="Generation number, as shown by `imagegen store history`."
         ),
     ],
     spec: parameters.Spec,
@@ -111,8 +111,8 @@ def backup(
         list[Path] | None,
         typer.Option(
             metavar="FILE",
-            help="Include this spec; repeatable. Default: search for each cluster's spec in and "
-            "below the current directory, and in the parent of the --pki directory.",
+            help="Include this spec; repeatable. Default: search the current directory, its"
+            " subdirectories, and the parent of the --pki directory.",
         ),
     ] = None,
     with_ca_keys: Annotated[
@@ -142,14 +142,15 @@ def backup(
     say(f"clusters: {', '.join(result.clusters)}")
     if result.spec_files:
         say(f"specs and their files: {', '.join(map(str, result.spec_files))}")
-    say("The file contains private keys: protect it as you protect the store.")
+    say("The file contains private keys: protect it as carefully as the store itself.")
 
 
 def restore(
     file: FileArgument,
     pki: parameters.Pki = PKI,
     directory: Annotated[
-        Path, typer.Option(help="Directory for the specs and the files that they refer to.")
+        Path,
+        typer.Option(help="Directory to restore the specs to, along with the files they refer to."),
     ] = Path(),
 ) -> None:
     """Restore missing stores and specs from a backup. Existing stores and files are not changed.
@@ -178,7 +179,8 @@ def restore(
 def passphrase(
     spec: parameters.Spec,
     new_passphrase_file: Annotated[
-        Path | None, typer.Option(help="File with the new passphrase. Default: ask for it.")
+        Path | None,
+        typer.Option(help="File containing the new passphrase. Default: prompt for it."),
     ] = None,
     remove: Annotated[bool, typer.Option("--remove", help="Decrypt the keys.")] = False,
     pki: parameters.Pki = PKI,
@@ -202,7 +204,8 @@ def passphrase(
     keys = format_count(len(change.files), "CA key file")
     print_message(f"{store.path}: {'decrypted' if remove else 'encrypted'} {keys}")
     print_message(
-        "This change does not apply to earlier backups. Make a new one: imagegen store backup FILE"
+        "This change does not affect existing backups. Create a new backup: imagegen store backup"
+        " FILE"
     )
 
 

@@ -12,4 +12,4 @@ def export(directory: parameters.ExportDirectory) -> None:
     for path in export_templates(directory):
         print(path)
     command = format_command("build", "SPEC", "--templates", directory)
-    print_message(f"Delete any templates that you leave unchanged, then run: {command}")
+    print_message(f"Edit the templates you need, delete the rest, then run: {command}")

@@ -24,8 +24,8 @@ def upgrade(
     via: Annotated[
         list[Path] | None,
         typer.Option(
-            help="With --ssh: archive of an intermediate release to install before the release in "
-            "the spec; repeatable.",
+            help="With --ssh: archive of an intermediate release to install before the release in"
+            " the spec; repeatable.",
             metavar="FILE",
         ),
     ] = None,
@@ -98,7 +98,7 @@ def _print_plan(plan: "UpgradePlan") -> None:
     newest = "" if install.release_version or install.pinned_etcd_version else " or newer"
     print_message(
         f"upgrade to etcd {plan.version}{newest}; "
-        f"the cluster version is {plan.cluster_version.branch}"
+        f"the current cluster version is {plan.cluster_version.branch}"
     )
     for name in plan.order:
         remark = "  (leader: upgrade it last)" if name == plan.leader else ""

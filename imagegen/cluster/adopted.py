@@ -13,7 +13,7 @@ REPLACE_THEM = "Move them to new machines. `imagegen status SPEC` shows the next
 def note_skipped_members(cluster: Cluster) -> Iterator[Problem]:
     """Yield a note if the cluster has members that a command does not change."""
     if adopted := cluster.identity.adopted:
-        message = "skipped: imagegen does not change old members"
+        message = "skipped: imagegen does not modify old (adopted) members"
         yield create_note(", ".join(adopted), message, REPLACE_THEM)
 
 
@@ -21,14 +21,17 @@ def note_unbuilt_members(cluster: Cluster) -> Iterator[Problem]:
     """Yield a note if the cluster has members that do not get a seed."""
     if adopted := cluster.identity.adopted:
         yield create_note(
-            ", ".join(adopted), "not built: old members do not have seeds", REPLACE_THEM
+            ", ".join(adopted), "not built: old (adopted) members do not have seeds", REPLACE_THEM
         )
 
 
 def warn_of_missing_crl(cluster: Cluster) -> Iterator[Problem]:
     """Yield a warning if the cluster has members that do not get its CRLs."""
     if adopted := cluster.identity.adopted:
-        message = "skipped: old members do not get the CRL, and still accept revoked certificates"
+        message = (
+            "skipped: old (adopted) members do not receive the CRL, so they still accept revoked"
+            " certificates"
+        )
         yield create_warning(", ".join(adopted), message, REPLACE_THEM)
 
 
@@ -39,7 +42,7 @@ def find_adopted_among(cluster: Cluster, names: Collection[str]) -> Iterator[Pro
         if name in successors or name in cluster.identity.adopted:
             yield Problem(
                 where=name,
-                what="is an old member, which imagegen does not build or change",
+                what="is an old (adopted) member, which imagegen does not build or modify",
                 hint="Move it to a new machine. `imagegen status SPEC` shows the next command",
             )
 
@@ -47,5 +50,5 @@ def find_adopted_among(cluster: Cluster, names: Collection[str]) -> Iterator[Pro
 def find_rotation_obstacles(cluster: Cluster) -> Iterator[Problem]:
     """Yield an error if the cluster has members that would not learn of a new CA."""
     if adopted := cluster.identity.adopted:
-        message = "imagegen does not change old members, so they would reject a new CA"
+        message = "imagegen does not update old (adopted) members, so they would not trust a new CA"
         yield Problem(where=", ".join(adopted), what=message, hint=REPLACE_THEM)

@@ -118,7 +118,10 @@ def plan_authentication(
     """Compare the running cluster with the spec."""
     if not spec.authentication:
         message = "the spec does not enable authentication"
-        hint = "add `authentication: true`, or run `imagegen auth disable SPEC`"
+        hint = (
+            "to enable it, add `authentication: true`; to turn it off in etcd, run `imagegen auth"
+            " disable SPEC`"
+        )
         raise ImagegenError(message, where=spec.cluster, hint=hint)
     store = Store(pki, spec.cluster)
     expected = ExpectedCluster.load(spec, pki)
@@ -293,7 +296,7 @@ def _check_versions(versions: Mapping[str, str], *, is_enabled: bool) -> Iterato
         if not SAFE_AUTHENTICATION.includes(Version.parse(version)):
             yield Problem(
                 where=name,
-                what=f"runs etcd {version}, whose authentication can be bypassed",
+                what=f"runs etcd {version}, which has a known authentication bypass",
                 hint=f"{SAFE_AUTHENTICATION_HINT}: imagegen upgrade SPEC",
                 severity=Severity.WARNING if is_enabled else Severity.ERROR,
             )
@@ -305,7 +308,7 @@ def _check_operator(
     """Check that the user of this command keeps the role root."""
     roles = users[operator].roles if operator in users else state.users.get(operator, set())
     if ROOT not in roles:
-        message = "would lose access to this command, because it does not have the role root"
+        message = "does not have the root role, so it could no longer run this command"
         hint = f"add `access: root` to this client in the spec, or omit --user {operator}"
         yield Problem(where=f"user {operator}", what=message, hint=hint)
 
@@ -325,19 +328,22 @@ def _find_locked_out(
             if user:
                 yield create_warning(
                     f"client {owner}",
-                    "has an earlier certificate that etcd's gateway would reject, because it "
-                    "contains a common name",
-                    "check that the client uses its new certificate and its password, then revoke "
-                    f"the earlier one: {revoke}",
+                    "has an old certificate with a common name, which etcd's gateway would reject",
+                    "check that the client uses its new certificate and its password, then revoke"
+                    f" the old certificate: {revoke}",
                 )
         elif user not in users:
             reason = f"its user {user} is not in the spec" if user else "it has no common name"
             # Only clients with a password have certificates without a common name.
             setting = f", common_name: {format_yaml_word(user)}" if user else ", password: true"
             line = owner if owner == user else owner + setting
-            add = f"add `{{name: {line}}}` to `clients`. Only if the client is retired, run: "
+            add = (
+                f"add `{{name: {line}}}` to `clients`. If you are sure that the client is retired,"
+                " run this instead: "
+            )
             message = f"has a valid certificate, but {reason}, so it would be locked out"
-            hint = ("" if owner in clients else add) + revoke
+            retire = "if the client no longer uses this certificate, revoke it: "
+            hint = (retire if owner in clients else add) + revoke
             yield Problem(where=f"client {owner}", what=message, hint=hint)
 
 
@@ -360,7 +366,7 @@ def _warn_of_unknown_clients(
     add += "{}, access: root}}`. Then run `imagegen build SPEC --force`"
     yield create_warning(
         "clients",
-        "the CA may have signed certificates that the store does not have. etcd will deny access "
+        "the CA may have signed certificates that are not in the store. etcd will deny access "
         "to any client whose common name does not match an etcd user",
         add.format("COMMON_NAME"),
     )
@@ -392,7 +398,8 @@ def apply_authentication(
             for change in plan.changes:
                 if change.description in made:
                     raise ImagegenError(
-                        f"etcd did not keep this change: {change.description}",
+                        "etcd accepted this change, but it did not take effect:"
+                        f" {change.description}",
                         where=spec.cluster,
                         hint="If this change sets a password, the user was created with "
                         "--no-password: delete the user with `etcdctl user delete NAME`, then run "

@@ -31,7 +31,7 @@ while True:
         fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         break
     except OSError:
-        print("waiting until dpkg has finished", flush=True)
+        print("waiting for dpkg to finish", flush=True)
         time.sleep(2)
 """
 _REBOOTING = "rebooting"
@@ -173,5 +173,5 @@ def _reboot(rollout: Rollout, name: str, say: Callable[[str], object]) -> None:
             if host.boot_id != boot_id:
                 return
         clock.sleep(3)
-    message = f"the machine did not reboot within {BOOT_TIMEOUT:.0f} s: {problem}"
+    message = f"the machine did not finish rebooting within {BOOT_TIMEOUT:.0f} s: {problem}"
     raise ImagegenError(message, where=name, hint="Check its console, then run this command again")

@@ -48,8 +48,9 @@ from imagegen.specification.model import BundledFile
 from imagegen.store.runs import Task, repeat_option
 
 _USAGE = (
-    "It changes etcd only if all other members are healthy; IMAGEGEN_FORCE=1 skips this check.",
-    "`apply.sh back` returns to the previous release, if etcd still allows it.",
+    "This script changes the etcd version only if all other members are healthy; IMAGEGEN_FORCE=1"
+    " skips this check.",
+    "`apply.sh back` rolls back to the previous release, if etcd still allows it.",
 )
 
 #: The first minor that etcd can downgrade, to the minor before it.
@@ -102,9 +103,10 @@ def split_upgrade(loaded: LoadedSpec, archives: Iterable[Path]) -> list[LoadedSp
         release = Version.parse(archive.version) if archive.version else None
         if release is None or (target and release >= target):
             raise ImagegenError(
-                f"is not an archive of an etcd release older than {target or 'the spec requires'}",
+                "is not an archive of an etcd release older than"
+                f" {target or 'the one in the spec'}",
                 where=str(path),
-                hint="Use --via only for intermediate releases on the way to the spec's release",
+                hint="Use --via only for releases between the running one and the one in the spec",
             )
         file = BundledFile(file=str(path.absolute()), sha256=archive.sha256)
         files.setdefault(release, []).append(file)
@@ -134,7 +136,8 @@ def plan_upgrade(
     spec = loaded.spec
     if not spec.install.release_version and spec.install.mode != "package":
         raise ImagegenError(
-            f"members cannot install another etcd version with install.mode {spec.install.mode}",
+            "members cannot install a different etcd version while install.mode is"
+            f" {spec.install.mode}",
             hint="Set install.mode to package, or pin a release with `imagegen pin FILE`",
         )
     expected = ExpectedCluster.load(spec, options.pki)
@@ -182,7 +185,7 @@ def _check_downgrade(target: Version, report: StatusReport) -> Iterator[Problem]
         yield Problem(
             where=f"etcd {target}",
             what=f"the cluster is being downgraded to {downgrade.branch}",
-            hint=f"Set the spec to a {downgrade.branch} release. To stop the downgrade "
+            hint=f"Use a {downgrade.branch} release in the spec. To cancel the downgrade "
             f"instead, run `{report.format_etcdctl('downgrade cancel')}`",
         )
 
@@ -198,7 +201,7 @@ def _wait_for_version(
     while (version := _fetch_version(cluster, caller, running)).minor < needed_minor:
         if caller.clock.now() > deadline:
             raise ImagegenError(
-                f"the cluster's version is still {version.branch}, although all members run "
+                f"the cluster version is still {version.branch}, although all members run "
                 f"{oldest} or newer",
                 hint="Check the members' logs, then run this command again",
             )
@@ -311,7 +314,7 @@ def _check_next_release(
     target, install = path[-1].release, report.known.cluster.spec.install
     if target.minor < cluster_version.minor:
         branch = cluster_version.branch
-        message = f"the cluster is already at {branch}; etcd {target} would not start"
+        message = f"the cluster version is already {branch}, so etcd {target} would not start"
         hint = _suggest_downgrade(target, cluster_version, report)
         yield Problem(where=f"etcd {target}", what=message, hint=hint)
     elif missing:
@@ -335,18 +338,18 @@ def _suggest_downgrade(target: Version, cluster_version: Version, report: Status
     """Return how to downgrade with etcdctl, which etcd supports from 3.6 on."""
     branch = cluster_version.branch
     if cluster_version.minor < FIRST_DOWNGRADABLE_MINOR:
-        return f"etcd cannot be downgraded from this version: set the spec to a {branch} release"
+        return f"etcd {branch} cannot be downgraded: use a {branch} release in the spec"
     if target.minor < cluster_version.minor - 1:
         return (
             "Downgrade one minor version at a time: "
-            f"set the spec to 3.{cluster_version.minor - 1} first"
+            f"set the etcd version in the spec to 3.{cluster_version.minor - 1} first"
         )
     validate = report.format_etcdctl(f"downgrade validate {target.branch}")
     enable = report.format_etcdctl(f"downgrade enable {target.branch}")
     cancel = report.format_etcdctl("downgrade cancel")
     return (
-        f"Run `{validate}`, then `{enable}`, then this command again. Until the first member is "
-        f"downgraded, `{cancel}` cancels the downgrade"
+        f"Run `{validate}`, then `{enable}`, then run this command again. If no member has been"
+        f" downgraded yet, you can cancel with `{cancel}`"
     )
 
 
@@ -359,7 +362,7 @@ def render_upgrade_script(cluster: Cluster, member: Member, templates: Templates
 
         text = render_old_upgrade_script(sources, config)
     else:
-        purpose = f"etcd {cluster.spec.install.release_version or 'from the package sources'}"
+        purpose = f"etcd {cluster.spec.install.release_version or 'from the package repositories'}"
         text = render_launcher(sources, "upgrade", config, purpose=purpose, usage=_USAGE)
     return Artifact(path=PurePosixPath(member.name, SCRIPT), data=text.encode(), mode=0o700)
 

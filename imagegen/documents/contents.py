@@ -123,7 +123,7 @@ def check_named_files(settings: Mapping[str, str], files: Mapping[str, str]) -> 
         if path not in files:
             yield create_warning(
                 name,
-                f"{path} is not in write_files; without this file, etcd does not work",
+                f"{path} is not in write_files, and etcd will not work without it",
                 "add it to extra_user_data.write_files, unless your image contains it",
             )
         elif name.endswith("_CRL_FILE") and files[path] and not _is_crl(files[path]):

@@ -72,7 +72,10 @@ def parse_env(text: str) -> dict[str, str]:
         comment, key, quoted, rest = line.group("comment", "key", "quoted", "rest")
         if comment and comment.endswith("\\"):
             # https://github.com/systemd/systemd/issues/27975
-            raise ValueError("a comment ends in a backslash: systemd < 254 ignores the next line")
+            raise ValueError(
+                "a comment ends in a backslash, so systemd before version 254 would ignore the"
+                " next line"
+            )
         if key and _NAME.fullmatch(key):
             values[key] = (quoted and _remove_quotes(quoted)) + _ESCAPED.sub(r"\1", rest)
     return values

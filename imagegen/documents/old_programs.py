@@ -61,7 +61,7 @@ _OLD_NAMES = {
         "write_file": "write_whole",
     },
 }
-_REMOVE = "remove this file from your templates: imagegen has its own programs"
+_REMOVE = "remove this file from your templates: imagegen now supplies this program itself"
 _DEFINITION = re.compile(r"^(?:def |class )?(\w+)(?=\(|:| =)", re.MULTILINE)
 _ATTRIBUTE = re.compile(r"\b(?:def |self\.|Etcd\.)(\w+)")
 _IMPORT = re.compile(r"^from (\w+) import (?:\(([^)]+)\)|(.+))", re.MULTILINE)

@@ -265,12 +265,15 @@ def _describe_duplicate(first: GuestPath, second: GuestPath) -> Problem:
     if is_own and first.setting.startswith("extra_user_data."):
         return create_warning(
             second.setting,
-            f"{second.path} replaces the file of {first.setting}",
+            f"{second.path} overwrites the file written by {first.setting}",
             "write it only once, or append to it with `append: true`",
         )
     hint = "use a different path for each"
     if is_own:
-        hint = "remove this entry; instead, use etcd.settings, hosts or pki, or change a template"
+        hint = (
+            "remove this entry, and either set etcd.settings, hosts or pki in the spec or edit a"
+            " template"
+        )
     files = f"{first.full_description}, and {second.full_description}"
     message = f"{second.path} is used for two files: {files}"
     return Problem(where=second.setting or first.setting, what=message, hint=hint)
@@ -280,13 +283,13 @@ def _describe_overlap(setting: str, upper: GuestPath, lower: list[GuestPath]) ->
     paths = [entry.path for entry in lower]
     examples = ", ".join(paths[:3]) + (f" and {len(paths) - 3} more" if len(paths) > 3 else "")
     if upper.kind is GuestPathKind.FILE:
-        both = f"both a file ({upper.full_description}) and a directory for {examples}"
+        both = f"both a file ({upper.full_description}) and a directory containing {examples}"
         message = f"{upper.path} cannot be {both}"
         hint = "give each its own path"
     elif upper.kind is GuestPathKind.DIRECTORY:
         message = (
-            f"{upper.path} also contains {lower[0].description}, and first boot would make user "
-            "etcd the owner of everything in it"
+            f"{upper.path} also contains {lower[0].description}, and first boot would make the"
+            " etcd user the owner of everything in it"
         )
         hint = "use a directory dedicated to etcd, such as /var/lib/etcd"
     else:

@@ -30,7 +30,8 @@ def check_plain_support(spec: Spec, feature: str) -> None:
     """Check that members can boot with a feature, by its name in `NEEDS_PROGRAM`."""
     if spec.is_plain and (purpose := NEEDS_PROGRAM.get(feature)):
         raise ImagegenError(
-            f"does not support {feature}: this needs the first-boot program, which {purpose}",
+            f"does not support {feature}. That feature needs the first-boot program, which"
+            f" {purpose}",
             where=f"{spec.cluster}: first_boot: {spec.first_boot}",
             hint=GUARDED_HINT
             + (", or pass --secrets embed" if feature.startswith("secrets: ") else ""),

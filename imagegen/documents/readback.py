@@ -14,7 +14,7 @@ import yaml
 from imagegen.base.problems import ImagegenError
 
 #: The hint for templates whose result lacks something.
-COMPARE = "compare it with the shipped template: imagegen templates export DIR"
+COMPARE = "compare your template with the shipped one: imagegen templates export DIR"
 
 
 def check_rendered(
@@ -26,7 +26,8 @@ def check_rendered(
     except (yaml.YAMLError, ValueError) as error:
         mark = getattr(error, "problem_mark", None)
         raise ImagegenError(
-            "the result is not valid" + (f" YAML (error on line {mark.line + 1})" if mark else ""),
+            "the rendered output is not valid"
+            + (f" YAML (error on line {mark.line + 1})" if mark else ""),
             where=name,
             hint="quote each value with a Jinja filter, and do not end a comment with a backslash",
         ) from None
@@ -36,11 +37,11 @@ def check_rendered(
 
 def _find_faults(actual: Any, expected: Mapping[str, Any]) -> Iterator[str]:
     if not isinstance(actual, dict):
-        yield "the result is not a YAML mapping"
+        yield "the rendered output is not a YAML mapping"
         return
     for key, value in expected.items():
         if key not in actual:
-            yield f"the result does not contain {key}"
+            yield f"the rendered output does not contain {key}"
         elif key == "write_files":
             yield from _compare_files(actual[key], value)
         elif key in ("bootcmd", "runcmd") and isinstance(actual[key], list):

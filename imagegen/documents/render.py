@@ -112,7 +112,7 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
     if not user_data.startswith("#cloud-config\n"):
         raise ImagegenError(
             f"{template}: the first line must be #cloud-config",
-            hint="add this line to the template, or cloud-init ignores the whole document",
+            hint="add this line to the template; without it, cloud-init ignores the whole document",
         )
     return user_data
 

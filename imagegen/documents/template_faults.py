@@ -29,12 +29,12 @@ _FAULTS = {
     "upgrade.sh.j2": _SCRIPT,
     "imagegen-backup.service.j2": (
         r"^ExecStopPost=\+(?!\S*python3 -I )",
-        "starts Python as root with the backup user's home directory",
+        "lets Python, running as root, load code from the backup user's home directory",
         "write `ExecStopPost=+/usr/bin/python3 -I ` before the program",
     ),
     "imagegen-renewal.service.j2": (
         r"^After=.*\betcd\.service",
-        "never renews certificates that have already expired when the member starts",
+        "cannot renew certificates that expired before the member started",
         "remove etcd.service from the line After=",
     ),
 }
@@ -52,8 +52,8 @@ def check_templates(templates: Templates) -> Iterator[Problem]:
     if names := [name for name in OLD_PROGRAMS if name in templates.replacements]:
         yield create_warning(
             ", ".join(names),
-            "programs are no longer templates. These files make members use the programs of "
-            "imagegen 0.2.0, which no longer receive fixes",
+            "imagegen's programs are no longer part of the templates. While these files exist,"
+            " members run the imagegen 0.2.0 programs, which no longer receive fixes",
             "remove these files from your templates; use extra_user_data for your own steps",
         )
     yield from find_template_faults(templates)

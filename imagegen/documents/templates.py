@@ -189,7 +189,9 @@ def _escape_unit_word(value: str) -> str:
 def _check_here_document(value: str) -> str:
     """Return a text for a shell's here-document that ends at a line with END."""
     if "END" in value.splitlines() or not value.endswith("\n"):
-        raise ValueError("a here-document must end with a newline and not contain the line END")
+        raise ValueError(
+            "a here-document must end with a newline and must not contain a line that is just `END`"
+        )
     return value
 
 

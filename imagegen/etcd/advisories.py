@@ -66,7 +66,7 @@ CRL_IGNORED = Advisory(
 #: etcd 3.6 checks permissions before it applies a request, so it was never affected.
 ALARMS_SKIP_CHECKS = Advisory(
     name="etcd-io/etcd#22386",
-    effect="if authentication is enabled, an alarm switches off permission checks, and a "
+    effect="if authentication is enabled, an alarm disables permission checks, and a "
     "restart during the alarm can make the members' data diverge",
     fixed_releases=ReleaseRange.parse("3.5.36,3.6.0"),
     source="github.com/etcd-io/etcd/pull/22386",
@@ -93,7 +93,7 @@ ADVISORIES: tuple[Advisory, ...] = (
     ),
     Advisory(
         name="etcd-io/etcd#22340",
-        effect="after a power cut, a member that had just received a snapshot may not start",
+        effect="a member that loses power just after receiving a snapshot can fail to start",
         fixed_releases=ReleaseRange.parse("3.5.35,3.6.15,3.7.2"),
         source="github.com/etcd-io/etcd/issues/22340",
     ),
@@ -102,7 +102,7 @@ ADVISORIES: tuple[Advisory, ...] = (
     *(
         Advisory(
             name=name,
-            effect="if authentication is enabled, users can exceed their permissions",
+            effect="if authentication is enabled, users can bypass permission checks",
             fixed_releases=ReleaseRange.parse(fixed),
             source=_ADVISORY_PREFIX + source,
         )
@@ -161,7 +161,7 @@ def check_release(
     """
     missing, since = list_missing_fixes(version, settings), unsupported_since(version, now)
     fixed, names = find_fixed_release(ADVISORIES, version), [advisory.name for advisory in missing]
-    ended = f"etcd {version.branch} has not been supported upstream since {since}"
+    ended = f"upstream support for etcd {version.branch} ended on {since}"
     if tracker and (missing or since):
         backports = (
             f"the distribution's etcd {version} package may lack fixes for {', '.join(names)} "
@@ -186,7 +186,7 @@ def check_release(
     if age > STALE_AFTER:
         yield create_note(
             "",
-            f"imagegen's list of known etcd faults is {age.days} days old ({AS_OF})",
+            f"imagegen's list of known etcd bugs is {age.days} days old (last updated {AS_OF})",
             f"upgrade imagegen, or see {ADVISORIES_URL}",
         )
 

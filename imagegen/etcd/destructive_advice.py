@@ -17,26 +17,26 @@ class Evidence(StrEnum):
     """Observations that can justify a destructive step, as a hint lists them."""
 
     DATA_WENT_BACK = "the cluster now returns older data than it did before"
-    NEVER_RAN = "the store has no record of this cluster running"
+    NEVER_RAN = "the store has no record that this cluster has ever run"
     OTHERS_SERVE = "the other members have a quorum without this one"
     CORRUPT = "etcd raised a CORRUPT alarm for this member"
     SOME_CORRUPT = "etcd raised a CORRUPT alarm without naming a member"
     DIFFERENT = "this member's data differs from the majority's"
-    NO_MAJORITY = "no majority of the members agrees on the data"
+    NO_MAJORITY = "there is no majority of members with the same data"
     OTHER_CLUSTER = "the data on this machine belongs to another cluster"
     EMPTY = "this member reports that it has lost its data"
     MOST_EMPTY = "too many members have lost their data: the others cannot form a quorum"
     GONE = "neither imagegen nor the other members can reach etcd on this member"
-    STUCK = "this member is connected to the others but has not joined them"
+    STUCK = "this member is connected to the others but has not joined the cluster"
     ALONE = "etcd on this member is waiting for the others, which have no stable leader"
     NO_LEADER = "etcd is running on the members, but they have no stable leader"
     APART = "this member has formed a separate cluster with its own quorum"
     LEARNER = "this member is a learner and has no vote"
     NEVER_STARTED = "this member has never started"
     NOT_IN_SPEC = "this member is not in the spec"
-    UNRECORDED = "this member is not in the store's record"
+    UNRECORDED = "the store has no record of this member"
     MOVED = "the spec has a different peer URL for this member"
-    UNLISTED = "this member is in the store's record but not in the cluster"
+    UNLISTED = "this member is recorded in the store but is not in the cluster"
     CHOSEN = "you selected this member"
     SAME_CA = "the cluster uses a CA from this store"
     GOOD_PAIR = "the store has a valid certificate and key for this member"
@@ -76,14 +76,14 @@ class Advice(Enum):
     )
     #: Destroys data that only the other members had.
     INHERIT = (
-        "if you cannot recover the disks of the other members, start a new cluster: "
-        "{survivors}. Stop etcd on all members, then run imagegen build SPEC --from-snapshot FILE "
-        "--new-cluster --force",
+        "if you cannot recover the lost disks, start a new cluster. First {survivors}. Then stop "
+        "etcd on all members and run imagegen build SPEC --from-snapshot FILE --new-cluster "
+        "--force",
         {_E.MOST_EMPTY},
     )
     #: Destroys the running cluster, if there is one.
     NEW_CLUSTER = (
-        "If no machine has booted yet, rebuild ({evidence}):\n"
+        "If no machine has booted yet ({evidence}), rebuild:\n"
         "  imagegen build SPEC --new-cluster --reissue --force",
         {_E.NEVER_RAN},
     )
@@ -109,33 +109,34 @@ class Advice(Enum):
         {_E.OTHERS_SERVE, _E.DIFFERENT},
     )
     REPLACE_STUCK = (
-        "Wait a few minutes if etcd has just started on this member. If the member was restored "
-        "from a backup, its log does not match the others' logs, so stop its etcd. To replace the "
-        "member, {save}run imagegen member replace SPEC {name} --id {id}",
+        "If etcd has just started on this member, wait a few minutes. If the member was restored"
+        " from a backup, stop etcd on it, because its raft log does not match the others'. To"
+        " replace the member, {save}run imagegen member replace SPEC {name} --id {id}",
         {_E.OTHERS_SERVE, _E.STUCK},
     )
     #: Destroys writes that only this member has. From etcd 3.6 on, each leader panics when a member
     #: with a newer log answers.
     STOP_NEWER = (
-        "If etcd stops again with `need non-empty snapshot` in its log, the members were restored "
-        "from different backups, and {name}'s backup is newer. Stop etcd on {name}. To replace "
-        "it, {save}wait until the others have a quorum, and run `imagegen member replace "
-        "SPEC {name}`",
+        "If etcd on the other members keeps crashing with `need non-empty snapshot`, the members"
+        " were restored from different backups, and {name}'s backup is newer. Stop etcd on"
+        " {name}. To replace it, {save}wait until the others have a quorum, and run `imagegen"
+        " member replace SPEC {name}`",
         {_E.ALONE},
     )
     #: The same, if it is unknown which member has the newer log.
     STOP_NEWEST = (
-        "If `journalctl --unit=etcd` shows `need non-empty snapshot` on some members, they were "
-        "restored from different backups. The member without this line has the newest backup. "
-        "Stop etcd on that member. To replace it, {save}wait until the others have a quorum, and "
-        "run `imagegen member replace SPEC {name}`",
+        "If `journalctl --unit=etcd` shows `need non-empty snapshot` on some members, the members"
+        " were restored from different backups. The member that does not log this message has the"
+        " newest backup. Stop etcd on that member. To replace it, {save}wait until the others"
+        " have a quorum, and run `imagegen member replace SPEC {name}`",
         {_E.NO_LEADER},
     )
     #: Destroys writes that only the other members have.
     CHOOSE_DATA = (
-        "stop all clients, save the data of each member with `imagegen snapshot save SPEC FILE "
-        "--from NAME`, and decide which to keep. Then stop etcd on all members and start a new "
-        "cluster with that data: imagegen build SPEC --from-snapshot FILE --new-cluster --force",
+        "stop all clients, save the data of each member with `imagegen snapshot save SPEC FILE"
+        " --from NAME`, and decide which copy to keep. Then stop etcd on all members and start a"
+        " new cluster with that data: imagegen build SPEC --from-snapshot FILE --new-cluster"
+        " --force",
         {_E.NO_MAJORITY},
     )
     #: Destroys everything that was written to this member after it separated from the others.
@@ -146,7 +147,8 @@ class Advice(Enum):
         {_E.OTHERS_SERVE, _E.APART},
     )
     REPLACE_RUNNING = (
-        "to replace this member anyway and discard its data, {save}add --id {id}",
+        "to replace this member anyway and discard its data, {save}run this command again with "
+        "--id {id}",
         {_E.OTHERS_SERVE, _E.CHOSEN},
     )
     #: A learner has only copies of what the voting members have.
@@ -186,13 +188,13 @@ class Advice(Enum):
     REPLACE_DEPARTED = ("imagegen member replace SPEC {name}", {_E.ADOPTED, _E.UNLISTED})
     #: Replaces the installed certificate. If another CA signed that one, clients may lose access.
     PLACE = (
-        "if this certificate comes from etcd and not from a proxy, overwrite it on the member with "
-        "{path} and its key; etcd reads both at every handshake",
+        "if etcd itself serves this certificate (not a proxy), replace the member's certificate "
+        "and key with {path} and its key; etcd reloads both on every handshake",
         {_E.SAME_CA, _E.GOOD_PAIR, _E.IN_PLACE},
     )
     BRING = (
-        "install the store's certificate: run `imagegen certs renew SPEC --before 0{keys}`, then "
-        "run the generated script on the member",
+        "install the certificate from the store: run `imagegen certs renew SPEC --before"
+        " 0{keys}`, then run the generated script on the member",
         {_E.SAME_CA, _E.GOOD_PAIR},
     )
     RENEW = ("reissue the certificate: imagegen certs renew SPEC", {_E.SAME_CA})
@@ -215,23 +217,26 @@ def _suggest_saving(name: str, evidence: Collection[Evidence]) -> str:
     """Return how to save a member's data; an empty text if the other members have all of it."""
     if Evidence.NOTHING_NEWER in evidence:
         return ""
-    reason = "because it may have writes that the others lack"
+    reason = "because the other members may be missing some of its writes"
     if Evidence.ANSWERS in evidence:
-        return f"save the data of {name}, {reason}: `{SAVE.format(name=name)}`"
+        return f"save {name}'s data, {reason}: `{SAVE.format(name=name)}`"
     command = RESCUE.format(name=name)
-    return f"save the data of {name} if its disk is readable, {reason}: `{command}`"
+    return f"save {name}'s data if its disk is readable, {reason}: `{command}`"
 
 
 #: The revision would be the wrong rule: it also counts writes that were never acknowledged.
-CHOOSE_RESCUE = "Use the file whose last entry has the highest term, and in a tie the highest index"
+CHOOSE_RESCUE = (
+    "Use the file whose last Raft entry has the highest term. In a tie, use the file with the"
+    " highest index"
+)
 
 
 def suggest_rescue_of_all(names: Collection[str]) -> str:
     """Return how to find the newest data on the disks of these members."""
     if len(names) == 1:
-        return f"save the data of {min(names)} from its disk: `{RESCUE.format(name=min(names))}`"
+        return f"save {min(names)}'s data from its disk: `{RESCUE.format(name=min(names))}`"
     return (
-        f"save the data of each member ({', '.join(sorted(names))}) whose disk is readable: "
+        f"save each member's data ({', '.join(sorted(names))}) if its disk is readable: "
         f"`{RESCUE.format(name='NAME')}`. {CHOOSE_RESCUE}"
     )
 
@@ -244,6 +249,6 @@ def suggest_move(names: Collection[str], members: Collection[str]) -> str:
     # `member replace` refuses while a second member has another address in the spec.
     move = give_advice(Advice.MOVE_ALL, {Evidence.MOVED}, survivors=suggest_rescue_of_all(members))
     return (
-        f"To move the members, {move}. Otherwise restore the old addresses in the spec: a running "
-        "cluster can move only one member at a time"
+        f"To move the members, {move}. Otherwise restore the old addresses in the spec: in a"
+        " running cluster, you can move only one member at a time"
     )

@@ -21,7 +21,7 @@ def check_setting(name: str, value: str, version: Version) -> list[tuple[str, st
     """Return the problems of a variable set in the spec, each with a hint."""
     if name in MANAGED:
         hint = "remove it, and change the corresponding setting in the spec"
-        return [(f"imagegen sets this from {MANAGED[name]}", hint)]
+        return [(f"imagegen sets this based on {MANAGED[name]}", hint)]
     return check_refused(name, value) or check_variable(name, value, version)
 
 
@@ -137,7 +137,10 @@ def _check_listen_urls(value: str, setting: VariableRule) -> Mismatch:
     if setting.kind == "listen" and ("http", False) in urls:
         return "https URLs (http is allowed only on loopback)", "use https, or 127.0.0.1"
     if any(is_local is None for _, is_local in urls):
-        return "URLs with IP addresses", "the only host name that etcd can listen on is localhost"
+        return (
+            "URLs with IP addresses",
+            "use an IP address or localhost: etcd cannot listen on other host names",
+        )
     return None if urls else _EXPECTED_URLS
 
 

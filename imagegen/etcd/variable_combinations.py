@@ -131,13 +131,15 @@ def _check_compaction(settings: Variables, _version: Version) -> Iterator[Findin
             # etcd would use the duration's nanoseconds as the number of revisions.
             yield (
                 ("ETCD_AUTO_COMPACTION_RETENTION", "ETCD_AUTO_COMPACTION_MODE"),
-                f"{retention} is not a number of revisions: etcd would not compact anything",
+                f"revision mode needs a number of revisions, not {retention}: etcd would not"
+                " compact anything",
                 "set the retention to a number, or the mode to periodic",
             )
     elif is_number and int(retention) > MAX_HOURS:
         yield (
             ("ETCD_AUTO_COMPACTION_RETENTION",),
-            f"{retention} hours exceeds the limit, so etcd would compact at the wrong time",
+            f"{retention} hours overflows etcd's maximum duration, so etcd would compact at the"
+            " wrong time",
             f"use {MAX_HOURS} or less, or set the mode to revision",
         )
 
@@ -192,7 +194,11 @@ def find_renamed_variables(names: Iterable[str], settings: Variables) -> Iterato
 
 def _check_renamed(settings: Variables, _version: Version) -> Iterator[Finding]:
     for name, successor in find_renamed_variables(settings, settings):
-        yield (name, successor), f"{name} is the old name of {successor}", f"remove {name}"
+        yield (
+            (name, successor),
+            f"{name} is the old name for {successor}, and both are set",
+            f"remove {name}",
+        )
     level = settings.get("ETCD_LOG_LEVEL", "debug")
     if BOOLEANS.get(settings.get("ETCD_DEBUG", "")) and level != "debug":
         yield (
@@ -220,7 +226,7 @@ def _check_logs(settings: Variables, _version: Version) -> Iterator[Finding]:
     if BOOLEANS.get(settings.get("ETCD_ENABLE_LOG_ROTATION", "")) and files != 1:
         yield (
             ("ETCD_ENABLE_LOG_ROTATION", "ETCD_LOG_OUTPUTS"),
-            "log rotation requires exactly one output that is a file",
+            "log rotation requires exactly one log file among the outputs",
             "list one file in ETCD_LOG_OUTPUTS",
         )
 
@@ -252,7 +258,7 @@ def _warn_of_risks(settings: Variables, _version: Version) -> Iterator[Finding]:
     if mode and "ETCD_AUTO_COMPACTION_RETENTION" not in settings:
         yield (
             ("ETCD_AUTO_COMPACTION_MODE",),
-            "has no effect without ETCD_AUTO_COMPACTION_RETENTION: etcd does not compact",
+            "has no effect without ETCD_AUTO_COMPACTION_RETENTION, so auto-compaction stays off",
             "set the retention to the amount of history to keep, such as "
             f"{'1000' if mode == 'revision' else '8h'}",
         )
@@ -260,14 +266,14 @@ def _warn_of_risks(settings: Variables, _version: Version) -> Iterator[Finding]:
     if quota < 0:
         yield (
             ("ETCD_QUOTA_BACKEND_BYTES",),
-            "without a quota, the database can grow until the disk is full",
+            "a negative value disables the quota, so the database can grow until the disk is full",
             "set a size in bytes",
         )
     if quota > 8 * 2**30:
         yield (
             ("ETCD_QUOTA_BACKEND_BYTES",),
-            f"{quota} bytes exceeds the maximum of 8 GiB that etcd recommends",
-            "use 8589934592 or less, and not more than the machine's memory",
+            f"{quota} bytes exceeds etcd's recommended maximum of 8 GiB",
+            "use at most 8589934592 bytes, and keep the quota below the machine's RAM",
         )
     for name in ("ETCD_MEMORY_MLOCK", "ETCD_EXPERIMENTAL_MEMORY_MLOCK"):
         if BOOLEANS.get(settings.get(name, "")):
@@ -275,12 +281,13 @@ def _warn_of_risks(settings: Variables, _version: Version) -> Iterator[Finding]:
                 (name,),
                 "etcd exits if it cannot lock its database in memory, and systemd's default "
                 "limit on locked memory is low",
-                "remove it, unless etcd's unit in your image sets LimitMEMLOCK=infinity",
+                "remove this variable, unless the etcd unit in your image sets"
+                " LimitMEMLOCK=infinity",
             )
     if settings.get("ETCD_LOG_LEVEL") == "debug":
         yield (
             ("ETCD_LOG_LEVEL",),
-            "with log level debug, every client can also read etcd's memory at /debug/pprof",
+            "the debug log level also lets any client read etcd's memory at /debug/pprof",
             "use info, except while debugging",
         )
 
@@ -292,7 +299,7 @@ def _warn_of_deprecation(settings: Variables, version: Version) -> Iterator[Find
         if setting.releases.until and successor and successor.releases.includes(version):
             branch = setting.releases.until.branch
             hint = f"use {setting.successor_text}"
-            yield (name,), f"{name} does not exist in etcd {branch} or later", hint
+            yield (name,), f"{name} is deprecated: etcd {branch} and later do not support it", hint
 
 
 _COMBINATIONS: Mapping[Severity, tuple[Callable[[Variables, Version], Iterator[Finding]], ...]] = {

@@ -385,7 +385,9 @@ MANAGED: Mapping[str, str] = {
     ),
 }
 
-_NO_DISCOVERY = RefusedVariable(None, "the spec already lists all members", "remove it")
+_NO_DISCOVERY = RefusedVariable(
+    None, "discovery is not needed, because the spec lists all members", "remove it"
+)
 _NO_V2 = RefusedVariable(None, "it belongs to the v2 API, which etcd 3.6 removed", "use the v3 API")
 _NO_AUTO_TLS = RefusedVariable(
     True,
@@ -408,7 +410,7 @@ REFUSED: Mapping[str, RefusedVariable] = {
     ),
     "ETCD_FORCE_NEW_CLUSTER": RefusedVariable(
         True,
-        "it would remove all other members at every start",
+        "etcd would remove all other members from the cluster at every start",
         "remove it; to recover a cluster, see etcd's disaster recovery guide",
     ),
     "ETCD_STRICT_RECONFIG_CHECK": RefusedVariable(

@@ -23,7 +23,7 @@ class Version(NamedTuple):
         """
         match = re.fullmatch(r"(?:\d+:)?v?(\d+)\.(\d+)(?:\.(\d+))?(?:[-+~].*)?", text, re.ASCII)
         if not match:
-            raise ValueError(f"{text!r} is not an etcd version such as 3.5.16")
+            raise ValueError(f"{text!r} is not a valid etcd version (example: 3.5.16)")
         major, minor, patch = match.groups(default="0")
         return cls(int(major), int(minor), int(patch))
 
@@ -66,7 +66,7 @@ def parse_release(text: str) -> Version:
     """
     version = Version.parse(text)
     if text.strip().lstrip("v") != version.branch and is_corrupting(version):
-        raise ValueError("3.5.0 to 3.5.2 corrupt data under load; use 3.5.3 or newer")
+        raise ValueError("etcd 3.5.0 to 3.5.2 can corrupt data under load; use 3.5.3 or newer")
     return version
 
 
@@ -111,6 +111,7 @@ def check_upgrade_step(running: Mapping[str, Version], new: Version) -> Iterator
             )
         elif new.minor > version.minor and version < minimum:
             yield (
-                f"{name} runs etcd {version}; an upgrade to {new.branch} requires {minimum}",
+                f"{name} runs etcd {version}; upgrading to {new.branch} requires {minimum} or"
+                " newer",
                 f"upgrade every member to {minimum} or a later {version.branch} release first",
             )

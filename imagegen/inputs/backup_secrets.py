@@ -13,7 +13,7 @@ from imagegen.specification.model import Spec
 _HINTS = {
     "password_file": "create it, for example with `openssl rand -hex 32`",
     "environment_file": "write lines such as AWS_ACCESS_KEY_ID=...",
-    "ca_file": "save the certificate of the server's CA in this file",
+    "ca_file": "save the backup server's CA certificate in this file",
     "ssh_key_file": "create a key without a passphrase: ssh-keygen -t ed25519 -N '' -f FILE",
 }
 _NAME = r"[A-Za-z_][A-Za-z0-9_]*"
@@ -77,7 +77,7 @@ def check_environment(text: str) -> Iterator[Problem]:
             hint = "move the comment to a line of its own, or put the whole value in single quotes"
         elif name and re.search(r"\$[({A-Z]|`", unquoted):
             message = f"systemd does not expand $ or ` in the value of {name}"
-            hint = "write the expanded value instead, in single quotes"
+            hint = "write the literal value in single quotes"
         else:
             continue
         yield Problem(

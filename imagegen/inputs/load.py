@@ -191,7 +191,7 @@ def _check_source_keys(spec: Spec, now: datetime) -> Iterator[Problem]:
     """Warn about expired keys of APT sources, because apt then rejects the source."""
     for index, source in enumerate(spec.install.apt.sources if spec.install.apt else ()):
         if (expiry := find_expiry(source.key)) and expiry <= now:
-            message = f"expired on {expiry:%Y-%m-%d}: apt rejects the source"
+            message = f"expired on {expiry:%Y-%m-%d}, so apt will reject this source"
             hint = "download the key again; its publisher has probably extended the expiry date"
             yield create_warning(f"install.apt.sources[{index}].key", message, hint)
 

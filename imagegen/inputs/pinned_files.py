@@ -44,7 +44,7 @@ def pin_file(path: Path) -> PinnedFile:
     match = archive or package
     if match is None:
         raise ImagegenError(
-            "does not have the file name of an upstream archive or Debian package",
+            "is not named like an upstream archive or a Debian package",
             where=str(path),
             hint="keep the original name, such as "
             f"etcd-v{EXAMPLE_RELEASE}-linux-amd64.tar.gz or etcd-server_3.5.16-4_amd64.deb",
@@ -132,7 +132,10 @@ def check_bundle(spec: Spec, directory: Path) -> Iterator[Problem]:
         size += pinned.path.stat().st_size
         if pinned.sha256 != file.sha256:
             message = f"has SHA-256 {pinned.sha256}, but the spec requires {file.sha256}"
-            hint = "replace the file; if the file is correct, run imagegen pin again"
+            hint = (
+                "download the file again. If you trust this copy, run imagegen pin again and"
+                " update the spec"
+            )
             yield Problem(where=f"{where}: {pinned.path}", what=message, hint=hint)
     if size > DISC_LIMIT:
         message = f"the files total {size:,} bytes; a seed holds at most {DISC_LIMIT:,}"

@@ -52,7 +52,8 @@ def _check_pieces(pieces: Iterable[bytes], path: Path, *, source: str) -> Snapsh
         held = piece[-TRAILER:]
     if size % PAGE != TRAILER or digest.digest() != held:
         raise ImagegenError(
-            f"is damaged or not a snapshot: no valid SHA-256 hash at the end ({size} bytes)",
+            f"is damaged or not a snapshot: the data ({size} bytes) does not end with a valid"
+            " SHA-256 hash",
             where=source,
             hint="take a new snapshot: imagegen snapshot save SPEC FILE. A database copied from a "
             "data directory (member/snap/db) does not have this hash",
@@ -111,8 +112,8 @@ def check_snapshot_version(path: Path, etcd: Version) -> None:
     version = read_storage_version(path)
     if version and version.minor > etcd.minor >= FIRST_MINOR_WITH_CHECK:
         raise ImagegenError(
-            f"was written by etcd {version.branch}; etcd {etcd} cannot start with it",
+            f"was written by etcd {version.branch}; etcd {etcd} cannot start from it",
             where=str(path),
-            hint=f"Set the spec to etcd {version.branch} and restore the snapshot, then downgrade "
-            "with `etcdctl downgrade`.",
+            hint=f"Set the etcd version in the spec to {version.branch} and restore the snapshot,"
+            " then downgrade with `etcdctl downgrade`.",
         )

@@ -204,7 +204,7 @@ class MemberDocuments:
                 continue
             for line in lines:
                 if not re.search(f"^{re.escape(line)}", text, re.MULTILINE):
-                    yield make_error(self.where, f"{path} does not have the line {line}")
+                    yield make_error(self.where, f"{path} is missing the line {line}")
         unit = "etcd.service" if self.is_plain else guest.FIRSTBOOT_UNIT.rpartition("/")[2]
         commands = self.document.get("runcmd")
         # Version 0.1.0 used start instead of restart.
@@ -215,7 +215,7 @@ class MemberDocuments:
             yield make_error(self.where, f"runcmd does not start {unit}")
         name = self.config["member"]
         if (hostname := self.document.get("hostname")) != name:
-            yield make_error(self.where, f"hostname is {hostname!r}, but the member is {name}")
+            yield make_error(self.where, f"hostname is {hostname!r}, but the member name is {name}")
 
     def _find_settings_problems(self) -> Iterator[Problem]:
         """Find settings that etcd rejects, or with which it accepts unauthenticated connections."""
@@ -254,8 +254,8 @@ class MemberDocuments:
         ids = _compute_ids(settings)
         if ids and ids["cluster_id"] != config.get("cluster_id"):
             message = (
-                "the token and peer URLs give a different cluster ID "
-                "from the one that first boot expects"
+                "the cluster ID derived from the token and peer URLs differs from the one that"
+                " first boot expects"
             )
             yield make_error(self.where, message, SPEC)
         expected_settings = {name: config.get(key, "") for key, name in _VARIABLES.items()}

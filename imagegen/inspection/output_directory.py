@@ -203,7 +203,7 @@ def _check_modes(directory: Path) -> Iterator[Problem]:
         message = (
             "is on a file system without Unix permissions: other users may be able to read keys"
         )
-        hint = "build to another disk with --output, and copy only the seeds that you need"
+        hint = "use --output to build on another file system, and copy only the seeds that you need"
         yield make_error(directory, message, hint)
         return
     for path in [directory, *sorted(directory.rglob("*"))]:
@@ -230,7 +230,10 @@ def _check_files(directory: Path, files: Mapping[str, Any]) -> Iterator[Problem]
             yield make_error(path, f"cannot be read: {error.strerror}")
             continue
         if hashlib.sha256(data).hexdigest() != expected["sha256"]:
-            hint = "make changes in the spec or a template, then run `imagegen build SPEC --force`"
+            hint = (
+                "edit the spec or a template instead of this file, then run `imagegen build SPEC"
+                " --force`"
+            )
             yield make_error(path, "was changed after the build", hint)
 
 
@@ -255,13 +258,15 @@ def _check_seed(
         file = seed.find(name)
         if file is None and name not in REQUIRED:  # inspect_volume reports missing required files
             yield make_error(
-                path, f"does not contain {name}, although that file is next to the image"
+                path, f"does not contain {name}, although that file exists next to the image"
             )
         elif file and file.content != content:
             yield from inspect_documents({name: file.content}, source=str(path))
             # The plain documents may come from a target that stores private keys separately.
             if PRIVATE_KEY.search(content) or not PRIVATE_KEY.search(file.content):
-                yield make_error(path, f"{name} in the image differs from the file next to it")
+                yield make_error(
+                    path, f"{name} in the image differs from the copy next to the image"
+                )
 
 
 def _check_entry(
@@ -326,7 +331,9 @@ def _check_meta_data(
     if member.config and not member.is_plain and member.config.get("instance_id") != identifier:
         yield make_error(base / "meta-data", "the instance-id differs from the one in user-data")
     if meta.get("local-hostname") != base.name:
-        message = f"local-hostname is {meta.get('local-hostname')!r}, but the member is {base.name}"
+        message = (
+            f"local-hostname is {meta.get('local-hostname')!r}, but the member name is {base.name}"
+        )
         yield make_error(base / "meta-data", message)
 
 
@@ -362,7 +369,7 @@ def _check_cluster_consistency(members: Mapping[str, MemberDocuments]) -> Iterat
         if len(values) > 1:
             first, second = list(values.values())[:2]
             message = f"{setting} differs from the value on member {first}"
-            hint = "rebuild the whole cluster: run `imagegen build SPEC --force`"
+            hint = "rebuild the files for all members: run `imagegen build SPEC --force`"
             yield make_error(members[second].where, message, hint)
     for part in ("client", "peer"):
         first, expected = "", frozenset[Certificate]()
@@ -372,7 +379,7 @@ def _check_cluster_consistency(members: Mapping[str, MemberDocuments]) -> Iterat
                 first, expected = name, trusted
             # While a CA is being replaced, some members trust both the old and the new one.
             elif trusted and not trusted & expected:
-                message = f"the {part} CA differs from that of member {first}"
+                message = f"the {part} CA differs from the one on member {first}"
                 hint = "build all members from the same store, so that they trust the same CA"
                 yield make_error(member.where, message, hint)
 
@@ -393,7 +400,9 @@ def _check_client_credentials(
     for name, member in members.items():
         trusted = member.list_cas("client_ca")
         if trusted and not trusted & authorities:
-            yield make_error(folder / "ca.pem", f"is not the CA of {name}'s server certificate")
+            yield make_error(
+                folder / "ca.pem", f"is not the CA that issued {name}'s server certificate"
+            )
             return
     for entry in select_mappings(manifest.get("clients")):
         name = str(entry.get("name"))
@@ -426,13 +435,14 @@ def _check_shared_keys(
             if owner != name:
                 yield create_warning(
                     str(directory / MEMBERS / name),  # the keys may be in any file
-                    f"has the same private key as {owner}: a stolen key compromises both members",
+                    f"has the same private key as {owner}: stealing it from one member would"
+                    " compromise both",
                     "set pki.layout to separate or lab, so that each member has its own keys",
                 )
     for name, member in members.items():
         for public_key in member.list_ca_public_keys():
             if public_key in owners:
                 owner = owners[public_key]
-                message = f"the private key of its CA is in the files of member {owner}"
+                message = f"the CA's private key is included in the files of member {owner}"
                 hint = "replace that CA: imagegen certs rotate-ca SPEC"
                 yield make_error(directory / MEMBERS / name, message, hint)

@@ -145,7 +145,7 @@ def _lock_cache(cache: Path, announce: Callable[[str], None]) -> Iterator[None]:
         try:
             fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            announce("waiting for another lab that is creating an image")
+            announce("waiting for another lab to finish creating an image")
             fcntl.flock(directory, fcntl.LOCK_EX)
         for incomplete in cache.glob(f"{_PREFIX}*"):
             shutil.rmtree(incomplete, ignore_errors=True)

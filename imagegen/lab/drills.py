@@ -82,7 +82,7 @@ def run_drill(lab: Lab, name: str, report_step: Callable[[DrillStep], None]) -> 
         raise ImagegenError(f"{name} needs at least {drill.minimum_members} members", hint=hint)
     if not lab.fetch_status()["healthy"]:
         raise ImagegenError(
-            "the lab's cluster is not healthy", hint="see what is wrong: imagegen lab status"
+            "the lab's cluster is not healthy", hint="to find the problem, run: imagegen lab status"
         )
     started = time.monotonic()
     steps: list[DrillStep] = []
@@ -125,13 +125,13 @@ def _lose_majority(lab: Lab, _: list[int]) -> Iterator[str]:
     for machine in lost:
         machine.power_off()
     names = ", ".join(machine.name for machine in lost)
-    yield f"cut power to {names}, so the cluster loses quorum"
+    yield f"cut power to {names} to break quorum"
     if _write(lab, seconds=5):
         raise ImagegenError("the cluster accepted a write without a quorum")
-    yield "the cluster does not accept writes"
+    yield "the cluster does not accept writes, as expected"
     quorum = lab.fetch_status()["facts"]["quorum"]
     if quorum["known"] == "good":
-        raise ImagegenError("`imagegen status` does not detect the loss of quorum")
+        raise ImagegenError("`imagegen status` did not detect the loss of quorum")
     yield f"`imagegen status` reports: {quorum['why']}"
     for machine in lost:
         machine.power_on()
@@ -173,17 +173,23 @@ def _expire_certificates(lab: Lab, _: list[int]) -> Iterator[str]:
     for machine in lab.machines:
         machine.power_off()
         machine.power_on(at=day)
-    yield f"started all machines on {day:%Y-%m-%d}, one day after their last certificate expires"
+    yield (
+        f"started all machines with their clocks set to {day:%Y-%m-%d}, one day after their last"
+        " certificate expires"
+    )
     _wait_until(
         lambda: all(map(_is_running, lab.fetch_status()["members"])), "etcd is not running", TIMEOUT
     )
     if _write(lab):
-        raise ImagegenError("the cluster accepted a write with expired certificates")
+        raise ImagegenError("the cluster accepted a write even though its certificates had expired")
     yield f"etcd is running on all members, but accepted no writes for {_ELECTION_TIMEOUT} s"
     for machine in lab.machines:
         machine.power_off()
         machine.power_on()
-    yield "restarted all machines with the current date and their previous disks"
+    yield (
+        "restarted all machines with the real date and their disks rolled back to before the"
+        " clock change"
+    )
 
 
 DRILLS: Mapping[str, Drill] = {
@@ -191,8 +197,8 @@ DRILLS: Mapping[str, Drill] = {
     "lose-majority": Drill(
         3,
         _lose_majority,
-        "start the machines again: the cluster continues with all its data. You need a snapshot "
-        "only if their disks are lost (`imagegen build --from-snapshot`).",
+        "start the machines again: the cluster recovers without data loss. You need a snapshot"
+        " only if the machines' disks are lost (`imagegen build --from-snapshot`).",
     ),
     "lose-disk": Drill(
         3,
@@ -207,9 +213,9 @@ DRILLS: Mapping[str, Drill] = {
     "expire": Drill(
         1,
         _expire_certificates,
-        "run `imagegen certs renew SPEC` before the expiry date that `imagegen certs list` shows, "
-        "then run the generated script on each member. This also recovers a cluster with expired "
-        "certificates.",
+        "run `imagegen certs renew SPEC` before the expiry date that `imagegen certs list` shows,"
+        " then run the generated script on each member. The same steps recover a cluster whose"
+        " certificates have already expired.",
     ),
 }
 
@@ -286,8 +292,8 @@ def _wait_until_healthy(lab: Lab, written: int) -> str:
     _wait_until(lambda: bool(lab.fetch_status()["healthy"]), "the cluster is not healthy", TIMEOUT)
     for machine in lab.machines:
         if _read(lab, machine) < written:
-            raise ImagegenError(f"{machine.name} lacks data that the cluster acknowledged")
-    return "all members are healthy and have all acknowledged data"
+            raise ImagegenError(f"{machine.name} is missing a write that the cluster acknowledged")
+    return "all members are healthy and have every acknowledged write"
 
 
 def _read(lab: Lab, machine: VirtualMachine) -> int:

@@ -165,7 +165,7 @@ def remove_lab(directory: Path) -> None:
     A directory that does not belong to a lab is not changed.
     """
     if directory.exists() and not (directory / KEEPER).exists():
-        hint = "delete it yourself, or choose another one with --directory"
+        hint = "delete the directory, or choose another one with --directory"
         raise ImagegenError("is not a lab directory", where=str(directory), hint=hint)
     with suppress(FileNotFoundError, ValueError, ProcessLookupError):
         if _is_running(directory):
@@ -186,7 +186,7 @@ def check_lab_requirements(spec: Spec, lab_options: LabOptions, directory: Path)
     dhcp = ("dnsmasq",) if any(_uses_dhcp(spec, member) for member in spec.members) else ()
     if spec.data_disk and (device := suggest_virtio_device(spec.data_disk)):
         raise ImagegenError(
-            f"lab machines have virtio disks, so {spec.data_disk.device} does not exist there",
+            f"lab machines have virtio disks, so {spec.data_disk.device} does not exist on them",
             where="data_disk.device",
             hint=f"for the lab, use {device}",
         )

@@ -35,9 +35,9 @@ def find_early_signing(
         earliest = format_timestamp(min(behind.values()))
         yield Problem(
             where=", ".join(behind),
-            what=f"would reject new certificates as not valid yet: the time is {earliest} there, "
-            f"and {format_timestamp(now)} on this machine",
-            hint="Correct the clock that is wrong, then run this command again. To sign with the "
+            what=f"would reject new certificates as not yet valid: the time there is {earliest},"
+            f" but it is {format_timestamp(now)} on this machine",
+            hint="Fix whichever clock is wrong, then run this command again. To sign with the "
             f"members' time instead, add --now {earliest}",
         )
 

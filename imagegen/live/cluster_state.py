@@ -329,7 +329,11 @@ class ClusterState:
         if member_id in self.serving and (member_id in self.majority or not is_different):
             return ""
         status, lowest = self.statuses[member_id], self.lowest_counters
-        reason = "its data differs" if is_different else "it does not follow the others' leader"
+        reason = (
+            "its data differs"
+            if is_different
+            else "it does not follow the same leader as the others"
+        )
         return (
             f"{reason}; it has revision {status.revision} at raft index {status.raft_index}, while "
             f"the cluster has revision {lowest['revision']} at index {lowest['raft_index']}"
@@ -367,7 +371,8 @@ class ClusterState:
         authentication = {name: facts.authentication for name, facts in by_member.items()}
         authentication = {name: fact for name, fact in authentication.items() if fact.is_known}
         raised = [
-            f"{', '.join(alarms)} by {self.get_name(number) if number else 'an unknown member'}"
+            f"{', '.join(alarms)} raised by"
+            f" {self.get_name(number) if number else 'an unknown member'}"
             for number, alarms in self.alarms.items()
         ]
         return Facts(
@@ -407,7 +412,7 @@ class ClusterState:
             return bad(describe_error(error))
         if probe.status and probe.quorum_read.is_good:
             return good("all requests were permitted")
-        return unknown("etcd did not answer any request that needs a permission")
+        return unknown("etcd did not answer any request that requires authorization")
 
     def _get_member_alarms(self, probe: MemberProbe) -> Fact:
         if not self.own_probes:
@@ -416,7 +421,9 @@ class ClusterState:
         if member and (alarms := self.alarms.get(member.member_id)):
             return bad(", ".join(alarms))
         if alarms := self.alarms.get(0):
-            return unknown(f"{', '.join(alarms)} is active, but etcd does not name the member")
+            return unknown(
+                f"{', '.join(alarms)} is active, but etcd does not report which member it affects"
+            )
         return good("no active alarm")
 
     @property
@@ -497,9 +504,9 @@ def suggest_saving_survivors(view: ClusterState) -> str:
     step = f"save the data of {newest.name}: `{SAVE.format(name=newest.name)}`"
     if silent:
         step += (
-            f". The disk of {' or '.join(sorted(silent))} may have newer data. If it is readable, "
-            f"run `{RESCUE.format(name='NAME')}` for that member and for {newest.name}. "
-            f"{CHOOSE_RESCUE}"
+            f". The disk of {' or '.join(sorted(silent))} may have newer data. If that disk is"
+            f" readable, run `{RESCUE.format(name='NAME')}` for that member and for {newest.name}."
+            f" {CHOOSE_RESCUE}"
         )
     return step
 

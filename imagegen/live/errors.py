@@ -50,7 +50,7 @@ def get_cause(error: Exception | None) -> Cause | None:
 
 def create_invalid_response_error(where: str, reason: str, certificate: bytes) -> UnreachableError:
     """Create the error for an answer that cannot come from etcd."""
-    message, cause = f"does not answer like etcd: {reason}", Cause.INVALID_RESPONSE
+    message, cause = f"does not appear to be etcd: {reason}", Cause.INVALID_RESPONSE
     return UnreachableError(message, where=where, cause=cause, certificate=certificate)
 
 
@@ -83,8 +83,8 @@ class DeniedError(RefusedError):
 #: differ by call and version.
 _DENIAL_REASONS = {
     "permission denied": "permission denied for user {}",
-    "user not found": "permission denied for user {}, which does not exist",
-    "user name not found": "permission denied for user {}, which does not exist",
+    "user not found": "permission denied because user {} does not exist",
+    "user name not found": "permission denied because user {} does not exist",
     "user name is empty": "permission denied: imagegen's client certificate has no common name",
     "invalid user ID or password": "user {} does not exist, or the password is incorrect",
 }

@@ -195,7 +195,7 @@ def _take_messages(received: bytearray) -> Iterator[bytes]:
     while len(received) >= 5:
         length = int.from_bytes(received[1:5])
         if received[0] or length > MAX_MESSAGE_SIZE:
-            raise ValueError("a message is compressed or too long")
+            raise ValueError("a gRPC message is compressed or too long")
         if len(received) < 5 + length:
             return
         message = bytes(received[5 : 5 + length])

@@ -21,7 +21,7 @@ HASHED_SIZE = 64 * 1024**2
 SLOWEST = 4 * 1024**2
 #: A difference counts only if it is found twice, because a compaction may be in progress.
 ATTEMPTS = 2
-MOVING = Problem(where="", what="the members compacted their data during the comparison")
+MOVING = Problem(where="", what="a compaction interrupted the comparison")
 
 
 def hash_members(

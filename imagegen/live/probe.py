@@ -308,7 +308,7 @@ def _check_quorum_read(etcd: MemberClient, status: Status) -> tuple[Fact, Denied
     try:
         etcd.read_with_quorum()
     except DeniedError as error:
-        return good("it has a quorum, but imagegen does not have permission to read"), error
+        return good("it has a quorum, but imagegen does not have read permission"), error
     except RefusedError as error:
         return (bad if error.is_temporary else unknown)(error.problems[0].what), None
     except UnreachableError as error:

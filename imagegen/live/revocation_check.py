@@ -62,7 +62,10 @@ def check_revocation_lists(
             continue
         yield from _check_expiry(store / name, pem, now)
         if pki.lacks_probe(port):
-            message = "cannot be checked on the members: an earlier version of imagegen created it"
+            message = (
+                "was created by an earlier version of imagegen, so there is no way to check that"
+                " the members use it"
+            )
             option = "--member" if port is Role.PEER else "--client"
             hint = "To write a CRL that can be checked, repeat an earlier revocation: "
             hint += f"imagegen certs revoke SPEC {option} NAME"
@@ -76,8 +79,8 @@ def _check_expiry(path: Path, pem: str, now: datetime) -> Iterator[Problem]:
     if expiry and expiry - now < SOON:
         tense = "expired" if expiry < now else "expires"
         message = (
-            f"{tense} on {expiry:%Y-%m-%d}; etcd still uses an expired CRL, but other programs may "
-            "reject it"
+            f"{tense} on {expiry:%Y-%m-%d}; etcd keeps using a CRL after it expires, but other"
+            " programs may reject it"
         )
         hint = "renew it together with its CA: imagegen certs renew SPEC"
         yield create_warning(str(path), message, hint)

@@ -67,7 +67,7 @@ def _read_image(image: bytes, source: str) -> SeedVolume:
     if len(image) > SIZE_LIMIT:
         raise SeedError(
             f"the image is larger than {SIZE_LIMIT >> 20} MiB",
-            hint="pass the seed itself, not an installation or disk image",
+            hint="pass the seed itself, not an installer ISO or a disk image",
         )
     volumes = list(iso9660.list_volumes(image))
     primary = next((volume for volume in volumes if not volume.joliet), None)

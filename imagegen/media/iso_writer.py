@@ -31,7 +31,7 @@ def build_image(files: Mapping[str, bytes], *, when: datetime, label: str) -> by
     clock, time zone or process.
     """
     if when.tzinfo is None:
-        raise ValueError("the date of an image needs a time zone")
+        raise ValueError("the image's timestamp must have a time zone")
     when = when.astimezone(UTC).replace(microsecond=0)
 
     blocks = tuple(
@@ -120,7 +120,7 @@ def _check_built(
     for space in (seed.rock_ridge, seed.joliet):
         actual = {file.name: (file.content, file.modified) for file in space or ()}
         if (actual, seed.label, seed.created) != (expected, label, when):
-            message = "the new image differs from its input when read back"
+            message = "verification failed: the new image does not match its input"
             hint = "this is a bug in imagegen or pycdlib: please report it with the pycdlib version"
             raise SeedError(message, hint=hint)
 

@@ -39,7 +39,7 @@ def build_seed(
         raise SeedError(message, hint=f"use {', '.join(NOCLOUD)}")
     if sum(map(len, files.values())) > SIZE_LIMIT // 2:
         raise SeedError(
-            f"the documents are larger than {SIZE_LIMIT // 2} bytes in total",
+            f"the cloud-init documents total more than {SIZE_LIMIT // 2} bytes",
             hint="have the member download large files instead of embedding them",
         )
     return build_image({**(bundle or {}), **files}, when=when, label=label)

@@ -28,7 +28,7 @@ def create_damaged_error() -> SeedError:
 
 def create_limit_error(what: str) -> SeedError:
     """Create the error for an image that may be valid, but exceeds a limit of imagegen."""
-    return SeedError(f"not read: {what}", hint="pass a seed with fewer and smaller files")
+    return SeedError(f"too large to read: {what}", hint="pass a seed with fewer and smaller files")
 
 
 @frozen

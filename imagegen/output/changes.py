@@ -42,17 +42,20 @@ class ChangeEffect(StrEnum):
     APPLY = "run imagegen apply SPEC; etcd does not restart"
     CALLER = "no effect on members; copy the new files in client/ to your etcd clients"
     LET_IN = (
-        "members accept this client until you revoke its certificate: imagegen certs revoke SPEC "
-        "--client NAME"
+        "members still accept this client until you revoke its certificate: imagegen certs revoke"
+        " SPEC --client NAME"
     )
     IGNORED = (
         "no effect on running members: cloud-init applies this only on first boot. Change it by "
-        "hand, or raise `generation` to run first boot again"
+        "hand, or increment `generation` to rerun first boot"
     )
     FIRST_START = (
         "no effect on members that already have data: etcd reads this only on its first start"
     )
-    UNKNOWN = "not known: the previous seed is missing, and an earlier version of imagegen built it"
+    UNKNOWN = (
+        "unknown, because the previous seed is missing and was built by an earlier version of"
+        " imagegen"
+    )
 
 
 @frozen

@@ -136,9 +136,9 @@ def choose_templates(loaded: LoadedSpec, options: Options, last: LastBuild) -> C
     elif not (directory := (stores / last.templates.directory).resolve()).is_dir():
         warning = create_warning(
             str(directory),
-            "is missing, so imagegen uses the store's copy of your templates",
-            "Pass their new location with --templates DIR. To return to the shipped templates, "
-            "run: imagegen build SPEC --forget templates --force",
+            "is missing, so imagegen is using the store's copy of your templates",
+            "Pass the new location of the templates with --templates DIR. To return to the"
+            " shipped templates, run: imagegen build SPEC --forget templates --force",
         )
         templates = Templates.from_texts(last.templates.files)
         return ChosenTemplates(templates=templates, copy=last.templates, problems=(warning,))

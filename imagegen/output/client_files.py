@@ -117,7 +117,7 @@ def check_kubeadm_minimum(spec: Spec) -> Iterator[Problem]:
     yield create_warning(
         f"{CLIENT}/{Software.KUBEADM}",
         f"`kubeadm init` in Kubernetes 1.33.6, 1.34.2 and newer requires etcd "
-        f"{_KUBEADM_MINIMUM} or later, and {finding}",
+        f"{_KUBEADM_MINIMUM} or later, but {finding}",
         f"{condition}install an upstream etcd release: run `curl -LO {EXAMPLE_URL}`, then "
         f"`imagegen pin {EXAMPLE_URL.rpartition('/')[2]}`, and add the printed section to the spec",
     )
@@ -129,7 +129,9 @@ def _build_variables(cluster: Cluster, software: Software) -> dict[str, Any]:
     kubeadm reads etcd's version over HTTP/1.1, and Patroni uses etcd's gateway over HTTP/1.1.
     """
     if not cluster.members:
-        message = f"has only old members, so there are no endpoints to write for {software}"
+        message = (
+            f"has only old (adopted) members, so there are no endpoints to write for {software}"
+        )
         hint = "Add a member first, or leave out --for. See `imagegen docs adopt`"
         raise ImagegenError(message, where=cluster.name, hint=hint)
     urls = [url for member in cluster.members if (url := cluster.http_url(member))]

@@ -57,11 +57,11 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
     stored, last, directory = session.stored, session.last_build, session.directory
     if not last.members and not directory.is_dir():
         raise ImagegenError(
-            f"{loaded.spec.cluster} was not built into this directory, and its store has no record "
-            "of the last build",
+            f"this directory does not contain a build of {loaded.spec.cluster}, and the store has"
+            " no record of the last build",
             where=str(directory),
-            hint="pass the parent of the cluster directory as OUT (default: out), and the same "
-            "--pki as for the build",
+            hint="set OUT to the parent of the cluster's directory (default: out), and pass the"
+            " same --pki that the build used",
         )
     previous = read_manifest(directory)
     check_store_matches(previous, session.store, options)

@@ -171,8 +171,8 @@ def _note_separate_programs(targets: Collection[str]) -> Iterator[Problem]:
     if targets:
         yield create_note(
             f"target {', '.join(sorted(targets))}",
-            "imagegen's programs do not fit into user-data, so they are delivered with the "
-            "private keys, as files named program-*",
+            "imagegen's on-member programs do not fit in user-data, so they are delivered"
+            " alongside the private keys, as files named program-*",
         )
 
 

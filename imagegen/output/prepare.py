@@ -59,7 +59,7 @@ def prepare_without_signing(session: Session) -> PreparedCluster:
     prepared = prepare_with_store(session, options, stored)
     imported = loaded.imported.members if loaded.imported else {}
     what = "the store does not have this member's certificates yet"
-    hint = "run imagegen build, which signs and saves them"
+    hint = "run imagegen build to issue and save them"
     raise_errors(
         Problem(where=member.name, what=what, hint=hint)
         for member in prepared.cluster.members
@@ -67,7 +67,7 @@ def prepare_without_signing(session: Session) -> PreparedCluster:
         and prepared.pki.members[member.name] != stored.pki.members.get(member.name)
     )
     if prepared.pki.token_key != stored.pki.token_key:
-        message = "the store does not have the key for etcd's tokens yet"
+        message = "the store does not have the signing key for etcd's auth tokens yet"
         hint = "run `imagegen build SPEC --force`, which creates and saves it"
         raise ImagegenError(message, where=prepared.cluster.name, hint=hint)
     return prepared
@@ -151,7 +151,7 @@ def _note_valid_certificates(cluster: Cluster, pki: Pki, session: Session) -> It
             expiry = certificate.not_valid_after_utc
             if certificate.serial_number in revoked or expiry <= session.options.now:
                 continue
-            accepted = f"the cluster accepts its certificate until {expiry:%Y-%m-%d}"
+            accepted = f"the cluster will still accept its certificate until {expiry:%Y-%m-%d}"
             message = f"is no longer in the spec, but {accepted}"
             hint = f"revoke it: imagegen certs revoke SPEC --{kind} {name}"
             keep = f"if it is still in use, add `{{name: {name}}}` to `clients` in the spec"
@@ -173,15 +173,15 @@ def _list_notes(
             f"the bootstrap deadline {format_timestamp(cluster.bootstrap_until)} has passed; "
             "members with empty disks can only join a running cluster",
             "if the cluster never ran, set bootstrap_until to a later time. If it is running, "
-            "run `imagegen status SPEC` to record this in the store",
+            "run `imagegen status SPEC` so that the store records it as started",
         )
     planned = [m.name for m in cluster.spec.members if m.name in cluster.identity.planned]
     if planned and record:
         restart = give_advice(Advice.NEW_CLUSTER, () if record.has_run else {Evidence.NEVER_RAN})
         yield create_note(
             ", ".join(planned),
-            "not built, because the cluster does not have these members yet",
-            f"add one at a time: imagegen member add SPEC {planned[0]}"
+            "not yet added to the cluster, so not built",
+            f"add members one at a time: imagegen member add SPEC {planned[0]}"
             + (f"; {restart}" if restart else ""),
         )
     if not options.for_running_cluster:
@@ -189,6 +189,7 @@ def _list_notes(
     if options.start and not options.start.bump_revision:
         bump = " or add --bump-revision 1000000000" if cluster.spec.etcd_version.minor > 4 else ""
         message = (
-            f"clients that watch keys, such as Kubernetes, will miss changes: restart them{bump}"
+            "after the restore, clients that watch keys (such as Kubernetes) will miss changes:"
+            f" restart them{bump}"
         )
         yield create_note(cluster.name, message)

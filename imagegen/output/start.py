@@ -45,7 +45,7 @@ def choose_start(
     can_bump = session.spec.etcd_version.minor >= 5
     if bump_revision and not can_bump:
         raise ImagegenError(
-            "--bump-revision: etcd 3.4 cannot raise the revision of a snapshot",
+            "--bump-revision: etcd 3.4 cannot bump a snapshot's revision",
             hint="if members run a newer etcd, set `distribution` or `etcd.version` in the spec",
         )
     snapshot, contents, problems = read_snapshot(path), None, [*warn_of_newer_rescue(path)]
@@ -54,7 +54,8 @@ def choose_start(
             contents = Contents(file)
     except ValueError as error:
         hint = (
-            "Use another snapshot or a backup, or run `imagegen snapshot rescue` for another member"
+            "Use another snapshot or a backup, or rescue another member's data with `imagegen"
+            " snapshot rescue`"
         )
         problems.append(create_warning(str(path), f"has a damaged database: {error}", hint))
     highest = max(running_revision, find_highest_revision(session.store))
@@ -82,7 +83,8 @@ def _serves(session: Session, contents: Contents | None, software: Software) -> 
 def _warn_of_lower_revision(session: Session, revision: int, highest: int) -> Problem:
     return create_warning(
         session.spec.cluster,
-        f"the revision goes back from {highest} to {revision}, so Kubernetes will miss changes",
+        f"the restore will move the revision back from {highest} to {revision}, so Kubernetes will"
+        " miss changes",
         "Restart all API servers, controllers and kubelets after the restore",
     )
 
@@ -90,7 +92,7 @@ def _warn_of_lower_revision(session: Session, revision: int, highest: int) -> Pr
 def _warn_of_patroni(session: Session) -> Problem:
     return create_warning(
         session.spec.cluster,
-        "serves Patroni. The snapshot brings back an old leader key, so a replica could "
+        "is used by Patroni. The snapshot contains an outdated leader key, so a replica could "
         "promote itself and PostgreSQL could lose committed rows",
         "Stop Patroni first, and follow `imagegen docs restore patroni`",
     )

@@ -37,8 +37,9 @@ from imagegen.store.store import Store
 
 #: A hint that is safe in every case, because it does not delete anything.
 FIND_STORE_HINT = (
-    "pass the directory that contains its store: --pki DIR, or restore a backup: imagegen store "
-    "restore FILE. For a different cluster with the same name, choose another --output"
+    "point --pki DIR at the directory that contains the original store, or restore a backup with"
+    " `imagegen store restore FILE`. If this is a different cluster with the same name, choose"
+    " another --output"
 )
 
 #: The comment in a spec that `imagegen adopt` has written.
@@ -63,19 +64,21 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
     if options.existing_store:
         store.load_existing()
     if built:
-        message = f"was built from a store that is missing: there is no store in {store.path}"
+        message = f"was built earlier, but its store is missing from {store.path}"
         raise ImagegenError(message, where=str(directory), hint=FIND_STORE_HINT)
     beside_spec = loaded.path.parent / options.pki
     if not Store(beside_spec, store.cluster).is_empty:
-        message = f"no store found, but there is one beside the spec: {beside_spec / store.cluster}"
+        message = (
+            f"no store found, but there is one next to the spec: {beside_spec / store.cluster}"
+        )
         hint = f"use that store: --pki {quote(str(beside_spec))}"
         raise ImagegenError(message, where=str(store.path), hint=hint)
     if options.members:
         raise ImagegenError(
-            "there is no store yet, and a build of individual members cannot create one",
+            "there is no store yet, and a build with --member cannot create one",
             where=str(store.path),
             hint="build the whole cluster once, then use that store for every member. If the "
-            "cluster was built elsewhere, pass the directory that contains its store: --pki DIR",
+            "cluster was built elsewhere, point --pki DIR at the directory that contains its store",
         )
 
 
@@ -153,10 +156,13 @@ def _find_earlier_builds(loaded: LoadedSpec, options: Options) -> Iterator[str]:
             for record in directory.glob(f"*/{cluster}/{RECORD}"):
                 yield f"{record.parent} is also a store of {cluster}"
             for manifest in directory.glob(f"*/{cluster}/{MANIFEST}"):
-                yield f"{manifest.parent} has the output of an earlier build"
+                yield f"{manifest.parent} contains the output of an earlier build"
         is_beside_store = os.path.realpath(spec.parent) == os.path.realpath(options.pki.parent)
         if is_beside_store and _is_in_git(spec):
-            yield f"{spec} is committed to git, and may have been built in another checkout"
+            yield (
+                f"{spec} is committed to git, so the cluster may have been built in another"
+                " checkout"
+            )
 
 
 def _is_in_git(spec: Path) -> bool:

@@ -69,10 +69,10 @@ def _has_new_instance_id(before: bytes, after: bytes) -> bool:
 def _warn_about_changed_documents(where: str, names: Sequence[str]) -> Problem:
     return create_warning(
         where,
-        f"the module changes for {', '.join(names)}. Most providers replace a machine when its "
-        "user-data changes, which destroys its etcd data",
-        "before the next `terraform apply`, make sure that your configuration has these lines. "
-        f"Adding them does not replace a machine.\n{indent(LIFECYCLE_LINES, '  ')}",
+        f"this build changes the module for {', '.join(names)}. Most providers replace a machine"
+        " when its user-data changes, which destroys its etcd data",
+        "before the next `terraform apply`, make sure that your configuration contains the lines"
+        f" below. Adding them will not replace any machines.\n{indent(LIFECYCLE_LINES, '  ')}",
     )
 
 
@@ -81,17 +81,18 @@ def _warn_about_new_instance_ids(where: str, names: Sequence[str]) -> Problem:
         where,
         f"new instance_id for {', '.join(names)}. Terraform will replace these machines, and "
         "their etcd data will be lost",
-        "If you ran `member replace` or used --new-cluster, check that `terraform plan` replaces "
-        "exactly these machines. Pass -replace=ADDRESS for any that the plan would keep. If you "
-        "raised `generation` to rerun first boot, revert that and rebuild before `terraform apply`",
+        "If you ran `member replace` or used --new-cluster, check that `terraform plan` replaces"
+        " exactly these machines. If the plan misses one, pass -replace=ADDRESS for it. If you"
+        " increased `generation` to rerun first boot, revert that and rebuild before `terraform"
+        " apply`",
     )
 
 
 def _warn_about_missing_members(where: str, names: Sequence[str]) -> Problem:
     return create_warning(
         where,
-        f"this build leaves the module without {', '.join(names)}. Terraform destroys the "
-        "machine of a member that is not in the module",
+        f"this build omits members from the module: {', '.join(names)}. Terraform will destroy"
+        " their machines if they exist",
         "before the next `terraform apply`, build all members: repeat your first build with "
         "--target terraform and --force, and without --member",
     )
@@ -100,8 +101,8 @@ def _warn_about_missing_members(where: str, names: Sequence[str]) -> Problem:
 def _warn_about_former_members(where: str, names: Sequence[str]) -> Problem:
     return create_warning(
         where,
-        f"no longer in the spec: {', '.join(names)}. Terraform destroys the machine of a member "
-        "that is not in the module",
-        "before the next `terraform apply`, check with `imagegen status` that the cluster does not "
-        "list these members",
+        f"no longer in the spec: {', '.join(names)}. Terraform will destroy their machines once"
+        " they are removed from the module",
+        "before the next `terraform apply`, run `imagegen status` to confirm that these members"
+        " are no longer in the cluster",
     )

@@ -78,7 +78,8 @@ def _describe_excess(
     if limit is None or size <= limit.bytes:
         return ""
     return (
-        f"{field} is too large for {resource.name}: {name} has {size:,} bytes; the limit is {limit}"
+        f"{field} is too large for {resource.name}: {name} needs {size:,} bytes; the limit is"
+        f" {limit}"
     )
 
 
@@ -90,8 +91,8 @@ def _suggest_reduction(resource: ProviderResource) -> str:
     # --limit counts the bytes before base64, which has four characters for three bytes.
     size = limit.bytes * 3 // 4 if resource.fields[_COMPRESSED] is bytes else limit.bytes
     return (
-        f"if you use this provider, build with --limit {size} to move imagegen's programs out of "
-        "user-data and deliver them with the private keys"
+        f"if you use this provider, build with --limit {size}. imagegen's programs are then"
+        " delivered with the private keys instead of in user-data"
     )
 
 
@@ -102,8 +103,8 @@ def check_network(spec: Spec) -> Iterator[Problem]:
             _WHERE,
             "on clouds such as AWS, Hetzner and OpenStack, the provider does not deliver "
             f"network-config, so these settings have no effect: {', '.join(settings)}",
-            "on a cloud, configure these settings on the platform or in the image. First boot "
+            "in the cloud, apply these settings through the platform or in the image. First boot "
             "waits until each member has exactly the addresses in the spec, so assign "
             "each.value.address to the machine. With libvirt or Proxmox VE, pass "
-            "each.value.network_config, and give the NIC each.value.mac",
+            "each.value.network_config and set the NIC's MAC address to each.value.mac",
         )

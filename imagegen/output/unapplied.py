@@ -35,15 +35,18 @@ def list_unapplied(
 def note_unapplied(changes: Sequence[Change]) -> Iterator[Problem]:
     """Yield a note on the settings that `imagegen apply` would change."""
     hint = (
-        "run imagegen apply SPEC to update these members, unless you have run their scripts "
-        "already. That command also lists files that you must delete"
+        "run `imagegen apply SPEC` to update these members, unless you have already run its"
+        " scripts on them. It also lists any files that you must delete"
     )
     return _note(changes, ChangeEffect.RESTART, "may still use", hint)
 
 
 def note_unchangeable(changes: Sequence[Change]) -> Iterator[Problem]:
     """Yield a note on changed settings that have no effect while the member exists."""
-    hint = "replace each member to change these settings, or restore the old values in the spec"
+    hint = (
+        "these settings change only when a member is replaced. Replace each member, or revert the"
+        " values in the spec"
+    )
     return _note(changes, ChangeEffect.REPLACE, "still use", hint)
 
 
@@ -54,9 +57,9 @@ def warn_of_moved_endpoints(changes: Sequence[Change]) -> Iterator[Problem]:
     ]:
         yield create_warning(
             ", ".join(names),
-            "the client URL changes, so clients that use the old URL cannot reach a member after "
-            "it restarts",
-            "Give all clients the old and the new endpoints before you run the scripts",
+            "the client URL will change: once a member restarts, clients cannot reach it at the"
+            " old URL",
+            "Configure all clients with both the old and new endpoints before you run the scripts",
         )
 
 
@@ -65,10 +68,10 @@ def note_unknown_settings(members: Iterable[Received]) -> Iterator[Problem]:
     if names := [member.name for member in members if not member.knows_settings]:
         yield create_note(
             ", ".join(names),
-            "it is not known which settings these members have: the store does not record their "
-            "seeds",
-            "The scripts from `imagegen apply SPEC` apply the spec's settings and report any "
-            "settings that are not in the spec",
+            "the settings of these members are unknown, because the store does not record their"
+            " seeds",
+            "Run `imagegen apply SPEC`. Its scripts apply the spec's settings and report any"
+            " settings that are not in the spec",
         )
 
 

@@ -93,7 +93,7 @@ def check_leaf(
         *check_readable(certificate),
         *unsigned,
     ]
-    hint = "remove this root from the certificate's file: clients have their own copy"
+    hint = "remove the root CA from the certificate file: clients have their own copy"
     for root in filter(is_self_issued, intermediates):
         # The size of a root's key matters only if members send the root certificate.
         faults += (
@@ -131,7 +131,8 @@ def check_authority(
         ca_name = format_ca_name(issuer)
         if names := ", ".join(map(str, list_forbidden_names(optional, issuer))):
             message = (
-                f"{ca_name} is not allowed to sign for {names}: certificates will omit these names"
+                f"{ca_name} is not allowed to sign for {names}, so certificates will omit these"
+                " names"
             )
             hint = "the cluster works without them; connect to the members' own addresses"
             faults.append(make_warning(message, hint))
@@ -154,7 +155,9 @@ def _check_usages(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem
     if missing := list_missing_usages(certificate, leaf.usages):
         reason = "clients need it to connect to etcd"
         if leaf.role is not Role.CLIENT:
-            reason = "members and etcd's JSON gateway also use it as a client certificate"
+            reason = (
+                "members and etcd's JSON gateway use it as both a server and a client certificate"
+            )
         hint = f"reissue it with {format_usages(leaf.usages)}: {reason}"
         yield make_error(f"lacks {missing} in its extended key usage", hint)
     if missing := list_missing_netscape_usages(certificate, leaf.usages):
@@ -169,8 +172,8 @@ def _check_usages(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem
         report = make_warning if is_accepted else make_error
         yield report(
             "lacks digitalSignature in its key usage",
-            "reissue it with digitalSignature. Otherwise Java, Python and C++ programs reject the "
-            "certificate, and so do the members at first boot",
+            "reissue it with digitalSignature. Otherwise first boot rejects the certificate, as"
+            " do Java, Python and C++ clients",
         )
 
 
@@ -194,18 +197,18 @@ def _check_sans(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem]:
     if as_names:
         yield make_error(
             f"has {', '.join(sorted(as_names))} as a DNS name instead of an IP address",
-            "reissue it with IP: instead of DNS: in subjectAltName; clients that connect to an "
-            "address ignore DNS names",
+            "reissue it with `IP:` instead of `DNS:` in subjectAltName; clients that connect by"
+            " IP address ignore DNS names",
         )
     if absent := sorted(text for text in map(str, required) if text not in as_names):
-        present = ", ".join(map(str, sans)) or "none, and etcd ignores the common name"
-        hint = f"reissue the certificate with these names; it currently has {present}"
+        present = ", ".join(map(str, sans)) or "none (etcd ignores the common name)"
+        hint = f"reissue the certificate with these names added; it currently has {present}"
         yield make_error(f"lacks {', '.join(absent)} in its subject alternative names", hint)
     if optional := [str(san) for san in missing if san not in leaf.required_sans]:
         yield make_warning(
             f"lacks {', '.join(optional)} in its subject alternative names",
-            "the cluster works without them, but clients cannot connect to the member by these "
-            "names",
+            "the cluster works without them, but clients cannot use these names to connect to the"
+            " member",
         )
 
 
@@ -223,10 +226,7 @@ def find_differences(
     yield from (fault.what for fault in _check_usages(certificate, leaf))
     extended = pem.get_extension(certificate, x509.ExtendedKeyUsage) or ()
     if surplus := format_usages(usage for usage in extended if usage not in leaf.usages):
-        yield (
-            f"has {surplus} in its extended key usage, which a {leaf.role} certificate must not "
-            "have"
-        )
+        yield (f"has {surplus} in its extended key usage, but a {leaf.role} certificate must not")
     if (name := pem.get_common_name(certificate)) != leaf.common_name:
         yield f"has the common name {name!r} instead of {leaf.common_name!r}"
     sans = pem.get_sans(certificate)
@@ -238,7 +238,7 @@ def find_differences(
     if lifetime > timedelta(days=leaf.days) + BACKDATED:
         yield f"is valid for {format_count(lifetime.days, 'day')} instead of {leaf.days}"
     if (key_algorithm := pem.get_key_algorithm(key.public_key())) != algorithm:
-        yield f"has an {key_algorithm} key instead of {algorithm}"
+        yield f"has a key of type {key_algorithm} instead of {algorithm}"
     if key.public_key() != certificate.public_key():
         yield "does not match its private key"
     if not is_issued_by(certificate, issuer):

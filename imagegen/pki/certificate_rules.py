@@ -109,7 +109,7 @@ def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:
     )
     if is_pss or not is_known:
         algorithm = "RSASSA-PSS" if is_pss else get_key_algorithm(key)
-        message = f"has an {algorithm} key, which etcd cannot read"
+        message = f"has a key that etcd cannot read ({algorithm})"
         yield make_error(message, "use RSA, ECDSA or Ed25519")
     yield from _check_alternative_names(certificate)
     for extension in certificate.extensions:
@@ -118,8 +118,8 @@ def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:
             trees = (*(limits.permitted_subtrees or ()), *(limits.excluded_subtrees or ()))
             if not all(isinstance(tree, _CONSTRAINTS) for tree in trees):
                 yield make_error(
-                    "has critical name constraints of a type other than DNS name or IP address, "
-                    "which etcd does not support",
+                    "has critical name constraints of a type that etcd does not support (neither"
+                    " DNS name nor IP address)",
                     "use a CA without such constraints: etcd rejects every certificate that this "
                     "CA signs",
                 )
@@ -147,10 +147,10 @@ def check_release_support(certificate: x509.Certificate, spec: Spec) -> Iterator
     for extension in certificate.extensions:
         if extension.critical and extension.oid in _POLICY_EXTENSIONS:
             yield report(
-                f"has the critical extension {type(extension.value).__name__}, which an etcd built "
-                "with Go 1.23 or older does not support",
-                "install an etcd built with Go 1.24 or newer, such as Debian 13's package, or use "
-                "a CA without the extension",
+                f"has the critical extension {type(extension.value).__name__}, which etcd does not"
+                " support if built with Go 1.23 or older",
+                "install an etcd binary built with Go 1.24 or newer, such as Debian 13's package,"
+                " or use a CA without the extension",
             )
 
 
@@ -164,8 +164,8 @@ def _check_alternative_names(certificate: x509.Certificate) -> Iterator[Problem]
     for name in (*get_values(x509.DNSName), *get_values(x509.RFC822Name), *uris):
         if not name.isascii() or (name in uris and not _can_parse_uri(name)):
             yield make_error(
-                f"has the alternative name {name!r}, which is not valid: etcd exits when it reads "
-                "this certificate",
+                f"has an invalid subject alternative name, {name!r}: etcd exits when it reads this"
+                " certificate",
                 "remove or correct the name, then reissue the certificate. Use Punycode (xn--...) "
                 "for non-ASCII names, and put brackets around IPv6 addresses in a URI, as in "
                 "https://[::1]/",
@@ -192,9 +192,9 @@ def check_key_size(certificate: x509.Certificate) -> Iterator[Problem]:
     key = certificate.public_key()
     if isinstance(key, rsa.RSAPublicKey) and key.key_size > _MAX_RSA_SIZE:
         yield make_error(
-            f"has an RSA key with {key.key_size} bits: etcd rejects keys with more than "
+            f"has an RSA key with {key.key_size} bits, but etcd rejects keys larger than "
             f"{_MAX_RSA_SIZE} bits",
-            "use a CA or certificate with an ECDSA key, or with an RSA key of 4096 bits",
+            "use a CA or certificate with an ECDSA key or a 4096-bit RSA key",
         )
 
 

@@ -146,7 +146,8 @@ def check_chain(
         if is_issued_by(child, issuer):
             continue
         yield make_error(
-            f"was signed by a different CA that is also named {issuer.subject.rfc4514_string()}",
+            "was not signed by the CA that you provided, but by another CA also named"
+            f" {issuer.subject.rfc4514_string()}",
             "provide the CA that signed it; if two CAs have the same name, put the signing CA "
             "first in the file",
         )
@@ -168,19 +169,21 @@ def _explain_missing_issuer(
 ) -> Problem:
     last = chain[-1]
     name = last.issuer.rfc4514_string()
-    hint = "provide the CA that signed it, and append intermediates to the certificate's file"
+    hint = "provide the CA that signed it, and append any intermediate CAs to the certificate file"
     if any(is_issued_by(last, authority) for authority in authorities):
         return make_error(
-            f"was signed with the key of CA {name}, but refers to a different certificate of that "
-            "CA, because the CA was renewed",
+            f"was signed with the key of CA {name}, but refers to that CA's old certificate, from"
+            " before its renewal",
             "reissue it with the renewed CA. Until then, if the CA's old certificate has not "
             "expired, append it to the CA file",
         )
     if any(authority.subject == last.issuer for authority in authorities):
-        return make_error(f"was signed by a different CA that is also named {name}", hint)
-    subject = "" if len(chain) == 1 else f"has the issuer {format_ca_name(last)}, which "
+        return make_error(
+            f"was not signed by the CA that you provided, but by another CA also named {name}", hint
+        )
+    subject = "" if len(chain) == 1 else f"was issued by {format_ca_name(last)}, which "
     first = format_ca_name(authorities[0])  # there is always a trusted CA
-    return make_error(f"{subject}was not signed by {first} but by {name}", hint)
+    return make_error(f"{subject}was signed by CA {name}, not by {first}", hint)
 
 
 def check_issuers(
@@ -203,18 +206,18 @@ def check_issuers(
             *(() if is_self_issued(authority) else check_key_size(authority)),
             *(() if anchor else check_signature_algorithm(authority)),
             *check_dates(
-                authority, now, "prepare a new CA: certificates stop working when their CA expires"
+                authority, now, "create a new CA: certificates stop working when their CA expires"
             ),
         ]
         if missing := list_missing_usages(authority, usages):
-            message = f"does not allow {missing} in its extended key usage"
+            message = f"lacks {missing} in its extended key usage"
             hint = (
                 f"use a CA whose extended key usage includes {missing}, or a CA without that "
                 "extension"
             )
             faults.append(make_error(message, hint))
         if outside := format_names(list_forbidden_names(names, authority)):
-            message = f"is not allowed to sign for {outside}: its name constraints forbid it"
+            message = f"has name constraints that do not permit {outside}"
             hint = "allow these names in the name constraints, or use a CA without constraints"
             faults.append(make_error(message, hint))
         yield from (replace(fault, what=f"{name} {fault.what}") for fault in faults)
@@ -230,7 +233,10 @@ def _check_permissions(
     elif constraints is None or not constraints.ca:
         yield make_error("is not a CA: its basicConstraints lack CA:TRUE", "use a CA certificate")
     elif constraints.path_length is not None and constraints.path_length < below:
-        message = f"allows {constraints.path_length} CAs below it, but there are {below}"
+        message = (
+            f"limits the number of CAs below it to {constraints.path_length}, but the chain has"
+            f" {below}"
+        )
         yield make_error(message, "sign with this CA directly, or increase its pathlen")
     usage = get_extension(authority, x509.KeyUsage)
     if usage and not usage.key_cert_sign:
@@ -239,7 +245,7 @@ def _check_permissions(
     if isinstance(key, rsa.RSAPublicKey) and key.key_size < 2048:
         yield make_warning(
             f"has a weak key: RSA with {key.key_size} bits",
-            "prepare a CA with 2048 bits or more: etcd accepts this key, but many clients do not",
+            "use a CA key with at least 2048 bits: etcd accepts this key, but many clients do not",
         )
 
 

@@ -43,7 +43,7 @@ def open_key(source: ExternalKey, public_key: object, passphrase: bytes | None) 
         key = read_key(source, source.file, passphrase)
         if key.public_key() != public_key:
             where, hint = _name_file(source), "provide the matching key"
-            raise ImagegenError("does not belong to the CA's certificate", where=where, hint=hint)
+            raise ImagegenError("does not match the CA certificate", where=where, hint=hint)
         return key
     where = source.where
     if not source.program:
@@ -52,7 +52,11 @@ def open_key(source: ExternalKey, public_key: object, passphrase: bytes | None) 
             "you supply certificates that are already signed, set "
             f"`{source.setting}_certificate` instead"
         )
-        raise ImagegenError("is needed for signing, but has no key", where=where, hint=hint)
+        raise ImagegenError(
+            "this CA must sign certificates, but no private key is configured",
+            where=where,
+            hint=hint,
+        )
     for kind, key_class in _KEY_CLASSES.items():
         if isinstance(public_key, kind):
             return cast("PrivateKey", key_class(source, cast("PublicKey", public_key)))
@@ -141,7 +145,10 @@ def _run_signer(command: list[str], data: bytes, cluster: str) -> bytes:
             command, input=data, capture_output=True, env=environment, timeout=TIMEOUT, check=False
         )
     except OSError as error:
-        hint = "specify an executable, without arguments. Use ./NAME if it is in this directory"
+        hint = (
+            "specify an executable, without arguments. Use ./NAME for a program in the current"
+            " directory"
+        )
         raise ImagegenError(f"cannot be run: {error.strerror}", where=where, hint=hint) from None
     except subprocess.TimeoutExpired:
         hint = "check that the program can access its key and is not waiting for a PIN"
@@ -155,7 +162,7 @@ def _run_signer(command: list[str], data: bytes, cluster: str) -> bytes:
         raise ImagegenError(
             f"{message}: {output[-500:]}" if output else message,
             where=where,
-            hint="fix this error, then run the command again",
+            hint="fix the signing program's error, then run the command again",
         )
     return done.stdout
 

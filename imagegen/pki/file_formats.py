@@ -63,7 +63,7 @@ def identify_format(data: bytes, name: str, *, is_key: bool, is_ca: bool) -> Oth
         return OtherFormat("a certificate with OpenSSL's trust settings", command)
     if _ESCAPED_PEM.search(data) and not data.lstrip().startswith(b"{"):
         command = f'printf %b "$(cat {file})" > FILE.pem'
-        return OtherFormat(r"text with \n instead of line breaks", command)
+        return OtherFormat(r"text with escaped line breaks (\n)", command)
     if _PEM_AT_LINE_START.search(data):
         return None
     return _identify_text(data.decode(errors="replace"), file, is_key=is_key, is_ca=is_ca)

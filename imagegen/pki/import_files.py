@@ -47,6 +47,6 @@ def parse_key_file(text: str, where: str, passphrase: bytes | None) -> PrivateKe
     try:
         return pem.parse_private_key(text, passphrase)
     except ValueError as error:
-        hint = "provide a private key as PEM: PKCS#8, SEC1 or PKCS#1"
+        hint = "provide a private key in PEM format: PKCS#8, SEC1 or PKCS#1"
         hint = pem.UNLOCK_HINT if pem.is_encrypted(text) else hint
         raise ImagegenError(str(error), where=where, hint=hint) from None

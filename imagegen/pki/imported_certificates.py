@@ -159,8 +159,8 @@ class _ImportReader:
                     self.report(
                         f"pki.imports.members.{name}",
                         f"has the same private key as {owner}",
-                        "give each member its own key, or allow a shared one with layout: shared "
-                        "and allow_shared_key: true",
+                        "give each member its own key, or allow a shared key with `layout:"
+                        " shared` and `allow_shared_key: true`",
                     )
 
     def read_authority(
@@ -199,8 +199,8 @@ class _ImportReader:
         if not os.path.lexists(self.folder / name):
             where, message = f"pki.imports.{setting}.key ({name})", "does not exist"
             hint = (
-                "ignore this until you need to sign certificates. If the key should be there, "
-                f"check its path, which is relative to {self.folder}"
+                "the key is needed only to sign certificates. If the file should exist, check its"
+                f" path, which is relative to {self.folder}"
             )
             self.report(where, message, hint, Severity.WARNING)
             return None
@@ -243,7 +243,10 @@ class _ImportReader:
             for certificate in set(certificates) - self.used:
                 faults = list(rules.check_readable(certificate))
                 if is_complete and not faults and certificate.not_valid_after_utc > self.now:
-                    message = "is also trusted, so etcd accepts every certificate that it signed"
+                    message = (
+                        "is unused but still trusted, so etcd accepts any certificate signed by"
+                        " this CA"
+                    )
                     hint = "keep only the CA that signs this cluster's certificates"
                     faults = [rules.make_warning(message, hint)]
                 name = format_ca_name(certificate)
@@ -281,7 +284,7 @@ class _ImportReader:
                 self.report(
                     f"pki.imports.{key}",
                     "also signs client certificates, so the peer port accepts every client",
-                    "use a CA that signs only peer certificates, or set layout: lab, so that "
+                    "use a CA that signs only peer certificates, or set `layout: lab` so that "
                     "etcd recognizes members by their common name",
                     Severity.WARNING,
                 )
@@ -320,7 +323,7 @@ class _ImportReader:
             self.report("etcd.settings.ETCD_CIPHER_SUITES", *problem)
         if leaf.role is not Role.CLIENT and pem.get_common_name(chain[0]) == "root":
             message = "has the common name root, which is etcd's superuser"
-            hint = "reissue it with a common name that is not an etcd user"
+            hint = "reissue it with a common name that does not match any etcd user"
             self.report(where, message, hint, Severity.WARNING)
         if key is None:
             return None

@@ -133,7 +133,8 @@ class _Issuer:
                 "pki.layout",
                 f"layout {self.settings.layout} requires {'two CAs' if one_ca else 'one CA'}, "
                 f"but the store has {'one' if one_ca else 'two'}",
-                "undo the change, or create a new PKI with other --pki and --output directories",
+                "revert pki.layout, or create a new PKI with different --pki and --output"
+                " directories",
             )
         cluster = self.cluster
         members = {
@@ -148,8 +149,8 @@ class _Issuer:
             self.report(where, "a member's certificate would have the common name root", hint)
         for leaf in plan_client_leaves(cluster):
             if leaf.common_name in members:
-                message = f"{leaf.common_name} is also the common name in members' certificates"
-                hint = "set a different common_name: etcd uses it to distinguish clients"
+                message = f"{leaf.common_name} is already the common name of a member's certificate"
+                hint = "set a different common_name: etcd identifies clients by their common name"
                 self.report(f"client {leaf.owner}", message, hint)
 
     def prepare_authorities(self) -> tuple[Signer, Signer]:
@@ -237,7 +238,7 @@ class _Issuer:
             if slot.stored or slot.imported or ca.authority.can_sign or not is_default:
                 yield slot
             else:
-                message = "there is no client certificate, and no CA key to sign one with"
+                message = "imagegen has neither a client certificate nor a CA key to sign one"
                 hint = "import a client certificate with pki.imports.client"
                 self.report("pki.imports", message, hint, Severity.WARNING)
 
@@ -354,10 +355,10 @@ class _Issuer:
             if common_name is None:
                 self.report(
                     "pki.imports",
-                    "no common name distinguishes members from clients, so the peer port accepts "
-                    "every client certificate",
-                    "reissue the members' certificates with one common name that no client has, or "
-                    "set layout: separate",
+                    "etcd cannot distinguish members from clients by common name, so the peer port"
+                    " accepts every client certificate",
+                    "reissue the members' certificates so that they share a common name that no"
+                    " client uses, or set layout: separate",
                     Severity.WARNING,
                 )
         pki = replace(

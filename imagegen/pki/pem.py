@@ -91,8 +91,8 @@ class InvalidTextError(ValueError):
 
     def __init__(self, text: str, reader: str) -> None:
         super().__init__(
-            f"contains a certificate with the text {text!r}, which has characters that its type "
-            f"does not allow: {reader} cannot read it"
+            f"contains a certificate that {reader} cannot read: the string {text!r} has characters"
+            " that are invalid for its ASN.1 type"
         )
 
 
@@ -249,7 +249,7 @@ def describe_certificate(certificate_pem: str) -> CertificateSummary:
             sans=tuple(map(str, get_sans(certificate))),
         )
     except Exception:  # cryptography raises InternalError for some of OpenSSL's errors
-        raise ValueError("does not contain a certificate that can be decoded") from None
+        raise ValueError("does not contain a readable certificate") from None
 
 
 def get_key_algorithm(key: object) -> str:

@@ -51,7 +51,7 @@ def create_request(
             "pass the CA's private key with --key. If you use --ca-signer, pass the public key "
             "instead"
         )
-        raise ImagegenError("the key of this CA is not known", where=source.where, hint=hint)
+        raise ImagegenError("no key was specified for this CA", where=source.where, hint=hint)
     new_name = create_ca_name(name if has_two_cas else ONE_CA, spec.cluster)
     names = (ca.subject for ca in present if ca.public_key() == key.public_key())
     return sign_request(next(names, new_name), key)

@@ -34,18 +34,18 @@ COMMENT_HINT = "start each comment line with #"
 _COMMENT_LINES = rf"(?m)^[ \t]*(?:/\*(?s:.*?)\*/|<!--(?s:.*?)-->|{FOREIGN_COMMENT}.*)"
 _SEARCHED = 16 * 1024
 _COMMENTS = r"([ \t]*(#.*)?\n)*"
-_START = "create a spec with `imagegen init`, and copy the machines to `members`"
+_START = "create a spec with `imagegen init`, and list your machines under `members`"
 #: Other formats: a pattern that recognizes the text, the name of the format, and a hint.
 _FORMATS = (
     (
         r'(?m)^(-----BEGIN |PuTTY-User-Key-File)|\A\s*\{[^{}]*"(request|lease)_id":',
         "a file with a certificate or key",
-        "refer to this file under `pki.imports` in a spec",
+        "to use this file, reference it under `pki.imports` in your spec",
     ),
     (
         r"\A\s*<[!?a-zA-Z]",
         "an HTML or XML document",
-        "download the spec itself instead of the web page that shows it",
+        "download the raw file, not the web page that displays it",
     ),
     (
         rf"\A{_COMMENTS}(\[+[\w.-]+\]+\s*)?[a-z][\w-]* *= *([\"'\[{{]|true|false|\d+\s)",
@@ -57,7 +57,7 @@ _FORMATS = (
     (
         rf"\A{_COMMENTS}(export )?[A-Z][A-Z_]+=",
         "a list of environment variables",
-        "create a spec with `imagegen init`, and copy ETCD_ variables to `etcd.settings`",
+        "create a spec with `imagegen init`, and copy the ETCD_* variables into `etcd.settings`",
     ),
     (r"\A#cloud-config", "a member's user-data", "use `imagegen inspect` to check it"),
     (r"\A> ", "text quoted by a mail program", "delete the > before each line"),
@@ -150,8 +150,10 @@ def explain_copied_text(text: str, line: int, source: str) -> TextFault | None:
     for number, content in enumerate(lines):
         # An indented fence on an earlier line may be part of a text in extra_user_data.
         if (content.strip() if number == line else content).startswith(("```", "~~~")):
-            message = f"{content.strip()[:20]} is a Markdown fence, which is not part of the spec"
-            return TextFault(number, 0, message, "delete the fences before and after the spec")
+            message = (
+                f"{content.strip()[:20]} is a Markdown code fence, which is not part of the spec"
+            )
+            return TextFault(number, 0, message, "delete the fence lines before and after the spec")
     if text.isascii() or not _is_mapping(replace_lookalikes(text)):
         return None
     for number, content in reversed([*enumerate(lines)]):

@@ -20,15 +20,15 @@ class FirstBoot(StrEnum):
 NEEDS_PROGRAM: Mapping[str, str] = {
     "secrets: split": "copies the private keys from the key disk",
     "secrets: external": "waits for the private keys",
-    "after_boot: scrub": "deletes other copies of the private keys once the member is healthy",
-    "bootstrap_until": "checks the deadline before etcd starts",
+    "after_boot: scrub": "deletes leftover copies of the private keys once the member is healthy",
+    "bootstrap_until": "checks this deadline before etcd starts",
     "backup": "installs restic, and starts backups only after etcd has started",
     "renewal": "delays fetching certificates until etcd is allowed to start",
     "data_disk": (
         "formats the disk only if it is blank, and keeps etcd from starting without the disk"
     ),
-    "install.mode: bundle": "finds the files on the seed",
-    "install.minimum_version": "checks the version before etcd starts",
+    "install.mode: bundle": "finds the bundled files on the seed",
+    "install.minimum_version": "checks the installed version before starting etcd",
     "--from-snapshot": "restores the snapshot, unless the cluster already has data",
     "imagegen lab": "reports the state of each machine on its console",
     "target vsphere": "deletes the private keys from guestinfo once the member is healthy",
@@ -36,6 +36,7 @@ NEEDS_PROGRAM: Mapping[str, str] = {
 GUARDED_HINT = "set first_boot to guarded"
 #: The hint about missing features without the first-boot program; see docs/concepts.md.
 PLAIN_LIMITS = (
-    "with `plain`, members do not retry a failed installation or report progress. Their private "
-    "keys must be in user-data, and only etcd's own check refuses a member that lost its data"
+    "with `plain`, members do not retry a failed installation or report progress. Private keys"
+    " must be in user-data. If a member loses its data, only etcd's own check keeps it from"
+    " starting"
 )

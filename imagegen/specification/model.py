@@ -71,7 +71,7 @@ class Route:
         kinds.DESTINATION, "Destination network, or `default` for all addresses."
     )
     via: Address = declare_required(
-        kinds.ADDRESS, "Router. It must be in one of this NIC's networks."
+        kinds.ADDRESS, "Next-hop gateway. It must be on one of this NIC's subnets."
     )
     metric: int | None = declare_setting(
         Integer(0, 2**32 - 1), "Metric. The kernel prefers the route with the lowest metric."
@@ -108,7 +108,7 @@ class Nic:
     )
     accept_ra: bool | None = declare_setting(
         Boolean(),
-        "Accept more addresses and routes from router advertisements even if this NIC has a "
+        "Accept additional addresses and routes from router advertisements even if this NIC has a "
         "static IPv6 address.",
     )
 
@@ -118,7 +118,7 @@ class MemberSpec:
     """A member of the etcd cluster, and the machine that it runs on."""
 
     name: str = declare_required(
-        kinds.HOST_LABEL, "Name of the member, and host name of its machine."
+        kinds.HOST_LABEL, "Name of the member. It is also the host name of its machine."
     )
     address: Address = declare_required(
         kinds.MEMBER_ADDRESS, "IP address. See also `peer_address` and `client_address`."
@@ -151,7 +151,8 @@ class MemberSpec:
     )
     generation: int = declare_setting(
         Integer(1, 10**6),
-        "Raise this number to run first boot again on this member. No other setting does that.",
+        "Increment this number to rerun first boot on this member. Changing any other setting"
+        " does not rerun it.",
         default=1,
     )
 
@@ -161,7 +162,9 @@ class NetworkSpec:
     """The network of the members' first NIC. Without this section, cloud-init uses DHCP."""
 
     dhcp: bool = declare_setting(
-        Boolean(), "Use DHCP. The server must assign each member its `address`.", default=False
+        Boolean(),
+        "Use DHCP. The DHCP server must assign each member its configured `address`.",
+        default=False,
     )
     prefix: int | None = declare_setting(
         Integer(1, 128, kinds.parse_netmask), "Prefix length of the members' network."
@@ -176,19 +179,19 @@ class NetworkSpec:
     )
     accept_ra: bool | None = declare_setting(
         Boolean(),
-        "Accept more addresses and routes from router advertisements even if the members have "
-        "static IPv6 addresses.",
+        "Accept additional addresses and routes from router advertisements even if the members"
+        " have static IPv6 addresses.",
     )
     renderer: str | None = declare_setting(
         OneOf(tuple(map(str, Renderer))),
-        "Program that configures the network in the members' image. Debian and Ubuntu cloud "
-        "images use netplan. If your image does not, set this so that imagegen can warn about "
-        "settings that would be lost.",
+        "Program that configures the network in the members' image. Debian and Ubuntu cloud"
+        " images use netplan. If your image uses another renderer, set this so that imagegen can"
+        " warn about settings that would be ignored.",
     )
     version: int | None = declare_setting(
         Integer(1, 2),
         "Version of cloud-init's network-config. Version 2 is for images with netplan. Default: "
-        "the version that loses fewer settings.",
+        "whichever version supports more of the member's settings.",
     )
 
 
@@ -221,8 +224,8 @@ class MetricsSpec:
     )
     tls: bool | None = declare_setting(
         Boolean(),
-        "true: HTTPS, and a client certificate is required; false: HTTP without authentication. "
-        "Default: true with `member`, false with `loopback`.",
+        "true: HTTPS with a required client certificate; false: HTTP without authentication."
+        " Default: true for `at: member`, false for `at: loopback`.",
     )
 
 
@@ -233,7 +236,7 @@ class EtcdSpec:
 
     version: Version | None = declare_setting(
         kinds.ETCD_VERSION,
-        "etcd version of the members. Set it only if `distribution` and `install` do not "
+        "etcd version that the members run. Set it only if `distribution` and `install` do not "
         "determine the version.",
     )
     data_directory: str | None = declare_setting(
@@ -265,8 +268,8 @@ class EtcdSpec:
     )
     auto_compaction: str | None = declare_setting(
         kinds.RETENTION,
-        "History to keep when etcd compacts its database: a duration such as `8h`, or a number "
-        "such as `1000 revisions`.",
+        "History to keep when etcd compacts its database: a duration such as `8h`, or a revision"
+        " count such as `1000 revisions`.",
     )
     metrics: MetricsSpec | None = declare_setting(
         Section(MetricsSpec), "A separate port for /metrics and /health."
@@ -327,7 +330,7 @@ class AptSource:
             pattern=r"[a-z0-9][a-z0-9-]{0,63}",
             hint="such as backports",
         ),
-        "Name of the source. It is also the name of its files, "
+        "Name of the source. It is used in the file names "
         "/etc/apt/sources.list.d/NAME.sources and /etc/apt/keyrings/NAME.asc.",
     )
     uri: str = declare_required(kinds.URL, "URL of the repository.")
@@ -337,11 +340,11 @@ class AptSource:
             pattern=r"\.?/|(\./)?[A-Za-z0-9][A-Za-z0-9._/-]*",
             hint="such as trixie",
         ),
-        "Suite, or a path that ends with a slash.",
+        "Suite, such as trixie, or a path with a trailing slash for a flat repository.",
     )
     components: tuple[str, ...] = declare_setting(
         ListOf(Text(description="a component", pattern=r"[A-Za-z0-9][A-Za-z0-9._/-]*")),
-        "Components. Leave them out if the suite is a path.",
+        "Repository components, such as main. Omit them if `suite` is a path.",
     )
     key: str = declare_required(
         Text(
@@ -349,7 +352,7 @@ class AptSource:
             parse=normalize_public_keys,
             hint="paste the output of `gpg --armor --export` below `key: |`",
         ),
-        "Public key that signs the repository, in ASCII armor.",
+        "The repository's public signing key, ASCII-armored.",
     )
 
 
@@ -383,7 +386,7 @@ class Release:
     )
     sha256: Mapping[str, str] = declare_required(
         MappingOf(OneOf(ARCHITECTURES), kinds.SHA256),
-        "SHA-256 digest of the archive, for each architecture of the members.",
+        "SHA-256 digest of the archive for each architecture that the members use.",
     )
     url: str = declare_setting(
         kinds.URL,
@@ -409,7 +412,7 @@ def _check_bundled_name(text: str) -> str:
     if archive:
         parse_release(archive[1])
     elif not PACKAGE_NAME.fullmatch(name):
-        raise ValueError("the file name must contain the release or the package name")
+        raise ValueError("imagegen cannot read the version and architecture from the file name")
     return text
 
 
@@ -468,11 +471,12 @@ class Install:
         default="package",
     )
     release: Release | None = declare_setting(
-        Section(Release), "Release to download in mode release."
+        Section(Release), "Release to download with `mode: release`."
     )
     bundle: tuple[BundledFile, ...] = declare_setting(
         ListOf(Section(BundledFile)),
-        "Files to put on the seed in mode bundle: packages, or one archive for each architecture.",
+        "Files to put on the seed with `mode: bundle`: packages, or one archive for each"
+        " architecture.",
     )
     packages: tuple[str, ...] = declare_setting(
         ListOf(kinds.PACKAGE, at_least=1),
@@ -493,7 +497,7 @@ class Install:
         "Volume label of the seeds, if the golden image requires one (`seed_label` in Packer).",
     )
     minimum_version: Version | None = declare_setting(
-        kinds.ETCD_VERSION, "Stop first boot if the installed etcd is older than this."
+        kinds.ETCD_VERSION, "Abort first boot if the installed etcd is older than this version."
     )
     apt: Apt | None = declare_setting(Section(Apt), "APT sources.")
 
@@ -568,7 +572,7 @@ class DataDisk:
         Text(
             description="a file system label",
             pattern=r"[A-Za-z0-9._-]{1,16}",
-            hint="use at most 16 letters, digits and ._-",
+            hint="use up to 16 characters: letters, digits, dots, underscores and hyphens",
         ),
         "File system label. It is written when the disk is first formatted, and identifies the "
         "disk at every boot.",
@@ -589,7 +593,8 @@ class User:
         Text(
             description="a user name",
             pattern=_ACCOUNT,
-            hint="use at most 32 letters, digits and ._-, with at least one letter or underscore",
+            hint="use up to 32 characters (letters, digits, dots, underscores, hyphens),"
+            " including at least one letter or underscore",
         ),
         "Login name.",
     )
@@ -622,7 +627,7 @@ class SshSpec:
             pattern=r"[A-Za-z0-9_.\[][A-Za-z0-9_.@:,\[\]-]*",
             hint="such as admin@jump.example.org:2222",
         ),
-        "Host to connect through, as for `ssh -J`.",
+        "Jump host to connect through, in `ssh -J` format.",
     )
 
 
@@ -673,11 +678,11 @@ class ImportedMember:
 
     server: ImportedCredential = declare_required(
         Section(ImportedCredential),
-        "Certificate for the client port. With layout lab or shared, it is also used for the peer "
-        "port.",
+        "Certificate for the client port. With the `lab` or `shared` layout, it is also used for"
+        " the peer port.",
     )
     peer: ImportedCredential | None = declare_setting(
-        Section(ImportedCredential), "Certificate for the peer port (layout separate)."
+        Section(ImportedCredential), "Certificate for the peer port (for `layout: separate`)."
     )
 
 
@@ -689,21 +694,21 @@ class Import:
         Section(ImportedCa), "CA that signs server and client certificates."
     )
     peer_ca: ImportedCa | None = declare_setting(
-        Section(ImportedCa), "CA that signs peer certificates (layout separate)."
+        Section(ImportedCa), "CA that signs peer certificates (for `layout: separate`)."
     )
     ca_certificate: str | None = declare_setting(
         kinds.LOCAL_FILE, "PEM file of the CA that signed the existing certificates."
     )
     peer_ca_certificate: str | None = declare_setting(
         kinds.LOCAL_FILE,
-        "PEM file of the CA that signed the existing peer certificates (layout separate).",
+        "PEM file of the CA that signed the existing peer certificates (for `layout: separate`).",
     )
     members: Mapping[str, ImportedMember] = declare_setting(
         MappingOf(kinds.HOST_LABEL, Section(ImportedMember)),
         "Existing certificates, by member name.",
     )
     shared: ImportedCredential | None = declare_setting(
-        Section(ImportedCredential), "Certificate of all members (layout shared)."
+        Section(ImportedCredential), "Certificate shared by all members (for `layout: shared`)."
     )
     client: ImportedCredential | None = declare_setting(
         Section(ImportedCredential), "Existing client certificate for etcdctl."
@@ -734,7 +739,7 @@ class PkiSpec:
     )
     allow_shared_key: bool = declare_setting(
         Boolean(),
-        "Allow layout shared. One stolen key then compromises all members.",
+        "Allow `layout: shared`, in which one stolen key compromises all members.",
         default=False,
     )
     algorithm: str = declare_setting(
@@ -745,12 +750,12 @@ class PkiSpec:
     ca_days: int = declare_setting(kinds.DAYS, "Lifetime of a new CA, in days.", default=3650)
     leaf_days: int = declare_setting(
         kinds.DAYS,
-        "Lifetime of leaf certificates, in days. They never outlast their CA.",
+        "Lifetime of leaf certificates, in days. A certificate cannot outlive its CA.",
         default=1095,
     )
     directory: str = declare_setting(
         kinds.ABSOLUTE_PATH,
-        "Directory of certificates and keys on the members.",
+        "Directory for certificates and keys on the members.",
         default="/etc/etcd",
     )
     files: FileNames = declare_setting(
@@ -806,17 +811,17 @@ class Client:
     days: int | None = declare_setting(kinds.DAYS, "Lifetime of the certificate, in days.")
     for_: str | None = declare_setting(
         OneOf(tuple(ACCESS_PRESETS)),
-        "Permission preset for a program. patroni: a password, and read-write access to keys "
-        "under /service/; kube-apiserver: the root role. `grants`, if set, replaces the patroni "
-        "permissions.",
+        "Permission preset for a program. patroni: a password, and read-write access to keys"
+        " under /service/; kube-apiserver: the root role. Setting `grants` overrides the patroni"
+        " preset's key permissions.",
     )
     access: str | None = declare_setting(
         OneOf(("root",)), "root: the client may read and change everything, including users."
     )
     grants: tuple[Grant, ...] = declare_setting(
         ListOf(Section(Grant)),
-        "Keys that the client may use. Without any grants, the client can only read the members' "
-        "status.",
+        "etcd keys that the client may access. Without any grants, the client can only read the"
+        " members' status.",
     )
     password: bool = declare_setting(
         Boolean(),
@@ -873,7 +878,8 @@ class BackupSpec:
             pattern=r"((s3|sftp|rest|gs|azure|swift|b2|rclone):|(local:)?/)"
             r"[^\s\x00-\x1f\x7f\"'\\]+",
             parse=kinds.check_url,
-            hint="use an address such as s3:https://s3.example.org/etcd-backups, or a full path",
+            hint="use an address such as s3:https://s3.example.org/etcd-backups, or an absolute"
+            " path",
         ),
         "Repository location, in restic's syntax. The first member creates it if it does not "
         "exist.",
@@ -883,13 +889,13 @@ class BackupSpec:
     )
     environment_file: str | None = declare_setting(
         kinds.LOCAL_FILE,
-        "File with variables for restic, such as AWS_ACCESS_KEY_ID=..., one on each line.",
+        "File with environment variables for restic, one per line, such as AWS_ACCESS_KEY_ID=...",
     )
     ca_file: str | None = declare_setting(
         kinds.LINE, "PEM file of the CA certificate, if the repository's server uses a private CA."
     )
     ssh_key_file: str | None = declare_setting(
-        kinds.LOCAL_FILE, "Private SSH key for a repository that begins with `sftp:`."
+        kinds.LOCAL_FILE, "Private SSH key for an `sftp:` repository."
     )
     ssh_host_key: str | None = declare_setting(
         Text(
@@ -902,13 +908,13 @@ class BackupSpec:
     client: str | None = declare_setting(
         kinds.CLIENT_NAME,
         "Name of the entry in `clients` whose certificate is used for backups. Required if "
-        "authentication is enabled in etcd; the client's user then needs the role root.",
+        "authentication is enabled in etcd; the client's user then needs the root role.",
     )
     every: str = declare_setting(
         Text(
-            description="a time between backups",
+            description="a backup interval",
             pattern=r"[1-9][0-9]{0,3}[mhd]",
-            hint="use minutes, hours or days, such as 6h",
+            hint="use a number followed by m, h or d, such as 6h",
         ),
         "Interval between backups of the cluster.",
         default="6h",
@@ -947,7 +953,8 @@ class Spec:
 
     format: int = declare_setting(Integer(1), "Format version of this file.", default=1)
     cluster: str = declare_required(
-        kinds.HOST_LABEL, "Name of the cluster, and of its directories."
+        kinds.HOST_LABEL,
+        "Name of the cluster. It is also the name of its store and output directories.",
     )
     token: str | None = declare_setting(
         Text(
@@ -970,8 +977,8 @@ class Spec:
     )
     distribution: str | None = declare_setting(
         OneOf(SUPPORTED, CODENAMES, TOO_OLD_FOR_ANY),
-        "Distribution of the members. It determines which etcd settings are available. Default: "
-        "unknown; imagegen assumes the oldest supported one.",
+        "Linux distribution that the members run. It determines which etcd settings are"
+        " available. If it is not set, imagegen assumes the oldest supported distribution.",
     )
     network: NetworkSpec | None = declare_setting(
         Section(NetworkSpec), "Network of the members' first NIC."
@@ -996,13 +1003,13 @@ class Spec:
                 hint="use a name that `imagegen targets` lists",
             )
         ),
-        "Platforms that the members run on, as listed by `imagegen targets`. The option "
-        "`--target` overrides this. Default: a seed ISO, which works with any hypervisor.",
+        "Platforms that the members run on, as listed by `imagegen targets`. The `--target`"
+        " option overrides this. Default: a seed ISO, which works with any hypervisor.",
     )
     first_boot: str = declare_setting(
         OneOf(tuple(map(str, FirstBoot))),
         "guarded: imagegen's first-boot program installs and starts etcd, and checks each step; "
-        "plain: user-data has only ordinary cloud-config, which you can read from top to bottom.",
+        "plain: user-data has only ordinary cloud-config, with no embedded programs.",
         default=str(FirstBoot.GUARDED),
     )
     after_boot: str = declare_setting(
@@ -1023,15 +1030,17 @@ class Spec:
     )
     templates: str | None = declare_setting(
         kinds.LOCAL_FILE,
-        "Directory with your own templates, relative to the spec. The option `--templates` "
-        "overrides this. Default: the shipped templates.",
+        "Directory with your own templates, relative to the spec. The `--templates` option"
+        " overrides this. Default: the built-in templates.",
     )
     ssh_authorized_keys: tuple[str, ...] = declare_setting(
         ListOf(kinds.SSH_PUBLIC_KEY), "SSH public keys for the image's default user."
     )
     users: tuple[User, ...] = declare_setting(ListOf(Section(User)), "More users.")
     ssh: SshSpec = declare_setting(
-        Section(SshSpec), "How commands with `--ssh` log in to the members.", default=SshSpec()
+        Section(SshSpec),
+        "How imagegen logs in to the members when you pass `--ssh`.",
+        default=SshSpec(),
     )
     ntp: Ntp | None = declare_setting(Section(Ntp), "Time servers.")
     hosts: tuple[HostsEntry, ...] = declare_setting(
@@ -1052,7 +1061,7 @@ class Spec:
     )
     renewal: Renewal | None = declare_setting(
         Section(Renewal),
-        "Members fetch renewed certificates, and report expiry dates to Prometheus.",
+        "How members fetch renewed certificates and report expiry dates to Prometheus.",
     )
 
     @property

@@ -19,7 +19,7 @@ from imagegen.specification.network_renderers import (
 from imagegen.specification.setting_types import ALL_ADDRESSES, Address, Interface
 
 #: Hint for a NIC that is listed twice, such as for two VLANs.
-SEVERAL_NETWORKS_HINT = "to use several networks on one NIC, write the member's `network_config`"
+SEVERAL_NETWORKS_HINT = "to use several networks on one NIC, give the member a `network_config`"
 
 
 def list_nics(network: NetworkSpec | None, member: MemberSpec) -> list[Nic]:

@@ -112,7 +112,7 @@ def read_spec(text: str, *, source: str) -> tuple[Spec, SpecReader]:
     spec: Spec = reader.read(Section(Spec), root, ())
     if (reader.draft.get(int, "format") or FORMAT) > FORMAT:
         reader.found.clear()  # other settings may be valid in the newer format
-        message = "is for a later version of imagegen"
+        message = "this spec requires a newer version of imagegen"
         reader.report_error(("format",), message, f"upgrade imagegen, or use format {FORMAT}")
         raise_errors(reader.problems)
     # The members share some settings, whose problems are the same for each of them.

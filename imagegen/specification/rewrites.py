@@ -97,7 +97,10 @@ def _split_prefix(root: yaml.Node, key: str, text: str) -> str:
     if not prefix or not kinds.MEMBER_ADDRESS.accepts(str(interface.ip)):
         return ""
     if key in ("peer_address", "client_address"):
-        return f"{hint}; if it is on another NIC, list {interface} in `addresses` of `nics`"
+        return (
+            f"{hint}; if it is on another NIC, add {interface} to that NIC's `addresses` under"
+            " `nics`"
+        )
     current = _get_text(root, "network", "prefix")
     if current == str(prefix) or _get_text(root, "network", "dhcp").lower() == "true":
         return hint
@@ -120,7 +123,7 @@ def _split_port(key: str, text: str) -> str:
     if port in (usual.client_port, usual.peer_port) or port > 65535:
         return ""
     setting = "peer_port" if key == "peer_address" else "client_port"
-    return f"write {_format_address(key, address)}, and add `{setting}: {port}` to etcd"
+    return f"write {_format_address(key, address)}, and add `{setting}: {port}` to the etcd section"
 
 
 def _get_variable(key: str) -> str:
@@ -140,7 +143,7 @@ def _move_variable(root: yaml.Node, path: Path, node: yaml.Node) -> str:
     own = {variable: setting for setting, variable in VARIABLE_BY_SETTING.items()}
     own |= _SETTING_BY_VARIABLE
     if name in MANAGED and name not in own:
-        return f"remove it: imagegen sets this from {MANAGED[name]}, based on the spec"
+        return f"remove it: imagegen sets this itself, based on {MANAGED[name]}"
     if refusals := check_refused(name, value):
         return refusals[0][1]
     parents: tuple[str, ...] = ("etcd",) if name in own else ("etcd", "settings")
@@ -148,7 +151,8 @@ def _move_variable(root: yaml.Node, path: Path, node: yaml.Node) -> str:
     # A second `etcd` or `settings` would be a duplicate key.
     while parents and not find_node(root, parents):
         entry, parents = f"{parents[-1]}: {{{entry}}}", parents[:-1]
-    return f"replace it with `{entry}` in {'.'.join(parents) or 'the spec'}"
+    place = f"in the {'.'.join(parents)} section" if parents else "in the spec"
+    return f"replace it with `{entry}` {place}"
 
 
 def _format_value(value: str) -> str:
@@ -197,14 +201,16 @@ def _convert_etcd_settings(
             settings.append(f"{name}: {_format_value(value)}")
     if managed:
         remarks.insert(
-            0, f"imagegen sets {', '.join(managed)} from the spec's members, token, etcd and pki"
+            0,
+            f"imagegen sets {', '.join(managed)} from other settings in the spec (members, token,"
+            " etcd and pki)",
         )
     if settings:
         entries.append(f"settings: {{{', '.join(settings)}}}")
     if is_section:
         entries = [f"etcd: {{{', '.join(entries)}}}"]
     written = " and ".join(f"`{entry}`" for entry in entries)
-    change = f"replace it with {written} in {'the spec' if is_section else 'etcd'}"
+    change = f"replace it with {written} in the {'spec' if is_section else 'etcd section'}"
     return "; ".join((change if entries else "remove it", *remarks))
 
 

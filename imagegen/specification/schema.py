@@ -129,10 +129,10 @@ class SpecReader:
         self.draft.places[path] = node
         if len(self.draft.places) > MOST_NODES:
             message = f"the file has more than {MOST_NODES:,} values"
-            hint = "install large sets of files as a package or in the image"
+            hint = "put large sets of files in a package or in the image, not in the spec"
             if len(set(map(id, self.draft.places.values()))) < MOST_NODES / 2:
                 message += ", because its aliases repeat them"
-                hint = "write the values in full, without aliases"
+                hint = "write out the values instead of using aliases"
             self.report_error(path, message, hint)
             raise ProblemsError(self.problems)
         self._characters += len(node.value) if isinstance(node, yaml.ScalarNode) else 0
@@ -140,7 +140,9 @@ class SpecReader:
             message = (
                 f"with aliases expanded, the file has more than {MOST_CHARACTERS >> 20} MiB of text"
             )
-            self.report_error(path, message, "install large files as a package or in the image")
+            self.report_error(
+                path, message, "put large files in a package or in the image, not in the spec"
+            )
             raise ProblemsError(self.problems)
         # Only an alias can cause this, because compose_yaml checks the nesting of the text.
         if len(path) > DEEPEST:
@@ -343,7 +345,7 @@ class Boolean(SettingType[bool]):
         """Return the boolean, which may be quoted."""
         if isinstance(node, yaml.ScalarNode) and node.value in BOOLEANS:
             return BOOLEANS[node.value]
-        hint = "write true or false; YAML 1.2 does not have other booleans"
+        hint = "write true or false; yes, no, on and off are not booleans in YAML 1.2"
         raise SettingError(f"expected a boolean, got {format_node(node)!r}", hint)
 
 
@@ -381,7 +383,7 @@ def _split_text(item: ParsedSetting[Any], node: yaml.Node) -> list[yaml.Node]:
     readings = dict.fromkeys(tuple(filter(None, map(str.strip, words))) for words in splits)
     valid = [words for words in readings if all(map(item.accepts, words))]
     if len(valid) > 1:
-        hint = "write each item on a line of its own, after a dash and a space"
+        hint = "write each item on its own line, starting with a dash and a space"
         raise SettingError("could be read as one item or several", hint)
     # If no reading is valid, the items of the first one with several are reported.
     words = valid[0] if valid else max(readings, key=lambda words: len(words) > 1)
@@ -433,7 +435,7 @@ def _read_entries(
         if not isinstance(key, yaml.ScalarNode):
             reader.report_error(key_path, f"expected a name as key, got {format_node(key)}")
         elif key.tag == MERGE:
-            message = "YAML 1.2 does not have merge keys, and imagegen does not support them"
+            message = "imagegen does not support merge keys (`<<`), which are not part of YAML 1.2"
             reader.report_error(key_path, message, "write these settings in full")
         elif name in first_lines:
             first = f"first defined on line {first_lines[name]}"
@@ -583,7 +585,7 @@ def _explain_type(kind: SettingType[Any], node: yaml.Node, expected: str) -> Set
             *islice(_split_items(kind.item, node) or _convert_node(kind.item, node), kind.at_most)
         ]
         items = items or [format_example(kind.item, "")]
-        hint = "\n  - ".join(("write each item on a line of its own:", *items))
+        hint = "\n  - ".join(("write each item on its own line:", *items))
     elif isinstance(kind, Section) and isinstance(node, yaml.ScalarNode):
         converted = (f"write {item}" for item in _convert_node(kind, node))
         hint = suggest_colon(node.value, kind.settings)[1] or next(converted, hint)

@@ -62,7 +62,7 @@ DNS_NAME_PATTERN = rf"(?=.{{1,253}}$)(\*\.)?{LABEL}(\.{LABEL})*"
 
 def _reject_zone_index(text: str) -> str:
     if "%" in text:
-        raise ValueError("a zone index is not valid on other machines")
+        raise ValueError("a zone index (such as %eth0) is valid only on the local machine")
     return text
 
 
@@ -80,7 +80,7 @@ def parse_member_address(text: str) -> Address:
     """Return an address at which other machines can reach a member, or raise ValueError."""
     address = parse_address(text)
     if address.version == 6 and address.is_link_local:
-        raise ValueError("other machines cannot use a link-local address without a zone index")
+        raise ValueError("it is link-local, and members need a routable address")
     return address
 
 
@@ -204,11 +204,11 @@ def _check_ssh_key(line: str) -> str:
     while data:
         end = 4 + int.from_bytes(data[:4], "big")
         if end > len(data):
-            raise ValueError("the end of the key is missing")
+            raise ValueError("the key is truncated")
         fields.append(data[4:end])
         data = data[end:]
     if fields[0] != kind.encode():
-        raise ValueError(f"the key is not of type {kind}")
+        raise ValueError(f"the key data does not match the type {kind}")
     return line
 
 
@@ -225,12 +225,12 @@ HOST_LABEL = Text(
 CLIENT_NAME = Text(
     description="a client name",
     pattern=rf"(?=.{{1,63}}$){LABEL}(\.{LABEL})*",
-    hint="use at most 63 lower-case letters, digits, '-' and '.', such as kube-apiserver",
+    hint="use a name such as kube-apiserver: at most 63 lower-case letters, digits, '-' and '.'",
 )
 DNS_NAME = Text(
     description="a DNS name",
     pattern=DNS_NAME_PATTERN,
-    hint="use lower-case letters, digits and '-' in labels joined by '.' (RFC 1123)",
+    hint="use dot-separated labels of lower-case letters, digits and '-' (RFC 1123)",
     suggest=lambda text: text.lower().strip("."),
 )
 ADDRESS = ParsedSetting(
@@ -287,7 +287,7 @@ ABSOLUTE_PATH = Text(
     description="an absolute path",
     pattern=r"(/[A-Za-z0-9._@:+-]+)+/?",
     parse=_normalize_path,
-    hint="use letters, digits and ._@:+- between slashes, such as /var/lib/etcd",
+    hint="use a path such as /var/lib/etcd, with only letters, digits and the characters /._@:+-",
 )
 DEVICE = replace(
     ABSOLUTE_PATH,
@@ -298,12 +298,12 @@ DEVICE = replace(
 FILE_NAME = Text(
     description="a file name",
     pattern=r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}",
-    hint="use only letters, digits and ._-, such as kubernetes.pem",
+    hint="use a name such as kubernetes.pem, with only letters, digits, '.', '_' and '-'",
 )
 INSTANT = ParsedSetting(
     description="a time",
     parse=parse_timestamp,
-    hint='write it in quotes and in RFC 3339 format, such as "2026-12-01T00:00:00Z"',
+    hint='use a quoted RFC 3339 timestamp, such as "2026-12-01T00:00:00Z"',
 )
 URL = Text(
     description="a URL",
@@ -364,6 +364,6 @@ SSH_PUBLIC_KEY = Text(
     pattern=rf"({_OPTION}(,{_OPTION})* )?"
     r"[a-z0-9@.-]+[ \t]+AAAA[A-Za-z0-9+/=]*([ \t][^\x00-\x08\x0a-\x1f\x7f-\x9f]*)?",
     parse=_check_ssh_key,
-    hint="use one line of an authorized_keys file, not the path of the file; to convert a PuTTY "
+    hint="paste the key itself (one authorized_keys line), not a file path; to convert a PuTTY "
     "key, run: ssh-keygen -i -f FILE",
 )

@@ -39,7 +39,7 @@ def build_starter_spec(
     if macs and len(macs) != members:
         given = format_count(len(macs), "address", "addresses")
         message = f"--mac: {given} for {format_count(members, 'member')}"
-        raise ImagegenError(message, hint="repeat --mac to give one for each member, in order")
+        raise ImagegenError(message, hint="pass --mac once for each member, in order")
     blocks = [
         f"  - name: {_quote(f'{cluster}-{index}')}\n    address: {_quote(str(address))}\n"
         + (f"    mac: {format_yaml_scalar(macs[index - 1])}\n" if macs else "")
@@ -76,9 +76,10 @@ def _plan_network(
         first = parse_address(first_address)
         last = first + members - 1
     except ValueError:
-        fault = f"is not the start of a range of {members} valid addresses"
+        fault = f"is not a valid IP address, or leaves no room for {members} members"
         raise ImagegenError(
-            f"--first-address: {first_address!r} {fault if members > 1 else 'is not an address'}",
+            f"--first-address: {first_address!r}"
+            f" {fault if members > 1 else 'is not a valid IP address'}",
             hint="use an address such as 10.240.0.11",
         ) from None
     try:
@@ -99,7 +100,7 @@ def _plan_network(
         raise ImagegenError(message, hint=hint)
     router = explicit_gateway or lan[1]
     if int(router) in used:
-        hint = f"use a first address of {router + 1} or higher, or use a different gateway"
+        hint = f"set --first-address to {router + 1} or higher, or use a different --gateway"
         raise ImagegenError(f"--gateway: {router} is also the address of a member", hint=hint)
     return [first + index for index in range(members)], lan, router
 
@@ -132,7 +133,7 @@ members:
 network:
   prefix: {prefix}
   gateway: {gateway}
-  # The gateway or another DNS server, to resolve the package mirror's name.
+  # Needed to resolve the package mirror's name. Defaults to the gateway.
   dns:
     - {gateway}
 
@@ -145,7 +146,7 @@ _MAC_COMMENT = """ If a VM has several network interfaces or
 # does not use netplan, add its MAC address: `mac: "52:54:00:12:34:56"`.
 # To list the MAC addresses, run `ip -brief link` on the VM."""
 _NO_KEY = """
-# SSH keys of the image's default user, who can become root. Later maintenance
+# SSH keys for the image's default user, who can become root. Later maintenance
 # requires at least one key.
 # ssh_authorized_keys:
 #   - ssh-ed25519 AAAA... you@example.org

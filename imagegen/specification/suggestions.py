@@ -40,19 +40,20 @@ SEARCHED_KEYS = 200
 
 _ADD_COLON = "write a colon and a space after"
 _TABS = "indent with spaces, not with tabs"
-_STAR = "quote text that begins with * or &"
+_STAR = "put quotes around values that begin with * or &"
 #: How error messages of libyaml begin, and the usual solution.
 _YAML_HINTS = {
-    "mapping values are not allowed": f"{_ADD_COLON} the key above, or quote text containing ': '",
+    "mapping values are not allowed": f"{_ADD_COLON} the key above, or put quotes around values "
+    "that contain ': '",
     "found a tab": _TABS,
-    "found character": "quote text that begins with %, @ or `",
+    "found character": "put quotes around values that begin with %, @ or `",
     "could not find expected ':'": f"{_ADD_COLON} the name",
     "found undefined alias": _STAR,
     "did not find expected alphabetic": _STAR,
     "found unexpected end of stream": "add the missing closing quote",
     "did not find expected ',' or": "add the missing bracket or comma",
     "did not find expected": "compare the indentation with the lines above",
-    "but found another document": "remove the line ---, because a spec is a single document",
+    "but found another document": "remove the `---` line: a spec must be a single YAML document",
 }
 
 
@@ -92,7 +93,7 @@ def explain_duplicate(
     # A second item without its dash continues the first one, and repeats several of its keys.
     if is_item and (len(names) - len(set(names)) > 1 or key.value == names[0]):
         if mapping.flow_style:  # type: ignore[attr-defined]  # a mapping
-            return "write each item on a line of its own, in braces, after `- `"
+            return "put each item in braces on its own line, starting with `- `"
         # Each item probably begins with the same key as the first one.
         starts = [name for name in keys[1:] if name.value == names[0]]
         if not starts or key in starts:
@@ -138,7 +139,7 @@ def suggest_setting(
     if (other_name := _OTHER_NAMES.get(name, "")) in names:
         if other_name == "imports":
             example = "imports: {ca: {certificate: ca.pem, key: ca-key.pem}}"
-            return other_name, f"write {example}, with the paths of your files"
+            return other_name, f"write {example}, substituting your own file paths"
         return other_name, f"use {other_name} instead"
     parents = [full[:-1] for full in all_paths if full[-1] == name and len(full) > 1]
     section = tuple(part for part in path[:-1] if isinstance(part, str))

@@ -42,8 +42,8 @@ from imagegen.store.store import Store
 
 #: What to do if a backup cannot be written, by the number of the error.
 _WRITE_HINTS = {
-    errno.ENOSPC: "Free some disk space, or choose another file",
-    errno.EDQUOT: "Free some disk space, or choose another file",
+    errno.ENOSPC: "Free some disk space, or write the backup somewhere else",
+    errno.EDQUOT: "Free some disk space, or write the backup somewhere else",
     errno.EACCES: "Choose a directory that you can write to",
     errno.EROFS: "Choose a directory that you can write to",
 }
@@ -124,7 +124,7 @@ def _collect_spec_files(
     specs = find_specs(records, stores[0].path.parent, directory, given)
     paths, warnings = collect_files(specs, with_ca_keys=with_ca_keys)
     if without_spec := sorted(records.keys() - {spec.cluster for spec in specs}):
-        message = "no spec found in or below this directory, so only the store was backed up"
+        message = "no spec found in or below the current directory, so only the store was backed up"
         hint = "To include the spec, make another backup with --spec FILE"
         warnings.append(create_warning(", ".join(without_spec), message, hint))
     return paths, warnings
@@ -184,8 +184,8 @@ def _load_stores(root: Path) -> tuple[list[Store], list[Problem]]:
                 create_warning(
                     str(store.path),
                     f"was skipped: its {RECORD} {problem.what}",
-                    "Rename the directory to match `cluster` in the spec. To have imagegen "
-                    "ignore the directory instead, start its name with a dot",
+                    "Rename the directory to match `cluster` in the spec. To make imagegen ignore"
+                    " it instead, prefix its name with a dot",
                 )
                 for problem in error.problems
             ]
@@ -257,7 +257,7 @@ def _explain_difference(existing: Store) -> Problem:
     # Commands ignore a directory whose name starts with a dot.
     aside = existing.path.with_name(f".{existing.path.name}.old")
     move = shlex.join(["mv", str(existing.path), str(aside)])
-    hint = f"To restore the store from the backup, first run: {move}"
+    hint = f"To use the backup, move this store aside, then restore again: {move}"
     return Problem(where=str(existing.path), what=message, hint=hint)
 
 

@@ -84,7 +84,7 @@ explain_store_errors = partial(
 def make_damage_error(path: Path, what: str) -> ImagegenError:
     """Return the error for an unusable file, with the ways to restore it."""
     hint = (
-        "Return to an older generation: find it with `imagegen store history SPEC`, then run "
+        "Roll back to an older generation: find one with `imagegen store history SPEC`, then run "
         "`imagegen store use N SPEC`. Or restore a backup with `imagegen store restore FILE`"
     )
     return ImagegenError(what, where=str(path), hint=hint)

@@ -207,7 +207,7 @@ def _collect_warnings(warnings: list[Problem], number: int) -> Iterator[None]:
         yield
     except ImagegenError as error:
         hint = (
-            f"Changes recorded only in generation {number} are not carried over. Run `imagegen "
-            "status SPEC`, then repeat any revocations made in that generation."
+            f"Changes recorded only in generation {number} will be missing after the rollback. Run"
+            " `imagegen status SPEC`, then repeat any revocations made in that generation."
         )
         warnings += (replace(p, hint=hint, severity=Severity.WARNING) for p in error.problems)

@@ -16,7 +16,7 @@ from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, sugg
 from imagegen.specification.model import Spec
 from imagegen.store.record import ClusterRecord
 
-_CHANGE_TOKEN = "Change the token, or remove it to get a random one"  # noqa: S105  # a hint
+_CHANGE_TOKEN = "Change `token` in the spec, or remove it to generate a random token"  # noqa: S105  # a hint
 
 
 def determine_identity(
@@ -34,7 +34,10 @@ def determine_identity(
     """
     if record is None or new_cluster:
         if record is not None and spec.token == record.token:
-            message = f"--new-cluster needs a new token, but the spec still sets {spec.token}"
+            message = (
+                "--new-cluster needs a new token, but the spec still has the old one"
+                f" ({spec.token})"
+            )
             raise ImagegenError(message, where="token", hint=_CHANGE_TOKEN)
         if spec.bootstrap_until and spec.bootstrap_until < now:
             raise ImagegenError(
@@ -50,7 +53,7 @@ def determine_identity(
         )
         # The record of an adopted cluster does not have the token that its ID comes from.
         if record and Cluster(spec=spec, identity=identity).cluster_id == record.cluster_id:
-            message = "would give the new cluster the ID of the old one"
+            message = "would give the new cluster the same ID as the old one"
             raise ImagegenError(message, where="token", hint=_CHANGE_TOKEN)
         return identity
     identity = Identity(
@@ -100,8 +103,8 @@ def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
         problems.append(Problem(where="members", what="; ".join(names), hint=hint))
     token = cluster.spec.token
     if token not in (None, record.token):
-        message = f"{token} differs from the recorded token {record.token}"
-        hint = "Restore the recorded token, or remove the setting"
+        message = f"{token} differs from the token in the store ({record.token})"
+        hint = "Change `token` back to the stored value, or remove the setting"
         problems.append(Problem(where="token", what=message, hint=hint))
     if not problems or record.has_run:
         return problems
@@ -119,8 +122,8 @@ def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
 def explain_removed(names: Iterable[str]) -> str:
     """Return what to do about members of the cluster that were removed from the spec."""
     return (
-        f"Add {', '.join(names)} back to the spec. To remove a member from the cluster on "
-        "purpose, see `imagegen docs maintenance members`"
+        f"Add {', '.join(names)} back to the spec. If you meant to remove a member from the"
+        " cluster, see `imagegen docs maintenance members`"
     )
 
 

@@ -63,7 +63,7 @@ class Layout:
         aside = next(str(folder) for folder in folders if not folder.exists())
         move = shlex.join(["mv", *map(str, self.conflicts), aside])
         raise ImagegenError(
-            "has copies in place of symbolic links, and the copies match no generation: "
+            "these symbolic links were replaced by copies that do not match any saved generation: "
             + ", ".join(path.name for path in self.conflicts),
             where=str(self.store),
             hint="To continue with the saved generations, move the copies out of the store: "
@@ -78,7 +78,9 @@ class Layout:
             return [create_warning(p.where, p.what, p.hint) for p in error.problems]
         newest = max(list_generations(self.store), default=0)
         if self.folder.name == CURRENT and self.number < newest:
-            message = f"is a copy of generation {self.number}, but the newest is {newest}"
+            message = (
+                f"is a copy of generation {self.number}, but the newest generation is {newest}"
+            )
             hint = "Compare them: imagegen store history SPEC"
             return [create_warning(str(self.folder), message, hint)]
         return []
@@ -205,9 +207,8 @@ def create_link(path: Path, target: Path) -> None:
         raise ImagegenError(
             "a store needs symbolic links, which this file system does not support",
             where=str(path.parent),
-            hint="Keep the store on another disk, and pass its directory with --pki; an existing "
-            "store can be copied there. To keep a copy on a USB stick, run "
-            "`imagegen store backup FILE`",
+            hint="Create the store on another disk or copy it there, and pass its directory with"
+            " --pki. To keep a copy on a USB stick, run `imagegen store backup FILE`",
         ) from None
 
 

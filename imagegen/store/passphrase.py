@@ -48,7 +48,10 @@ def change_passphrase(store: Store, *, old: bytes | None, new: bytes | None) -> 
         new_texts = {path: converted[text] for path, text in texts.items() if text in converted}
         store.rewrite_keys(new_texts)
     message = "was not changed: it is damaged, or uses a different passphrase"
-    hint = "If you no longer need this generation, delete the file"
+    hint = (
+        "This key belongs to an older generation. If you no longer need that generation, delete"
+        " the file"
+    )
     warnings = tuple(create_warning(str(path), message, hint) for path in unreadable)
     return PassphraseChange(files=tuple(new_texts), warnings=warnings)
 

@@ -41,8 +41,8 @@ def check_member_programs(
     if (faults := [*list_faults(spec)]) and (outdated := list_outdated_members(record, received)):
         yield create_warning(
             ", ".join(outdated),
-            f"may still run the programs of imagegen {min(outdated.values())}, in which "
-            f"{', and '.join(faults)}. The store has no record of an update, and imagegen "
-            "cannot see the programs on the members",
+            f"may still be running programs installed by imagegen {min(outdated.values())}, which"
+            f" have known bugs: {', and '.join(faults)}. The store has no record of an update, and"
+            " imagegen cannot check which version the members have",
             "Update them: imagegen apply SPEC --ssh. Without --ssh, run the members' scripts.",
         )

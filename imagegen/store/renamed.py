@@ -44,12 +44,12 @@ def check_not_renamed(
     for record in find_other_names(spec, store):
         if not is_separate(record):
             raise ImagegenError(
-                f"no store found, but the neighbouring store of {record.cluster} has members with "
-                "the same addresses",
+                f"no store found, but the store next to it, for cluster {record.cluster}, has"
+                " members with the same addresses",
                 where=str(store.path),
-                hint=f"{explain_old_name(record.cluster)}. But if {spec.cluster} is a "
-                f"separate cluster or {record.cluster} has never booted, keep the store of "
-                f"{spec.cluster} in a different directory with --pki DIR",
+                hint=f"{explain_old_name(record.cluster)}. If {spec.cluster} is a separate cluster"
+                f" or {record.cluster} has never booted, keep the store of {spec.cluster} in a"
+                " different directory with --pki DIR",
             )
 
 

@@ -80,7 +80,9 @@ def _read_given_spec(path: Path, base: Path, records: Mapping[str, ClusterRecord
         return spec
     hint = f"Pass the spec of one of these clusters: {', '.join(records)}"
     raise ImagegenError(
-        "is not a readable spec of a cluster in the store", where=str(path), hint=hint
+        "cannot be read, or is not the spec of a cluster that has a store",
+        where=str(path),
+        hint=hint,
     )
 
 
@@ -148,23 +150,23 @@ def collect_files(
         name = file.path.relative_to(file.base)
         sources = {name: file.path}
         if file.spec is None:
-            message = "has errors, so the files that this spec refers to are not in the backup"
+            message = "has errors, so the files it refers to were not backed up"
             check = shlex.join(["imagegen", "check", str(file.path)])
-            hint = f"Correct the errors that `{check}` lists, then make another backup"
+            hint = f"Run `{check}`, fix the errors, then make another backup"
             warnings.append(create_warning(str(file.path), message, hint))
         else:
             folder = file.path.parent
             left_out = [] if with_ca_keys else list_ca_keys(file.spec)
             named = (n for n in list_local_files(file.spec, folder) if n not in left_out)
             sources |= {name.parent / n: folder / n for n in named}
-            message = "is not in the backup, because it is the key of your own CA"
+            message = "is not in the backup, because it is the key of an imported CA"
             hint = "Keep a copy of it elsewhere, or pass --with-ca-keys"
             warnings += (create_warning(str(folder / key), message, hint) for key in left_out)
         for relative, source in sources.items():
             if not os.access(source, os.R_OK) or not source.is_file():
                 reason = "it is not a readable file"
             elif not paths.setdefault(_encode_path(relative), source).samefile(source):
-                reason = f"a different file is already saved as {relative}"
+                reason = f"the backup already has a different file named {relative}"
             else:
                 continue
             hint = f"Keep a copy of it elsewhere: {name} needs it"
@@ -214,7 +216,7 @@ def restore_files(unpacked: Path, directory: Path, clusters: set[str], root: Pat
         name = source.relative_to(unpacked).as_posix()
         if not any(_is_file_of(spec, name) for spec in specs):
             message = "was not restored, because no valid spec in the backup refers to it"
-            hint = "If you need it, unpack the backup in an empty directory with `tar xzf`"
+            hint = "If you need it, extract the backup into an empty directory with `tar xzf`"
             result.warnings.append(create_warning(name, message, hint))
             continue
         expected = directory / decode_path(name)
@@ -238,7 +240,10 @@ def _choose_target(name: str, directory: Path, stores: Sequence[Path]) -> Path:
     if not _can_create_in(target.parent, directory):
         target = directory / OUTSIDE / target.name
     if not _can_create_in(target.parent, directory):
-        message = f"is not a directory in {directory.absolute()}, so {name} was not restored"
+        message = (
+            f"is not a directory or points outside {directory.absolute()}, so {name} was not"
+            " restored"
+        )
         hint = "Move it away, or choose another --directory"
         raise ImagegenError(message, where=str(target.parent), hint=hint)
     return target
@@ -292,8 +297,8 @@ def _explain_other_place(expected: Path, actual: Path) -> Problem:
         hint = f"Compare them with `diff {paths}`. To use the backup's copy, run `mv -i {paths}`"
     else:
         message = (
-            f"was restored as {actual}, because its path is hidden, inside a store directory or "
-            "outside the destination"
+            f"was restored as {actual}, because its original path has a hidden (dot) name, is"
+            " inside a store, or is outside the destination"
         )
         mkdir = shlex.join(["mkdir", "-p", str(expected.parent)])
         move = shlex.join(["mv", str(actual), str(expected)])

@@ -34,8 +34,8 @@ def read_state(store: Path, name: str, kind: type[T]) -> T | None:
             return None
         except (ValueError, RecursionError) as error:
             hint = (
-                "Copy this file from a backup of the store, or delete it. Without it, imagegen "
-                f"does not know {SUBJECTS[name]}"
+                "Copy this file from a backup of the store, or delete it. If you delete it,"
+                f" imagegen loses its record of {SUBJECTS[name]}"
             )
             raise ImagegenError(f"is unreadable: {error}", where=str(path), hint=hint) from None
 

@@ -181,7 +181,7 @@ class Store:
             layout = links.read_layout(self.path)
             if not layout.folder.is_dir():
                 raise generation.make_damage_error(
-                    self.path, "the link `current` does not point to a generation"
+                    self.path, "the `current` symlink does not point to a generation"
                 )
             record, pki = generation.read_generation(layout.folder, self.cluster)
             warnings = (*layout.list_warnings(), *self._find_exposed(layout.folder))
@@ -315,7 +315,10 @@ class Store:
             try:
                 ClusterRecord.from_json(text)
             except ValueError as error:
-                message = f"cannot save {event.KIND}: the store record is unreadable ({error})"
+                message = (
+                    f"cannot save the {event.KIND} event: it would make the store record"
+                    f" unreadable ({error})"
+                )
                 raise ImagegenError(message, where=str(base / RECORD)) from None
             self.restore_links()
             files.replace_file(self.path / CURRENT / RECORD, text.encode("ascii"), keep_owner=True)

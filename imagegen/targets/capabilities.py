@@ -60,7 +60,7 @@ def _check_steps(spec: Spec, target: Target) -> Iterator[Problem]:
         hint = "choose another platform: `imagegen targets` lists them"
         yield create_warning(where, f"{no_way}: {target.dead_end}", hint)
     elif spec.install.bundled_files and not (target.makes_seed or target.attaches_disks):
-        message = f"{no_way}: the bundle is on a disk, which this target's steps do not attach"
+        message = f"{no_way}: the bundle is on a disk, which the printed instructions do not attach"
         yield create_warning(where, message, "set install.mode to release or package")
     has_other_addresses = any(member.nics or member.address.version == 6 for member in spec.members)
     if has_other_addresses and "ADDRESS" in target.instructions:
@@ -82,8 +82,8 @@ def _check_vendor_data(targets: Iterable[Target]) -> Iterator[Problem]:
             f"target {', '.join(names)}",
             "bootcmd, runcmd and write_files in the platform's vendor-data have no effect, because "
             "cloud-init replaces them with the lists in user-data",
-            f"read {VENDOR_CONFIG} on any machine on this platform, and copy the entries that you "
-            "need to extra_user_data",
+            f"check {VENDOR_CONFIG} on one of the platform's machines, and copy any entries you"
+            " need into extra_user_data",
         )
 
 
@@ -93,21 +93,24 @@ def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Pro
     if makers and (suggestion := suggest_virtio_device(disk)):
         yield create_warning(
             "data_disk.device",
-            f"{', '.join(makers)}: the data disk is a virtio disk, so {disk.device} does not "
-            "exist and first boot would wait for it",
+            f"{', '.join(makers)}: the data disk is a virtio disk, so {disk.device} would not"
+            " exist and first boot would stall waiting for it",
             f"set it to {suggestion}, or to /dev/vdb. The name after virtio- is limited to "
             "20 characters",
         )
     kernel_names = {name for start, name in _DISK_NAMES.items() if disk.device.startswith(start)}
     for target in payloads:
         if kernel_names - {*target.data_disk_names}:
-            reason = f"machines do not have {disk.device}, and first boot would wait for it"
+            reason = (
+                f"machines on this platform do not have {disk.device}, so first boot would stall"
+                " waiting for it"
+            )
         elif disk.device in _SYSTEM_DISKS:
             reason = f"{disk.device} is usually the operating system disk"
         elif disk.device.startswith(target.temporary_disks):
             reason = (
-                f"{disk.device} may be a temporary disk, which first boot would format and the "
-                "platform would erase when the machine stops"
+                f"{disk.device} may be a temporary disk. First boot would format it, and the"
+                " platform would erase it when the machine stops"
             )
         else:
             continue
@@ -115,8 +118,8 @@ def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Pro
             yield create_warning(
                 "data_disk.device",
                 f"{target.name}: {reason}",
-                "set it to the path of the data disk on this platform, for example "
-                f"{target.data_disk_device}",
+                "set it to the path of the data disk on this platform, for example"
+                f" {target.data_disk_device}",
             )
 
 

@@ -134,11 +134,12 @@ TARGETS = (
         "[[ --data-disk-sizes-gb 20]] --custom-data members/NAME/azure/user-data`."
         " If you deploy with Bicep or Terraform instead, encode the custom data with"
         " loadFileAsBase64 or filebase64"
-        "[[. The data disk's path exists only if the image has azure-vm-utils]]",
+        "[[. The data disk appears under /dev/disk/azure/data only if the image includes"
+        " azure-vm-utils]]",
         source="https://learn.microsoft.com/en-us/azure/virtual-machines/custom-data;"
         " https://github.com/Azure/WALinuxAgent/issues/1971",
-        unverified="booting on this platform; whether the metadata service still returns custom"
-        " data to any process",
+        unverified="booting on this platform; whether every process in the guest can still read"
+        " custom data from the metadata service",
         # The path is the same for SCSI and NVMe disks.
         data_disk_device="/dev/disk/azure/data/by-lun/0",
         data_disk_names=("sd", "nvme"),
@@ -177,10 +178,11 @@ TARGETS = (
         "digitalocean",
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=64 * 1024, counted_data="user_data"),
-        instructions="pass members/NAME/digitalocean/user-data to doctl compute droplet create with"
-        " --user-data-file. This works only if the droplet gets the member's address",
-        dead_end="a droplet's address cannot be chosen, and its user-data cannot be changed once"
-        " the address is known",
+        instructions="when you run doctl compute droplet create, set --user-data-file to"
+        " members/NAME/digitalocean/user-data. This works only if the droplet gets the member's"
+        " address",
+        dead_end="DigitalOcean assigns a droplet's address at creation, when it is too late to"
+        " change the user-data",
         source="https://docs.digitalocean.com/reference/api/digitalocean/#operation/droplets_create",
         data_disk_device="/dev/disk/by-id/scsi-0DO_Volume_*",
         data_disk_names=("sd",),
@@ -217,9 +219,9 @@ TARGETS = (
         limit=SizeLimit(
             bytes=32 * 1024, counted_data="userdata in base64 (default of vm.userdata.max.length)"
         ),
-        instructions="call deployVirtualMachine in a POST request, with"
-        " members/NAME/cloudstack/user-data.gz.b64 as the userdata parameter and the member's"
-        " address as ipaddress[[. Set diskofferingid to add the data disk]]",
+        instructions="send a deployVirtualMachine request using POST. Set userdata to the"
+        " contents of members/NAME/cloudstack/user-data.gz.b64, and ipaddress to the member's"
+        " address[[. Set diskofferingid to add the data disk]]",
         source="https://cloudstack.apache.org/api/apidocs-4.20/apis/deployVirtualMachine.html",
     ),
     _create_cloud(
@@ -248,12 +250,11 @@ TARGETS = (
         encoding=Encoding.GZIP_BASE64,
         limit=SizeLimit(bytes=32_000, counted_data="user_data in base64"),
         readers=Exposure.ROOT,
-        instructions="pass members/NAME/nutanix/cloud_init.json as the VM's"
-        " guest_customization.cloud_init (v3 API), or guest_customization_v4.json from the same"
-        " directory as its guestCustomization (v4 API)."
-        " Give the NIC the member's address in a managed subnet"
-        "[[, and add a blank data disk]]. Alternatively, use target config-drive and attach its"
-        " ISO as a CD. That target has no size limit and delivers the network settings",
+        instructions="with the v3 API, pass members/NAME/nutanix/cloud_init.json as the VM's"
+        " guest_customization.cloud_init. With v4, pass guest_customization_v4.json (in the same"
+        " directory) as guestCustomization. Give the NIC the member's address in a managed"
+        " subnet[[, and add a blank data disk]]. Alternatively, use target config-drive and"
+        " attach its ISO as a CD. That target has no size limit and delivers the network settings",
         source="https://www.nutanix.dev/api_references/prism-central-v3/",
         unverified="booting on this platform; the size limit and what counts towards it. Both APIs"
         " document 128,000 characters, but the hypervisor reportedly enforces 32 KB"

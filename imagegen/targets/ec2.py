@@ -214,13 +214,16 @@ fi
 include="#include-once
 $url"
 """
-_S3_AFTER = 'echo "When the member is healthy: aws s3 rm $object" >&2\n'
+_S3_AFTER = (
+    'echo "When the member is healthy, delete its user-data from S3: aws s3 rm $object" >&2\n'
+)
 
 TARGETS = (
     Target(
         name="ec2",
         output="members/NAME/ec2/: user-data.gz, a RunInstances request, and a script that sends"
-        " both. Larger user-data without private keys is delivered through an S3 bucket",
+        " both. User-data over the size limit is delivered through S3, unless it contains private"
+        " keys",
         encoding="gzip",
         limit=LIMIT,
         readers=Exposure.GUEST,
@@ -228,11 +231,11 @@ TARGETS = (
         " S3_BUCKET if the script asks for it. Then run:"
         " `[[DISKS='DeviceName=/dev/sdg,Ebs={VolumeSize=20,VolumeType=gp3}' ]]"
         "members/NAME/ec2/run-instance`. EC2 assigns its own instance-id"
-        "[[. The data disk's path exists only if the image has amazon-ec2-utils]]",
+        "[[. The data disk appears as /dev/sdg only if the image includes amazon-ec2-utils]]",
         source="https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
-        keys_removal="run the commands that each script printed",
+        keys_removal="run the cleanup commands that run-instance printed for each member",
         proof=Proof.BOOTED,
         # The numbers of NVMe disks can change, and instance storage has such names too.
         data_disk_device="/dev/sdg",

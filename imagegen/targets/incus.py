@@ -106,8 +106,8 @@ def _check_data_disk(spec: Spec) -> Iterator[Problem]:
     if ("incus_" in device or "lxd_" in device) and not _DISK_PATH.fullmatch(device):
         yield create_warning(
             "data_disk.device",
-            f"incus: {device} will not exist. In this path, each hyphen in the disk's name is "
-            "doubled, and the name is cut to 20 characters, including incus_ or lxd_",
+            f"incus: {device} will not exist. Incus and LXD double each hyphen in the disk's name"
+            " and truncate it to 20 characters, counting the incus_ or lxd_ prefix",
             f"set it to {_DATA_DISK}; for LXD, replace incus_ with lxd_",
         )
 
@@ -163,21 +163,23 @@ TARGETS = (
         name="incus",
         output="members/NAME/incus/, a virtual machine's configuration and a launch script",
         encoding="plain in YAML",
-        instructions="run (for LXD, also set CLIENT=lxc): `IMAGE=images:debian/13/cloud"
-        " members/NAME/incus/launch`. To launch a machine yourself, use"
-        " members/NAME/incus/instance.yaml and set the NIC's MAC address; with --secrets split,"
-        " also attach keys.iso. Do not use containers: any process in a container can read the"
-        " instance configuration. Any user who can view the project's instances can also read it",
+        instructions="run the launch script (for LXD, also set CLIENT=lxc):"
+        " `IMAGE=images:debian/13/cloud members/NAME/incus/launch`. To launch a machine yourself,"
+        " use members/NAME/incus/instance.yaml and set the NIC's MAC address; with --secrets"
+        " split, also attach keys.iso. Do not use containers, because any process in a container"
+        " can read the instance configuration. Even with a VM, any user with permission to view"
+        " the project's instances can read the configuration",
         source="https://linuxcontainers.org/incus/docs/main/cloud-init/",
-        unverified="launching a machine with Incus or LXD (tested only with the Incus 6.0.4"
-        " client)",
+        unverified="launching a machine with Incus or LXD (the script was checked only with the"
+        " Incus 6.0.4 client)",
         package=package,
         data_disk_device=_DATA_DISK,
         keys_disk=KeysDisk.BY_SCRIPT,
-        seed_removal="run (for LXD, replace incus with lxc):"
+        seed_removal="remove the user-data from each instance (for LXD, replace incus with lxc):"
         " `incus config device remove NAME cloud-init`"
         " `incus config unset NAME cloud-init.user-data`",
-        keys_removal="run (for LXD, replace incus with lxc): `incus config device remove NAME keys`"
+        keys_removal="detach and delete each keys volume (for LXD, replace incus with lxc):"
+        " `incus config device remove NAME keys`"
         ' `incus storage volume delete "${POOL:-default}" NAME-keys`',
         check=_check_data_disk,
         proof=Proof.CLIENT,

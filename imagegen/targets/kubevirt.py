@@ -170,7 +170,7 @@ def _list_requirements(documents: NodeDocuments) -> str:
     return "# Create these objects first:\n" + "".join(f"#   {need}\n" for need in needs)
 
 
-_KEEP_SECRETS = "keep the Secrets in Kubernetes: without them, a machine cannot restart or migrate"
+_KEEP_SECRETS = "do not delete the Kubernetes Secrets: a VM cannot restart or migrate without them"
 
 TARGETS = (
     Target(
@@ -183,8 +183,8 @@ TARGETS = (
         instructions="create the objects listed at the top of members/NAME/kubevirt/vm.yaml,"
         ' set NAMESPACE, and run: `kubectl apply --server-side -n "$NAMESPACE" -f'
         " members/NAME/kubevirt`. Without --server-side, kubectl stores a copy of the Secret in"
-        " an annotation. KubeVirt uses the firmware's UUID as instance-id. Any user who can read"
-        " Secrets in the namespace can read the private keys",
+        " an annotation. KubeVirt uses the VM's firmware UUID as the instance-id. Any user who"
+        " can read Secrets in the namespace can read the private keys",
         source="https://kubevirt.io/user-guide/user_workloads/startup_scripts/",
         unverified="booting on a Kubernetes cluster",
         makes_data_disk=True,

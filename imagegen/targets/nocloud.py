@@ -58,11 +58,11 @@ def package_folder(documents: NodeDocuments, options: PayloadOptions) -> Payload
 _BOOT_ARGUMENTS = """\
 # Use one of these to make cloud-init download the documents from BASE
 # An arm64 machine without UEFI has no SMBIOS and supports only the kernel command line.
-# cloud-init 23.2 and later, as an option of QEMU (SMBIOS serial number):
+# cloud-init 23.2 and later, QEMU option (SMBIOS serial number):
 -smbios type=1,serial=ds=nocloud;s=BASE
 # cloud-init 23.2 and later, kernel command line (quote the ; in GRUB):
 ds=nocloud;s=BASE
-# cloud-init before 23.2, such as 22.4 in Debian 12 (QEMU's option, then kernel command line):
+# cloud-init before 23.2, such as 22.4 in Debian 12 (QEMU option, then kernel command line):
 -smbios type=1,serial=ds=nocloud-net;s=BASE
 ds=nocloud-net;s=BASE
 """
@@ -92,8 +92,8 @@ TARGETS = (
         name="nocloud-iso",
         output=f"members/NAME/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=SEED),
-        instructions="attach members/NAME/seed.iso to each machine, as a CD or a read-only disk"
-        "[[. Also attach a blank data disk]]",
+        instructions="attach members/NAME/seed.iso to that member's machine as a CD or a"
+        " read-only disk[[. Also attach a blank data disk]]",
         proof=Proof.BOOTED,
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
     ),
@@ -127,13 +127,13 @@ TARGETS = (
         output="nocloud-dir/NAME/, plain documents to serve over HTTP or write to an ISO",
         encoding="plain",
         readers=Exposure.NETWORK,
-        instructions="write each folder in OUT/CLUSTER/nocloud-dir to an ISO labelled cidata;"
-        " or build with --seed-url, serve OUT/CLUSTER/nocloud-dir at that URL, and boot each"
-        " machine with one of the options in its boot-arguments file"
-        "[[. Give each machine a blank data disk]]",
+        instructions="write each folder in OUT/CLUSTER/nocloud-dir to an ISO labelled cidata."
+        " Alternatively, build with --seed-url, serve OUT/CLUSTER/nocloud-dir at that URL, and"
+        " boot each machine with one of the options in its boot-arguments file[[. Give each"
+        " machine a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
         package=package_folder,
         proof=Proof.BOOTED,
-        seed_removal="delete the ISOs, or the files on the web server",
+        seed_removal="delete the ISOs you created or the files on the web server",
     ),
 )

@@ -193,10 +193,10 @@ TARGETS = (
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         proof=Proof.BOOTED,
-        seed_removal="on the node, delete the copied directories and the snippets"
-        " CLUSTER.*, and run this for each VM ID:"
+        seed_removal="on the node, delete the directories you copied and the snippets matching"
+        " CLUSTER.*, then run this for each VM ID:"
         ' `qm set "$VMID" --delete scsi1 --delete cicustom`',
-        keys_removal="on the node, delete the copied directories and the ISO images"
-        ' CLUSTER.*.keys.iso, and run this for each VM ID: `qm set "$VMID" --delete scsi2`',
+        keys_removal="on the node, delete the directories you copied and the ISOs matching"
+        ' CLUSTER.*.keys.iso, then run this for each VM ID: `qm set "$VMID" --delete scsi2`',
     ),
 )

@@ -154,17 +154,18 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
 TARGETS = (
     Target(
         name="qemu",
-        output="members/NAME/qemu/run.sh, which starts the member with QEMU, and its seed.iso",
+        output="members/NAME/qemu/: seed.iso, and run.sh, which starts the member with QEMU",
         encoding="ISO 9660",
         makes_seed=True,
         instructions="export IMAGE (the path of a cloud image) and run each script in its own"
-        " terminal: `members/NAME/qemu/run.sh`. The script's first lines describe more settings",
+        " terminal: `members/NAME/qemu/run.sh`. The comments at the top of the script describe"
+        " more settings",
         source="https://www.qemu.org/docs/master/system/invocation.html;"
         " https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
         makes_data_disk=True,
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         proof=Proof.BOOTED,
-        keys_removal="run.sh no longer needs keys.iso once the member is healthy",
+        keys_removal="once the member is healthy, run.sh no longer needs keys.iso",
     ),
 )

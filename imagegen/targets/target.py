@@ -58,7 +58,7 @@ class Exposure(StrEnum):
 
     ROOT = "root in the guest"
     GUEST = "any process in the guest"
-    NETWORK = "any host that reaches the server"
+    NETWORK = "any host that can reach the web server"
 
 
 class KeysDisk(Enum):

@@ -170,7 +170,8 @@ TARGETS = (
         " https://github.com/vmware/open-vm-tools/issues/288;"
         " https://github.com/vmware-tanzu/vm-operator/issues/148",
         unverified="booting on vCenter or ESXi (tested only with govc and its simulator, vcsim);"
-        " whether a value can exceed 64 KiB; whether deleted values persist over a power cycle",
+        " whether a value can exceed 64 KiB; whether deleted values stay deleted after a power"
+        " cycle",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         proof=Proof.BOOTED,

@@ -48,7 +48,7 @@ def test_users_that_lose_access_are_named_first(
     monkeypatch.setattr(authentication, "apply_authentication", apply)
     monkeypatch.setattr(sys.stdin, "isatty", lambda: False)
     if asks:
-        with pytest.raises(ImagegenError, match="lose access to all keys: reader"):
+        with pytest.raises(ImagegenError, match="lose all access to etcd's data: reader"):
             auth.apply(EXAMPLES / "icc-etcd.yaml", Path("pki"), yes=yes)
     else:
         auth.apply(EXAMPLES / "icc-etcd.yaml", Path("pki"), yes=yes)

@@ -797,7 +797,7 @@ def test_init_writes_all_options_to_the_spec(tmp_path):
     assert spec["data_disk"] == {"device": "/dev/vdb"}
     assert spec["ssh_authorized_keys"][0].endswith("joe@desk")
     assert Run("check", "--strict", "cluster.yaml", cwd=tmp_path).status == 0
-    assert "one for each" in Run("init", *arguments[:-2], "-o", "b.yaml", cwd=tmp_path).err
+    assert "once for each" in Run("init", *arguments[:-2], "-o", "b.yaml", cwd=tmp_path).err
 
 
 def test_schema_is_json(tmp_path):

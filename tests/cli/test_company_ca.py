@@ -91,7 +91,9 @@ def test_commands_that_sign_nothing_work_without_the_key(project):
 def test_another_key_does_not_sign(project):
     project.succeed("build cluster.yaml")
     (project.directory / "ca-key.pem").write_text(Company().intermediate.key_pem)
-    assert "does not belong to" in project.refuse("certs revoke cluster.yaml --client app")
+    assert "does not match the CA certificate" in project.refuse(
+        "certs revoke cluster.yaml --client app"
+    )
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ def spec(tmp_path: Path) -> Path:
     (path := tmp_path / "cluster.yaml").write_text(spec_of("demo"))
     run = Run("build", path.name, cwd=tmp_path)
     assert "1. Back up pki/demo" in run.out
-    assert "can form a new cluster until" in run.out
+    assert "can bootstrap a new cluster until" in run.out
     return path
 
 
@@ -34,7 +34,7 @@ def test_new_addresses_before_the_first_boot_get_one_command(spec):
 def test_apply_warns_of_a_new_client_port(spec):
     assert "client URL" not in Run("apply", spec.name, cwd=spec.parent).err
     spec.write_text(f"{spec.read_text()}etcd: {{client_port: 12379}}\n")
-    assert "the client URL changes" in Run("apply", spec.name, cwd=spec.parent).err
+    assert "the client URL will change" in Run("apply", spec.name, cwd=spec.parent).err
 
 
 def test_a_terminal_does_not_get_the_encoded_program(spec):

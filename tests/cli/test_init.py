@@ -129,7 +129,7 @@ def test_each_error_is_about_its_own_question(tmp_path):
     answers = ("", "4", "n", "4", "y", "10.0.0.254", "", "debian13", "debian-13", "")
     status, output = run_on_terminal("init", cwd=tmp_path, typed="\n".join((*answers, "")))
     assert status == 0, output
-    assert output.count("tolerate only as many failures as 3") == 2
+    assert output.count("no more failures than a cluster of 3") == 2
     assert "did you mean debian-13?" in output
     assert "--first-address" not in output
     spec = yaml.safe_load((tmp_path / "cluster.yaml").read_text())
@@ -140,5 +140,5 @@ def test_a_spec_without_an_ssh_key_gets_a_warning(tmp_path):
     (tmp_path / ".ssh").mkdir()
     (tmp_path / ".ssh/id_rsa.pub").touch()
     run = Run("init", "--for", "patroni", cwd=tmp_path, env={"HOME": str(tmp_path)})
-    assert run.err.startswith("warning: cluster.yaml: does not have an SSH key")
+    assert run.err.startswith("warning: cluster.yaml: does not contain an SSH key")
     assert ".ssh/id_rsa.pub" in run.err

@@ -46,7 +46,7 @@ def test_keys_go_over_ssh_only_without_a_disk(target, is_named, tmp_path):
 
 def test_a_platform_without_a_known_way_gets_no_steps(tmp_path):
     run = build(tmp_path, "digitalocean")
-    assert "address cannot be chosen" in run.err
+    assert "assigns a droplet's address" in run.err
     assert "there is no known way to get a running cluster" in run.out
     assert "Next:" not in run.out
 
@@ -63,7 +63,7 @@ def test_multipass_gets_the_address_on_a_second_nic(tmp_path):
     ("target", "step"),
     [
         ("incus", "incus config unset c-2 cloud-init.user-data"),
-        ("kubevirt", "Keep the Secrets"),
+        ("kubevirt", "Do not delete the Kubernetes Secrets"),
         ("libvirt", "c.c-2.seed.iso"),
         ("oci", "open ports 2379 and 2380"),
         ("xcp-ng", "xe vm-cd-add vm=c-2 cd-name=c-2-seed.iso"),

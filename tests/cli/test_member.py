@@ -26,7 +26,7 @@ def check_refused(cluster: SimulatedCluster, command: str, reason: str) -> None:
     [
         ({}, "add x", "is not in the spec"),
         ({}, "add a", "is already in the store's member list"),
-        ({}, "remove x", "is not a member of the cluster"),
+        ({}, "remove x", "does not match the name or ID of any member of the cluster"),
         ({"members:\n": NEW}, "replace d", "is not in the store's member list"),
         ({"2.12": "2.22", "2.13": "2.23"}, "replace b", "have new addresses in the spec"),
         ({"members:\n": f"etcd: {{quota: 1GiB}}\n{NEW}"}, "add d", "would have a quota"),
@@ -107,7 +107,7 @@ def test_no_member_is_added_with_certificates_that_the_others_reject(simulated, 
         peer = (other.pki / "made/members" / name / "peer.pem").read_bytes()
         simulated[name].write("/etc/etcd/peer.pem", peer)
     edit(simulated.path, "members:\n", NEW)
-    check_refused(simulated, "add d", "no CA of this store has signed")
+    check_refused(simulated, "add d", "not signed by any CA in this store")
 
 
 def test_a_removal_that_etcd_keeps_postponing_ends(simulated, monkeypatch):

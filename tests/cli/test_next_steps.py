@@ -101,7 +101,8 @@ def test_a_cluster_that_may_be_running_gets_both_cases(here):
     assert "imagegen apply" not in build(here)
     change_spec(here)
     output = build(here, "--force")
-    assert output.index("imagegen apply c.yaml") < output.index("Otherwise") < output.index("Power")
+    otherwise = output.index("If it is not running yet")
+    assert output.index("imagegen apply c.yaml") < otherwise < output.index("Power")
 
 
 def test_a_running_cluster_is_not_booted_again(here):
@@ -170,7 +171,7 @@ def test_an_adopted_cluster_gets_no_steps_about_seeds(here):
         store.replace(record, stored.pki)
     output = build(here)
     assert output.startswith("c: 3 members, cluster ID abc\n")
-    assert "c is running" in output
+    assert "c is already running." in output
     assert not re.search("MEMBER|members/|Power on", output)
 
 
@@ -180,7 +181,7 @@ def test_each_cluster_of_a_fleet_gets_its_own_advice(here):
     shutil.rmtree(here / "out")
     (here / "d.yaml").write_text(spec_of("d").replace("10.0.0.", "10.0.1."))
     output = build(here, "d.yaml")
-    assert "c is running" in output
+    assert "c is already running." in output
     assert "Attach out/d/" in output
     assert "imagegen status d.yaml --wait 15m" in list_commands(output)
 

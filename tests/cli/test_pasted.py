@@ -70,7 +70,7 @@ def run_suggested(output: str, text_before: str, workdir: Path, **words: str) ->
 def test_suggested_commands_quote_paths_and_keep_the_store(workdir):
     arguments = ("my c.yaml", "--pki", "my keys")
     built = Run("build", *arguments, cwd=workdir)
-    saved = run_suggested(built.out, "cannot be regenerated:\n       ", workdir)
+    saved = run_suggested(built.out, "in a safe place:\n       ", workdir)
     assert "clusters: c\n" in saved.out
     renewed = Run("certs", "renew", *arguments, "-o", "my out", cwd=workdir)
     assert " my out/c/client " in renewed.out

@@ -38,6 +38,6 @@ def test_check_accepts_the_output_of_an_interrupted_renewal(tmp_path, monkeypatc
     monkeypatch.setattr("imagegen.cli.rollout.open_rollout", Mock(side_effect=KeyboardInterrupt))
     renew = ("certs", "renew", "smallest.yaml", "--ssh", "--yes")
     assert Run(*renew, cwd=tmp_path).status == 130
-    assert "continuing an interrupted renewal" in Run(*renew, cwd=tmp_path).out
+    assert "resuming an interrupted renewal" in Run(*renew, cwd=tmp_path).out
     run = Run("check", "out", cwd=tmp_path)
     assert run.status == 0, run.err

@@ -38,9 +38,9 @@ def test_on_a_terminal_the_next_step_waits_for_the_clients(built):
     Run(*ROTATE, "--client", cwd=built)
     status, output = run_on_terminal(*ROTATE, "--next", cwd=built, typed="n\n")
     assert (status, read_step(built)) == (1, 1)
-    assert "Do all clients use the new ca.pem?" in output
+    assert "Are all clients using the new ca.pem?" in output
     assert run_on_terminal(*ROTATE, "--next", cwd=built, typed="y\n")[0] == 0
-    assert "Do all clients" not in run_on_terminal(*ROTATE, "--next", "--yes", cwd=built)[1]
+    assert "Are all clients" not in run_on_terminal(*ROTATE, "--next", "--yes", cwd=built)[1]
     assert read_step(built) == 3
 
 

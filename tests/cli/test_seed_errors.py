@@ -30,11 +30,11 @@ ACCEPTED_BEFORE = {
         "formats etcd's disk",
         True,
     ),
-    "hidden directory": ("renewal: {url: 'file:///home/share'}", "cannot see /home", True),
+    "hidden directory": ("renewal: {url: 'file:///home/share'}", "cannot access /home", True),
     "client with all rights": (
         "clients: [{name: a, common_name: root, grants: [{prefix: /a, access: read}]}]\n"
         "authentication: true\ninstall: {mode: preinstalled}",
-        "would not limit",
+        "would have full access",
         True,
     ),
     "network route": (ROUTE % "10.1.0.0", "prefix length", False),

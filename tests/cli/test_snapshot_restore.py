@@ -145,17 +145,17 @@ def test_the_revision_rises_with_each_restore_even_if_nobody_answers(cluster):
     first = get_bump(cluster)
     for name in cluster.names:
         cluster.stop(name)
-    assert "No member answers" in cluster.imagegen(*RESTORE, "--yes")
+    assert "No members are responding" in cluster.imagegen(*RESTORE, "--yes")
     assert cluster.record.restored_snapshot.bump_revision >= first + DEFAULT_BUMP - 2
     output = cluster.imagegen(*RESTORE, "--dry-run", "--bump-revision", "0")
-    assert "the revision goes back" in output
+    assert "move the revision back" in output
 
 
 def test_a_revision_is_not_raised_with_etcd_3_4(cluster):
     """Its etcdctl would fail on the members, after they have stopped etcd."""
     edit(cluster.path, "debian-13", "debian-12")
     output = cluster.imagegen(*RESTORE, "--yes", "--bump-revision", "5", status=1)
-    assert "etcd 3.4 cannot raise the revision" in output
+    assert "etcd 3.4 cannot bump" in output
 
 
 def test_a_planned_member_has_no_machine_to_restore(cluster):
@@ -180,7 +180,7 @@ def test_the_question_shows_the_file_beside_the_running_cluster(cluster, options
     revision, output = cluster.etcd.state.revision, refuse(cluster, *options)
     assert re.search(r"^snapshot +2 +1 +x, y, z$", output, re.MULTILINE)
     assert re.search(rf"^running +{revision} +{revision - 1} +a, b, c$", output, re.MULTILINE)
-    assert "has members that made does not have: x, y, z" in output
+    assert "lists members that are not in made: x, y, z" in output
     assert f"is {revision - 2} revisions ahead" in output
 
 
@@ -218,7 +218,7 @@ def test_the_running_cluster_is_saved_and_one_command_returns_to_it(cluster):
     (cluster.folder / "saved.db").write_bytes(wrong := make_snapshot("wrong"))
     output = cluster.imagegen(*RESTORE, "--ssh", "--yes")
     assert cluster["a"].database == wrong
-    [way_back] = re.findall(r"To return to it: imagegen (.*)", output)
+    [way_back] = re.findall(r"To roll back to it: imagegen (.*)", output)
     cluster.imagegen(*way_back.split(), "--yes")
     assert list_restored(cluster) == ["a", "b", "c"]
 
@@ -236,7 +236,7 @@ def test_a_restore_that_has_changed_no_member_can_be_abandoned(cluster):
     cluster.imagegen(*RESTORE, "--yes")
     [error] = list_errors(cluster)
     assert error["what"].startswith(
-        "a restore of saved.db is unfinished: it has not run on a, b, c"
+        "a restore of saved.db is unfinished: the restore script has not run on a, b, c"
     )
     assert f"{old_id:x}" in cluster.imagegen("snapshot", "save", "cluster.yaml", "old.db")
     [abandon] = re.findall(r"`imagegen (store use \d+) SPEC`", error["hint"])
@@ -265,7 +265,9 @@ def test_a_restore_by_hand_ends_once_status_has_seen_all_members(cluster):
     for name in cluster.names:
         restore_by_hand(cluster, name)
     assert list_errors(cluster) == []
-    assert "This is a new restore of a file that was restored before" in refuse(cluster)
+    assert "This snapshot has already been restored; you are about to restore it again" in refuse(
+        cluster
+    )
 
 
 def test_a_restore_names_the_users_of_the_snapshot(simulated, tmp_path):

@@ -116,7 +116,8 @@ def test_a_client_without_a_user_is_named_until_its_certificate_expires(tmp_path
     problems = {p.where: p.hint for p in _find_locked_out(store, pki, spec, users, NOW)}
     assert problems.keys() == {"client kept", "client old"}
     assert "{name: old, common_name: other}" in problems["client old"]
-    assert problems["client kept"].startswith("imagegen certs revoke")
+    assert problems["client kept"].startswith("if the client no longer uses this certificate")
+    assert "imagegen certs revoke" in problems["client kept"]
     later = NOW + timedelta(days=4000)
     assert not list(_find_locked_out(store, pki, spec, users, later))
 

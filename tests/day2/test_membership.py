@@ -609,7 +609,7 @@ def test_a_renamed_member_is_not_removed(place: SimulatedCluster) -> None:
             change(renamed, place.options)
         texts.append(str(refused.value))
     assert len(texts) == 3
-    assert all("estore the old name" in text for text in texts)
+    assert all("cannot be renamed" in text for text in texts)
     assert not any("member remove" in text for text in texts)
 
 
@@ -640,7 +640,7 @@ def test_several_moved_members_do_not_name_each_other(place: SimulatedCluster) -
         ({"running": False}, "it does not answer"),
         ({"is_stuck": True}, "it does not answer"),
         ({"missing": 2}, "its data differs; it has revision 9 at raft index"),
-        ({"connected": False}, "it does not follow the others' leader"),
+        ({"connected": False}, "it does not follow the same leader as the others"),
         ({"running": False, "refusal": "its data directory is empty"}, ""),
     ],
 )
@@ -693,7 +693,7 @@ def test_certificates_must_be_valid_by_the_clocks_of_the_members(
     """This machine's clock is some hours ahead."""
     for server in place.etcd.servers:
         server.clock = NOW - timedelta(hours=hours)
-    with pytest.raises(ImagegenError, match="not valid yet") if is_refused else nullcontext():
+    with pytest.raises(ImagegenError, match="not yet valid") if is_refused else nullcontext():
         add_member(place.write_spec(FOUR), place.options, "d", who=place.who)
     assert len(place.etcd.listed) == (3 if is_refused else 4)
 
@@ -728,7 +728,7 @@ def test_two_of_five_members_are_lost(tmp_path: Path, etcd: str, adds: bool) -> 
     place.etcd.pass_time(30)
     if not adds:
         plan = plan_replacement(place.write_spec(FIVE), place.options, "d", who=place.who)
-        assert "start or replace e, " in plan.steps[1].why
+        assert "start or replace e; " in plan.steps[1].why
         for _ in range(2):
             with pytest.raises(ImagegenError, match=r"replace SPEC e \("):
                 replace_member(place.write_spec(FIVE), place.options, "d", who=place.who)

@@ -199,7 +199,7 @@ class Life:
         except ImagegenError as error:
             self.log.append(str(error))
             self.unexplained += [problem for problem in error.problems if not problem.hint]
-            return self.verb == "remove" and "is not a member" in str(error)
+            return self.verb == "remove" and "of any member" in str(error)
         return self.verb == "remove" or done.promoted
 
     def live(self) -> None:

@@ -136,8 +136,8 @@ def test_script_checks_the_current_members():
     [
         (install_section("3.5.36"), "b", "b: does not answer"),
         (install_section("3.7.3"), "", "must come first"),
-        (install_section("3.4.44"), "", "the cluster is already at 3.5"),
-        ("install: {mode: preinstalled}\n", "", "cannot install another etcd"),
+        (install_section("3.4.44"), "", "the cluster version is already 3.5"),
+        ("install: {mode: preinstalled}\n", "", "cannot install a different etcd"),
     ],
     ids=["unhealthy", "two minors", "older", "preinstalled"],
 )

@@ -134,12 +134,12 @@ CONFLICTS = {
         "install: {mode: release, release: {version: 3.5.16, sha256: {amd64: " + "a1" * 32 + "}}}\n"
         "etcd: {data_directory: /opt/etcd}\n",
         "etcd.data_directory",
-        ["/opt/etcd", "etcd's releases", "user etcd"],
+        ["/opt/etcd", "etcd's releases", "the etcd user"],
     ),
     "data in a user's home directory": (
         "users: [{name: ops}]\netcd: {data_directory: /home/ops}\n",
         "etcd.data_directory",
-        ["/home/ops", "SSH keys", "user etcd"],
+        ["/home/ops", "SSH keys", "the etcd user"],
     ),
     "a directory that is a file": (
         "pki: {directory: /etc/default/etcd}\n",

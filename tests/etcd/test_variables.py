@@ -74,7 +74,7 @@ def test_upstream_and_debian_versions_are_parsed(text: str, version: tuple[int, 
 
 @pytest.mark.parametrize("text", ["", "3", "3.", "latest", "3.4.x", "3.4.5.6", "٣.4"])
 def test_an_invalid_version_is_rejected(text: str) -> None:
-    with pytest.raises(ValueError, match="not an etcd version"):
+    with pytest.raises(ValueError, match="not a valid etcd version"):
         Version.parse(text)
 
 

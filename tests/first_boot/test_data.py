@@ -79,7 +79,7 @@ def test_exchanged_disks(two: tuple[Member, Member]) -> None:
     for member, owner in ((first, second), (second, first)):
         assert member.state == "refused"
         reason = member.result["reason"]
-        assert f"data of {owner.name} (member {owner.member_id:x} of" in reason
+        assert f"belongs to {owner.name} (member {owner.member_id:x} of" in reason
         assert f"not of {member.name} (member {member.member_id:x} of" in reason
         assert reason in member.console
     assert first.gate.exists()
@@ -194,7 +194,7 @@ def test_a_new_refusal_replaces_the_old_reason(two: tuple[Member, Member]) -> No
     eventually(lambda: first.state == "waiting")
     first.loopback.members[2].start_etcd()
     assert check.wait(30) == REFUSED
-    assert "reports that this member has started" in first.result["reason"]
+    assert "reports that this member ran before" in first.result["reason"]
     assert first.result["reason"] in first.console
     assert not first.gate.exists()
 

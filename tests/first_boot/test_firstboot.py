@@ -1515,7 +1515,7 @@ def test_a_replaced_member_is_healthy_once_it_has_a_vote(
     assert replaced.start_check() == 0
     replaced.wipe()
     assert replaced.start_check() == REFUSED
-    assert "reports that this member has started" in replaced.result["reason"]
+    assert "reports that this member ran before" in replaced.result["reason"]
 
 
 def test_waiting_machines_do_not_count_for_a_replaced_member(loopback: Loopback) -> None:

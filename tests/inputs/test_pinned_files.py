@@ -102,7 +102,7 @@ FAULTS = {
     "no etcdctl": "etcd-v3.5.33-linux-amd64/etcdctl",
     "another version": "etcd-v3.5.34-linux-amd64/etcd",
     "no package": "Debian package",
-    "no such name": "file name",
+    "no such name": "is not named like",
     "missing": "cannot read",
 }
 

@@ -147,7 +147,7 @@ def truncate(data: bytes) -> bytes:
 
 
 CHANGED = "was changed after the build"
-NEXT_TO_IT = "next to it"
+NEXT_TO_IT = "next to the image"
 FAULTS = {
     # files and their modes
     "file readable by others": Fault(
@@ -280,7 +280,7 @@ FAULTS = {
         edit("a/user-data", "#cloud-config", "# cloud-config"), "a space within the header"
     ),
     "jinja header": Fault(
-        change_file("a/user-data", lambda d: b"## template: jinja\n" + d), "a jinja template"
+        change_file("a/user-data", lambda d: b"## template: jinja\n" + d), "a Jinja template"
     ),
     "tab in YAML": Fault(
         edit("a/user-data", "hostname:", "\thostname:"), "not valid YAML: cloud-init ignores all"
@@ -331,7 +331,7 @@ FAULTS = {
         "runcmd does not start imagegen-firstboot.service"
     ),
     "runcmd that is no command": Fault(
-        change_user_data(lambda d: d["runcmd"].append({"echo a": "b"})), "neither text nor a list"
+        change_user_data(lambda d: d["runcmd"].append({"echo a": "b"})), "not a string or a list"
     ),
     "no first-boot program": Fault(
         lambda t: t.replace("/usr/local/lib/imagegen/firstboot", None),
@@ -365,11 +365,11 @@ FAULTS = {
     ),
     "another token": Fault(
         lambda t: t.edit("a/user-data", "CLUSTER_TOKEN=", "CLUSTER_TOKEN=x"),
-        "the token is x", also=("different cluster ID", "ETCD_INITIAL_CLUSTER_TOKEN differs"),
+        "the token is x", also=("cluster ID derived from", "ETCD_INITIAL_CLUSTER_TOKEN differs"),
     ),
     "other initial cluster": Fault(
         edit("a/user-data", ",c=https://10.0.0.3:2380", ""),
-        "ETCD_INITIAL_CLUSTER differs", also=("different cluster ID",),
+        "ETCD_INITIAL_CLUSTER differs", also=("cluster ID derived from",),
     ),
     "moved data directory": Fault(
         change_setting("DATA_DIR=/var/lib/etcd", "DATA_DIR=/srv"), "ETCD_DATA_DIR is '/srv'"
@@ -435,7 +435,7 @@ FAULTS = {
         reissue(signing=False), "server.pem: .* digitalSignature"
     ),
     "CA as a leaf": Fault(reissue(authority=True), "server.pem: .*CA:TRUE",
-        also=("private key of its CA",)),
+        also=("CA's private key",)),
     "weak key": Fault(use_weak_key, "server.pem: .* RSA .*1024 bits"),
     "certificates swapped within a member": Fault(
         lambda t: t.replace("/etc/etcd/server.pem", t.read_file("/etc/etcd/peer.pem")),
@@ -469,15 +469,15 @@ FAULTS = {
     ),
     "CA of the same name": Fault(
         lambda t: t.replace("/etc/etcd/peer-ca.pem", issue_other_pki().peer_ca.certificate_pem),
-        "peer.pem: .* a different CA", also=("the peer CA differs",),
+        "peer.pem: .* another CA", also=("the peer CA differs",),
     ),
     "member of another store": Fault(
         use_other_ca, "b/user-data: the client CA differs",
-        also=("c/user-data: the client CA", "ca.pem: is not the CA of b's"),
+        also=("c/user-data: the client CA", "ca.pem: is not the CA that issued b's"),
     ),
     "key of a CA in a seed": Fault(
         lambda t: t.replace("/etc/hosts", (t.pki / "c/client-ca-key.pem").read_text()),
-        "private key of its CA .* member a", also=("all users can read",),
+        "CA's private key .* member a", also=("all users can read",),
     ),
     # the documents for cloud-init
     "instance-id twice": Fault(
@@ -529,7 +529,7 @@ FAULTS = {
     ),
     "client CA of another cluster": Fault(
         lambda t: t.path("client/ca.pem").write_text(issue_other_pki().ca.certificate_pem),
-        "client/ca.pem: is not the CA of a's server certificate",
+        "client/ca.pem: is not the CA that issued a's server certificate",
     ),
     # keys outside of user-data
     "key ISO without a key": Fault(
@@ -693,10 +693,10 @@ def test_files_in_the_data_directory_are_accepted(more: str, tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ("hostname: ", "fqdn: ", "hostname is None, but the member is a"),
+        ("hostname: ", "fqdn: ", "hostname is None, but the member name is a"),
         ("ETCD_NAME=a\n", "ETCD_NAME=b\n", "member is b, but a in the manifest"),
         ("10.0.0.3:2380\n", "10.0.0.4:2380\n", "cluster_id is .* in the manifest"),
-        ("ConditionPathExists=", "#", "does not have the line ConditionPathExists="),
+        ("ConditionPathExists=", "#", "is missing the line ConditionPathExists="),
         ("restart --no-block etcd", "status etcd", "runcmd does not start etcd.service"),
         ("-----BEGIN PRIVATE KEY", "-----BEGIN", "server.pem: is not PEM"),
     ],

@@ -82,7 +82,7 @@ def test_a_network_config_in_the_spec_is_checked(tmp_path):
     path.write_text(spec.replace("[first, second]", "[third]"))
     [problem] = check_path(path, now=NOW)
     assert "members[2].network_config.bonds" in problem.what
-    assert "not described" in problem.what
+    assert "not defined" in problem.what
 
 
 def test_extra_user_data_in_the_spec_is_checked(tmp_path):
@@ -92,7 +92,7 @@ def test_extra_user_data_in_the_spec_is_checked(tmp_path):
     [problem] = check_path(path, now=NOW)
     line = (SPEC + KEY).count("\n") + 1
     assert problem.where == f"{path}:{line}:19"
-    assert "extra_user_data: cloud-init does not know run_cmd" in problem.what
+    assert "extra_user_data: cloud-init does not recognize run_cmd" in problem.what
     assert problem.hint == "write runcmd"
 
 
@@ -198,4 +198,4 @@ def test_a_reboot_during_first_boot_is_a_warning(first_boot, warnings, tmp_path)
     extra = "extra_user_data: {package_reboot_if_required: true}"
     (tmp_path / "spec.yaml").write_text(f"{ONE}first_boot: {first_boot}\n{extra}\n")
     problems = check_path(tmp_path / "spec.yaml", now=NOW)
-    assert sum("power cut" in problem.what for problem in problems) == warnings
+    assert sum("power failure" in problem.what for problem in problems) == warnings

@@ -296,7 +296,7 @@ def test_drill_reports():
 
 @pytest.mark.parametrize(
     ("saved_writes", "words"),
-    [(2, "all members are healthy"), (1, "b lacks data"), (0, "did not accept a write")],
+    [(2, "all members are healthy"), (1, "b is missing a write"), (0, "did not accept a write")],
 )
 def test_drills_detect_lost_writes(saved_writes, words, monkeypatch):
     """Member b saves only some of two writes. The second is acknowledged while a is off."""

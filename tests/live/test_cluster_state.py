@@ -102,7 +102,7 @@ def test_quorum_does_not_depend_on_permissions_and_alarms() -> None:
     facts = state.facts
     assert facts.quorum.is_good
     assert facts.alarms.is_bad
-    assert facts.alarms.why == "NOSPACE by b"
+    assert facts.alarms.why == "NOSPACE raised by b"
     assert facts.authentication.is_bad
     assert "permission denied for user client" in facts.authentication.why
     assert [state.get_facts(probe).alarms.known for probe in probes] == [GOOD, BAD, GOOD]

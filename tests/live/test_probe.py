@@ -368,7 +368,7 @@ def test_all_disks_are_new(any_cluster):
     accept_loss(any_cluster.report().known, at=NOW)
     save_observation(any_cluster.report(), any_cluster.root)
     assert any_cluster.report().healthy
-    with pytest.raises(ImagegenError, match="no data loss"):
+    with pytest.raises(ImagegenError, match="no recorded data loss"):
         accept_loss(any_cluster.report().known, at=NOW)
 
 
@@ -402,7 +402,7 @@ def test_invalid_server_certificates(any_cluster):
     cases = {
         "expired on": any_cluster.issue(short, now=NOW - timedelta(days=900)),
         "not valid before": any_cluster.issue(now=NOW + timedelta(days=10)),
-        "was signed by a different CA": other_pki,
+        "but by another CA also named": other_pki,
         f"lacks {third.address} in its subject alternative names": replace(
             any_cluster.pki,
             members={third.name: any_cluster.issue(other_address).members["icc-etcd-1"]},
@@ -509,7 +509,7 @@ def test_an_invalid_client_certificate(any_cluster):
     short = any_cluster.text + "pki: {leaf_days: 30}\n"
     cases = {
         "expired on": any_cluster.issue(short, now=NOW - timedelta(days=900)),
-        "was signed by a different CA": issue_pki(any_cluster.model, stored=None, now=NOW).pki,
+        "but by another CA also named": issue_pki(any_cluster.model, stored=None, now=NOW).pki,
     }
     for words, pki in cases.items():
         replace_client(any_cluster, pki)

@@ -442,7 +442,7 @@ def exchanged(cluster: VirtualCluster, _testbed: Testbed) -> str:
         member.machine.power_off()
     with first.machine.other_disk(second.machine):
         first.machine.power_on()
-        wrong = rf"{first.state_line('refused')} .*contains data of {second.name}"
+        wrong = rf"{first.state_line('refused')} .*belongs to {second.name}"
         line = first.machine.wait_for_line(wrong, FIRST_BOOT)
         took = line.time - first.machine.powered_on
         require(

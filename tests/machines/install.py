@@ -265,7 +265,7 @@ def upgraded(testbed: Testbed) -> str:
             check_nothing_lost(cluster, writes)
             _wait_until_risen(cluster)
             done = first.machine.agent.run("sh", "/root/apply.sh", "back", timeout=LATER_BOOT)
-            require(done.returncode and "would not start" in done.stderr, f"back: {done.stdout}")
+            require(done.returncode and "cannot start" in done.stderr, f"back: {done.stdout}")
             drill.reboot(cluster, testbed)
     return f"{old.name} to {new.name}: {writes}"
 

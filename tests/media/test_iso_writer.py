@@ -25,7 +25,7 @@ def test_a_faulty_image_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     """build_seed reads each image back, and here finds a wrong date."""
     monkeypatch.setattr(iso_writer, "_set_dates", lambda *_: None)
     _create_empty_image.cache_clear()
-    with pytest.raises(SeedError, match="when read back"):
+    with pytest.raises(SeedError, match="does not match its input"):
         build_seed(FILES, when=WHEN)
     _create_empty_image.cache_clear()
 

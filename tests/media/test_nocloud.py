@@ -21,7 +21,7 @@ def test_labels(label: str) -> None:
         ({"user-data": b""}, "without meta-data"),
         ({"meta-data": b""}, "without user-data"),
         ({**FILES, "user_data": b""}, "'user_data'"),
-        ({**FILES, "user-data": bytes(SIZE_LIMIT)}, "larger than"),
+        ({**FILES, "user-data": bytes(SIZE_LIMIT)}, "total more than"),
     ],
 )
 def test_rejects_seeds_that_cloud_init_would_ignore(files: dict[str, bytes], what: str) -> None:

@@ -76,7 +76,7 @@ def test_a_build_notes_settings_that_running_members_lack(built):
     (built / SPEC).write_text(moved)
     assert "ETCD_DATA_DIR\nhint: " in Run("apply", SPEC, cwd=built).err
     stderr = Run(*build, cwd=built).err
-    assert "ETCD_QUOTA_BACKEND_BYTES\nhint: run imagegen apply icc-etcd.yaml" in stderr
+    assert "ETCD_QUOTA_BACKEND_BYTES\nhint: run `imagegen apply icc-etcd.yaml" in stderr
     assert "ETCD_DATA_DIR\nhint: " in stderr
     assert "ETCD_DATA_DIR" in Run("apply", SPEC, cwd=built).err, "a build does not move the data"
     (built / SPEC).write_text(text + "generation: 2\n")

@@ -78,7 +78,7 @@ def test_a_small_spec_stays_one_document(target, tmp_path):
 @pytest.mark.parametrize("secrets", ["split", "external"])
 def test_user_data_has_the_digests_of_the_programs_next_to_the_keys(secrets, tmp_path):
     run = build(tmp_path, SMALL + BACKUP, "--target", "linode", "--secrets", secrets)
-    assert "do not fit into user-data" in run.err
+    assert "do not fit in user-data" in run.err
     folder = tmp_path / "out/demo/members/demo-1"
     compressed = base64.b64decode((folder / "linode/user-data.gz.b64").read_text())
     assert len(compressed) <= 16_384
@@ -99,7 +99,7 @@ def test_an_operator_who_asks_for_embedded_keys_gets_one_document_or_an_error(tm
     run = build(tmp_path, LARGE, "--target", "nutanix", "--secrets", "embed")
     assert run.status == 1
     assert "use --secrets split" in run.err
-    assert "Send the programs over SSH" in build(tmp_path, LARGE, "--target", "nutanix").out
+    assert "Send imagegen's programs over SSH" in build(tmp_path, LARGE, "--target", "nutanix").out
 
 
 def test_the_limit_option_makes_the_terraform_module_fit(tmp_path):

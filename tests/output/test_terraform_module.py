@@ -174,7 +174,7 @@ def test_a_build_by_a_newer_version_changes_no_machine(version, terraform, tmp_p
     edit(tmp_path / "main.tf", "out/demo", f"out/{older.CLUSTER}")
     assert apply_to_machines(terraform) == {"a": "create"}
     run = build(tmp_path, "--target", "terraform", "--now", older.NOW)
-    assert "the module changes for a" in run.err
+    assert "this build changes the module for a" in run.err
     assert terraform.apply() == {}
 
 
@@ -197,7 +197,10 @@ def test_only_embedded_keys_are_in_the_state(secrets, folder, terraform):
 def test_a_changed_module_is_reported_with_the_lines(options, folder):
     change_setting(folder)
     err = build(folder, *options).err
-    assert "warning: out/demo/terraform: the module changes for demo-1, demo-2, demo-3" in err
+    assert (
+        "warning: out/demo/terraform: this build changes the module for demo-1, demo-2, demo-3"
+        in err
+    )
     assert "ignore_changes" in err
     assert "replace_triggered_by" in err
     assert "new instance_id" not in err
@@ -216,7 +219,7 @@ def test_an_unchanged_module_is_not_reported(folder):
 def test_a_damaged_file_counts_as_changed(folder):
     (folder / "out/demo/terraform/demo-2.tf.json").write_text("")
     err = build(folder).err
-    assert "the module changes for demo-2. " in err
+    assert "this build changes the module for demo-2. " in err
     assert "new instance_id" not in err
 
 
@@ -244,13 +247,13 @@ def test_a_member_that_is_built_for_another_target_is_reported(folder):
     edit(folder / "cluster.yaml", "targets: [terraform]", "targets: [nocloud-iso]")
     err = build(folder, "--member", "demo-1").err
     assert not (folder / "out/demo/terraform/demo-1.tf.json").exists()
-    assert "leaves the module without demo-1. " in err
+    assert "omits members from the module: demo-1. " in err
 
 
 def test_a_replacement_without_the_earlier_output_is_reported(folder):
     """In a fresh checkout, `member replace` writes a module with only one member."""
     [warning] = replace_lost_member(folder, "demo-2", lose_output=True)
-    assert "without demo-1, demo-3. " in warning.what
+    assert "from the module: demo-1, demo-3. " in warning.what
     assert "warning" not in build(folder, "--target", "terraform").err
     assert len(list(folder.glob("out/demo/terraform/*"))) == len(NAMES)
 

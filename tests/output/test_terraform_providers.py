@@ -39,7 +39,9 @@ def make_noise(size: int) -> str:
 
 def list_excesses(run: Run) -> dict[str, tuple[str, str, int]]:
     """Return the severity, the field and its size for each resource that a build names."""
-    pattern = r"(?m)^(\w+): target terraform: (\w+) is too large for (\w+): \S+ has ([\d,]+) bytes"
+    pattern = (
+        r"(?m)^(\w+): target terraform: (\w+) is too large for (\w+): \S+ needs ([\d,]+) bytes"
+    )
     return {
         resource: (severity, field, int(size.replace(",", "")))
         for severity, field, resource, size in re.findall(pattern, run.err)

@@ -35,7 +35,7 @@ CA = make("ca", None, ca_true())
         (
             b"\x0c\x06etcd-1",
             b"\x13\x06etcd&1",
-            "'etcd&1', which has characters that its type does not allow: imagegen ",
+            "imagegen cannot read: the string 'etcd&1' has characters",
         ),
         (b"munchen", b"m\xfcnchen", "'m\N{REPLACEMENT CHARACTER}nchen.example'"),
     ],
@@ -117,7 +117,7 @@ def test_a_root_with_a_large_key_behind_a_certificate():
         problems = check_leaf(
             [pair.certificate, *sent], member, key=None, roots=[CA.certificate], now=NOW
         )
-        assert [p.what.partition(":")[0] for p in problems if p.severity is Severity.ERROR] == words
+        assert [p.what.partition(",")[0] for p in problems if p.severity is Severity.ERROR] == words
 
 
 def test_a_critical_policy_extension_with_an_unknown_etcd_causes_a_warning():

@@ -234,7 +234,7 @@ REJECTED: dict[str, tuple[Callable[[], Chain], *tuple[str, ...]]] = {
             ca_true(), (x509.NameConstraints([x509.DirectoryName(CORP)], None),)
         ),
         "CN=root",
-        "name constraints of a type other than DNS name",
+        "name constraints of a type that etcd does not support",
     ),
     "unknown critical extension": (
         lambda: create_root_chain(ca_true(), (unknown(),)),
@@ -285,7 +285,7 @@ REJECTED: dict[str, tuple[Callable[[], Chain], *tuple[str, ...]]] = {
     "of tomorrow": (lambda: create_root_chain(ca_true(), begin=1), "CN=root is not valid before"),
     "two of one name, the wrong one first": (
         lambda: two_of_one_name(right_first=False),
-        "a different CA that is also named CN=root",
+        "another CA also named CN=root",
     ),
     "an identifier of another key": (
         lambda: wrong_identifier(),

@@ -75,7 +75,7 @@ CERTIFICATES: dict[str, tuple[str, Callable[[], bytes]]] = {
     "Secret in JSON": ("JSON", lambda: json.dumps(make_secret()).encode()),
     "Secret in YAML": ("YAML", make_secret_manifest),
     "Base64": ("Base64", lambda: encode(LEAF.pem).encode()),
-    "line breaks as text": (r"text with \n instead of line breaks", make_escaped_text),
+    "line breaks as text": (r"text with escaped line breaks (\n)", make_escaped_text),
     "gzip": ("gzip data", lambda: gzip.compress(LEAF.pem.encode())),
 }
 KEYS: dict[str, tuple[str, Callable[[], bytes]]] = {

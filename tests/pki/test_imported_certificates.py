@@ -279,10 +279,10 @@ def test_the_ca_must_have_signed_the_certificate(make, tmp_path):
     make.member()
     make.certificate("ca", ca=True, common_name="Elsewhere")
     [error] = errors(read(SHARED, tmp_path)[1])
-    assert "CN=Elsewhere but by CN=ca" in error
+    assert "by CA CN=ca, not by CA CN=Elsewhere" in error
     make.certificate("ca", ca=True)
     [error] = errors(read(SHARED, tmp_path)[1])
-    assert "a different CA that is also named CN=ca" in error
+    assert "another CA also named CN=ca" in error
 
 
 def test_a_certificate_file_can_contain_intermediates(make, tmp_path):
@@ -290,7 +290,7 @@ def test_a_certificate_file_can_contain_intermediates(make, tmp_path):
     leaf = make.member(signer="between")
     key = (tmp_path / "kubernetes-key.pem").read_bytes()
     [error] = errors(read(SHARED, tmp_path)[1])
-    assert "CN=ca but by CN=between" in error
+    assert "by CA CN=between, not by CA CN=ca" in error
     make.write("kubernetes", [leaf, intermediate], key)
     imported, problems = read(SHARED, tmp_path)
     assert problems == ()
@@ -303,7 +303,7 @@ def test_a_certificate_file_can_contain_intermediates(make, tmp_path):
 @pytest.mark.parametrize(
     ("root", "between", "words"),
     [
-        ({"pathlen": 0}, {}, "CN=ca allows 0 CAs"),
+        ({"pathlen": 0}, {}, "CN=ca limits the number of CAs below it to 0"),
         ({}, {"ca": False}, "CN=between is not a CA"),
         ({}, {"key_cert_sign": False}, "keyCertSign"),
         ({}, {"days": -1}, "CN=between expired on 2026-11-30"),
@@ -603,7 +603,7 @@ def test_the_issuer_in_a_ca_file_is_not_trusted(make, tmp_path):
     assert read(OWN_CA, tmp_path) == (imported, ())
     make.write("ca", [issuing, make.certificate("other", ca=True)], key)
     _, [warning] = read(OWN_CA, tmp_path)
-    assert "CN=other is also trusted" in warning.what
+    assert "CN=other is unused but still trusted" in warning.what
 
 
 @pytest.mark.parametrize("with_root", [False, True])
@@ -648,7 +648,7 @@ def test_a_ca_whose_constraints_exclude_members(make, tmp_path):
     make.certificate("ca", ca=True, days=3650, more=(limits("10.240.0.8/30"),))
     [error] = errors(read(OWN_CA, tmp_path)[1])
     assert error.startswith("pki.imports.ca.certificate (ca.pem): CA CN=ca ")
-    assert "10.240.0.12, 10.240.0.13: " in error
+    assert "do not permit 10.240.0.12, 10.240.0.13" in error
 
 
 def test_optional_names_outside_the_constraints_of_a_ca_are_omitted(make, tmp_path):

@@ -70,7 +70,7 @@ SPEC_CHANGES = {
     "address added": ({"extra": "10.0.0.9"}, ["address 10.0.0.9"]),
     "name added": ({"dns": "etcd.example.org"}, ["name etcd.example.org"]),
     "lifetime": ({"leaf_days": 90}, ["1095 days instead of 90"]),
-    "algorithm": ({"algorithm": "ed25519"}, ["ecdsa-p256 key instead of ed25519"]),
+    "algorithm": ({"algorithm": "ed25519"}, ["ecdsa-p256 instead of ed25519"]),
 }
 
 
@@ -347,6 +347,6 @@ def test_without_a_ca_key_clients_must_be_imported():
     without_client = replace(imported, client=None)
     issued = issue(create_cluster("lab", clients=""), imported=without_client)
     assert issued.pki.client is None
-    assert "there is no client certificate" in issued.warnings[0].what
-    with pytest.raises(ImagegenError, match="its key is missing"):
+    assert "neither a client certificate" in issued.warnings[0].what
+    with pytest.raises(ImagegenError, match="its private key is missing"):
         issue(create_cluster("lab"), imported=without_client)

@@ -115,7 +115,7 @@ def test_kubeadm_at_the_same_addresses(move):
         move.adopt(adopt)
         assert [member["name"] for member in move.spec["members"]] == list(NAMES)
         output = move.change(replace.replace(EXAMPLE_ID, move.get_id("cp-1.example.com")))
-        assert "Power off the old machine" in output
+        assert "power off the old one" in output
         assert move.follow_status() == ["replace", "replace"]
 
 
@@ -151,9 +151,7 @@ def check_script_refuses_old_machine(move: Move) -> None:
     shell = f'hostname etcd1; mount --bind {old.folder}/etc /etc; sh "$0"'
     script = str(move.folder / "out/prod/apply/etcd1/apply.sh")
     done = new.run("unshare", "--uts", "--mount", "sh", "-ec", shell, script)
-    assert (done.returncode, "the machine of an old member" in done.stderr) == (1, True), (
-        done.stderr
-    )
+    assert (done.returncode, "an old member's machine" in done.stderr) == (1, True), done.stderr
 
 
 @on_package
@@ -164,7 +162,7 @@ def test_kubespray(move):
     (move.folder / "ssl").symlink_to(".")
     move.form()
     with move.written_to():
-        assert "left out" not in move.adopt(adopt)
+        assert "was not copied" not in move.adopt(adopt)
         etcd = move.spec["etcd"]
         assert etcd["quota"] == "4GiB"
         move.edit_spec(etcd=etcd | {"quota": "1GiB"})
@@ -351,7 +349,7 @@ def test_keys_of_the_v2_api(move):
     etcdctl = f"ETCDCTL_API=2 etcdctl --endpoints {FIRST_URL} --ca-file {ca} "
     etcdctl += f"--cert-file {certificate} --key-file {key}"
     move.run(f"{etcdctl} set /service/leader node1")
-    assert "the v2 API has keys, such as '/service'" in move.run(BY_HAND, status=1)
+    assert "the v2 store still holds keys, such as '/service'" in move.run(BY_HAND, status=1)
     assert not [*move.folder.glob("cluster.yaml"), *move.folder.glob("pki")]
     move.run(f"{etcdctl} rm --recursive /service")
     assert "will not serve the v2 API" in move.run(f"{BY_HAND} --dry-run")
@@ -369,9 +367,9 @@ def bring_back(move: Move, old: Member, url: str) -> None:
     eventually(lambda: "unstarted" not in move.etcdctl(url, "member list").stdout, "it joins")
     move.run(f"until {move.fill_in(promote, name, address, url)}; do sleep 1; done")
     refusal = move.run(f"imagegen member add cluster.yaml {name} --dry-run", status=1)
-    assert "an old member again" in refusal or "is not in the spec" in refusal
+    assert "the old member has rejoined" in refusal or "is not in the spec" in refusal
     output = move.run(f"{status} --wait 5m")
-    assert re.search(f"old members, which .*{name}", output), output
+    assert re.search(f"these old members .*{name}", output), output
     assert not re.search("^(error|warning)(?!.versions|.advisor)", output, re.MULTILINE), output
 
 

@@ -24,13 +24,13 @@ pytestmark = pytest.mark.etcd
 
 LOGIN = "--user root --password-file root-password"
 ANONYMOUS = "clients can connect without a certificate"
-GATEWAY = "the JSON gateway accepts certificates with a common name"
+GATEWAY = "the JSON gateway will reject certificates that have a common name"
 #: The warning that must name a kind of client, if only old members serve it.
 WARNINGS = {
     "password": ANONYMOUS,
     "gateway with a password": ANONYMOUS,
     "gateway with both": GATEWAY,
-    "second port": "will not listen at 'http://10.0.0.11:4001'",
+    "second port": "will not listen on 'http://10.0.0.11:4001'",
 }
 #: The settings of old members, and the kinds of client that only they serve.
 OLD_CLUSTERS = {

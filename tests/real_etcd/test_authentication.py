@@ -113,7 +113,7 @@ def test_a_status_that_needs_the_root_role(tmp_path: Path) -> None:
         assert done.returncode == 1
         [problem] = json.loads(done.stdout)["problems"]
         assert problem["kind"] == "authentication"
-        assert "status needs the root role" in problem["what"]
+        assert "reading the status requires the root role" in problem["what"]
         [command] = re.findall(r"imagegen (status SPEC --user \w+)", problem["hint"])
         assert "healthy" in run(cluster, *command.replace("SPEC", "cluster.yaml").split())
 
@@ -256,7 +256,7 @@ def test_tokens_last_until_the_members_get_new_keys(tmp_path: Path) -> None:
         done = cluster.try_imagegen(
             "certs", "renew", "cluster.yaml", "--new-keys", "--member", "a", "--dry-run"
         )
-        assert "jwt-key.pem: is not replaced" in done.stderr
+        assert "jwt-key.pem: is kept" in done.stderr
         run(cluster, "certs", "renew", "cluster.yaml", "--new-keys")
         run(cluster, "certs", "renew", "cluster.yaml", "--before", "0")  # as after an interruption
         for one in cluster.members:

@@ -107,7 +107,9 @@ def test_a_backup_on_demand_and_its_age(storage: Storage) -> None:
     assert set(storage.list_ids()) - before
     back_up(storage.cluster.members[2])
     assert f"{guest.BACKUP_PROGRAM} now" in read_log(storage.cluster.members[2])
-    assert "the newest proven backup is" in imagegen(storage.cluster, "status", "cluster.yaml")
+    assert "the newest proven (restore-tested) backup is" in imagegen(
+        storage.cluster, "status", "cluster.yaml"
+    )
     without_restic = storage.cluster.try_imagegen("status", "cluster.yaml")
     assert "is unknown: restic is not installed" in without_restic.stdout
     assert without_restic.returncode == 0

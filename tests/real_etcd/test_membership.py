@@ -314,10 +314,10 @@ def test_unsafe_changes_are_refused(etcd, tmp_path):
     with cluster_of("abc", etcd, tmp_path) as cluster:
         ids = listed(cluster)
         output = command(cluster, "replace", "cluster.yaml", "c", refused=True)
-        assert "answers, so it is not lost" in output
+        assert "is still responding, so it does not count as lost" in output
         assert f"--id {ids['c']:x}" in output
         output = command(cluster, "remove", "cluster.yaml", "d", refused=True)
-        assert "is not a member of the cluster" in output
+        assert "does not match the name or ID of any member of the cluster" in output
         assert "nothing to add" in command(cluster, "add", "cluster.yaml", "c", refused=True)
 
         foreign = ("member", "add", "x", "--learner", "--peer-urls=https://192.0.2.99:2380")
@@ -363,7 +363,7 @@ def test_grow_and_shrink(etcd, tmp_path):
 
         ahead = (datetime.now(UTC) + timedelta(hours=30)).isoformat()
         refusal = command(cluster, "add", "cluster.yaml", "d", "--now", ahead, refused=True)
-        assert "a, b, c: would reject new certificates as not valid yet" in refusal
+        assert "a, b, c: would reject new certificates as not yet valid" in refusal
         command(cluster, "add", "cluster.yaml", "d")
         new = cluster.new_machine("d")
         new.boot()
@@ -394,7 +394,7 @@ def test_grow_and_shrink(etcd, tmp_path):
         write_spec(tmp_path, "".join(remaining), etcd)
         built = cluster.try_imagegen("build", "cluster.yaml", "--force")
         assert built.returncode == 0, built.stderr
-        assert "not a member of the cluster" in command(
+        assert "not match the name or ID of any member of the cluster" in command(
             cluster, "remove", "cluster.yaml", leader, refused=True
         )
 

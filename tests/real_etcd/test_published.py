@@ -121,7 +121,7 @@ def test_status_warns_until_members_and_clients_have_a_renewed_ca(etcd, minutes,
             problems = json.loads(done.stdout)["problems"]
             return {problem["where"]: problem["what"] for problem in problems}
 
-        assert "a CA was renewed" in publish(cluster)
+        assert "A CA was renewed" in publish(cluster)
         with serve(cluster, tmp_path):
             reasons = dict.fromkeys(("server.pem", "peer.pem"), "ca-expires")
             eventually(lambda: fetch(second) == reasons, "the member keeps its certificates")
@@ -138,7 +138,7 @@ def test_status_warns_until_members_and_clients_have_a_renewed_ca(etcd, minutes,
             assert cluster.run_script(member.name, "renew").returncode == 0
         problems = check_status()
         assert not problems.keys() & {"client-ca", "peer-ca"}
-        assert "not handed out" in problems["client reader"]
+        assert "not distributed" in problems["client reader"]
         if minutes < 60:
             assert cluster.accepts("reader")
             eventually(lambda: datetime.now(UTC) > end, "the expiry", seconds=minutes * 60)

@@ -135,7 +135,7 @@ def test_members_of_every_release_are_rescued(etcd, tmp_path):
             assert recovery.rescue(rescue).endswith("with revision 2\n")
             (tmp_path / "saved.db").unlink()
         shutil.rmtree(recovery.get_data("a") / "member/wal")
-        assert "may lack the last writes" in recovery.rescue(rescue)
+        assert "may lack recent writes" in recovery.rescue(rescue)
         assert b"only on this disk" in (tmp_path / "saved.db").read_bytes()
 
 
@@ -284,7 +284,7 @@ def test_the_store_is_lost(etcd, tmp_path):
         shutil.rmtree(tmp_path / "pki")
         recovery.run("imagegen store restore stores.tgz")
         output = recovery.run("imagegen status cluster.yaml", status=1)
-        assert "error[wrong-store]: pki/demo: is older than the cluster" in output
+        assert "error[wrong-store]: pki/demo: is out of date" in output
         assert '"The store is lost" in `imagegen docs recovery`' in output
         assert "FORCE" not in output
         (tmp_path / "pki").rename(tmp_path / "pki.old")

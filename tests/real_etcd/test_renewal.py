@@ -393,7 +393,7 @@ def test_a_stolen_seed_can_be_made_useless(etcd, layout, tmp_path):
             revoke = ("certs", "revoke", "cluster.yaml", "--member", first.name)
             output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1
-            assert "still uses the keys" in output.stderr
+            assert "still uses their keys" in output.stderr
             cluster.imagegen("certs", "renew", "cluster.yaml", "--member", first.name, "--new-keys")
             output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1
@@ -571,7 +571,7 @@ def test_a_cluster_with_expired_cas_recovers(etcd, layout, tmp_path):
             cluster.imagegen("certs", "list", "cluster.yaml", status=1),
         ):
             assert "imagegen certs renew" in output
-            assert "other --pki" not in output
+            assert "different --pki" not in output
         output = cluster.imagegen("certs", "renew", "cluster.yaml")
         assert "one right after another" in output
         run = cluster.run_script(first.name, "renew")

@@ -166,7 +166,7 @@ def test_an_interrupted_restore_loses_only_the_writes_of_the_old_cluster(etcd, t
             ) as process:
                 output = process.communicate(timeout=600)[0]
             assert process.returncode == 0, output
-        [newest] = re.findall(r"Of these, use (\S+):", output)
+        [newest] = re.findall(r"Use (\S+), which has the newest log", output)
         content = (tmp_path / newest).read_bytes()
         assert all(f"{PREFIX}{number}\x10".encode() in content for number in lost)
 

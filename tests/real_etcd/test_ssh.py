@@ -114,7 +114,7 @@ def test_lost_connections(rollouts: Rollouts) -> None:
             assert process.returncode == 1, rest
             assert "hint: Run this command again" in rest, rest
         output = rollouts.run("certs", "renew", "cluster.yaml", "--new-keys")
-    assert "continuing an interrupted renewal" in output
+    assert "resuming an interrupted renewal" in output
     assert "sign " not in output
     assert not list(rollouts.folder.glob("out/small/renew/*/*-key.pem"))
 
@@ -133,7 +133,7 @@ def test_an_interrupted_restart_continues(rollouts: Rollouts) -> None:
             [_, second] = islice((line for line in process.stdout if "restarting etcd" in line), 2)
             process.send_signal(signal.SIGINT)
             output = process.communicate(timeout=600)[0]
-        assert f"already started on {second.partition(':')[0]} continues" in output
+        assert f"already started on {second.partition(':')[0]} will keep running" in output
         output = rollouts.run(*command)
     assert output.count("in the interrupted run") == 2
     assert len(re.findall(r"^warning: small-\d: .*ETCD_MAX_WALS", output, re.MULTILINE)) == 3

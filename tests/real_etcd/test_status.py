@@ -140,7 +140,7 @@ def test_a_member_that_has_not_joined(place):
     _, facts = status(cluster.operator, build)
     assert kinds(facts) == {"unreachable"}
     [problem] = facts["problems"]
-    assert "another token" in problem["hint"]
+    assert "a different cluster token" in problem["hint"]
     assert kinds(status(first, build)[1]) == {"wrong-token"}
 
 

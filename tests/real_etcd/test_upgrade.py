@@ -80,7 +80,7 @@ def test_member_by_member_and_back(etcd, releases, tmp_path):
             with upgrades.changed_script(first, line, "\traise LookupError\n"):
                 output = upgrades.apply(first)
             assert ("cannot check the WAL" in output) is (old_minor != new_minor)
-            assert ("has taken a snapshot" in output) is (old_minor != new_minor)
+            assert ("took a snapshot" in output) is (old_minor != new_minor)
             assert sorted(upgrades.versions()) == sorted([new, old, old])
             leftover = first.folder / guest.KEPT_DEFAULTS.lstrip("/")
             leftover.touch()  # left by an apply.sh that was killed
@@ -100,12 +100,12 @@ def test_member_by_member_and_back(etcd, releases, tmp_path):
             upgrades.apply(first, "back")
             assert sorted(upgrades.versions()) == sorted([old, new, new])
         else:
-            assert "would not start" in upgrades.apply(first, "back", status=1)
+            assert "cannot start" in upgrades.apply(first, "back", status=1)
             assert upgrades.versions() == [new] * 3
             assert f"at {new_minor};" in upgrades.refuse_plan(before(etcd))
             second.stop()
             third.stop()  # also without a quorum
-            assert "would not start" in upgrades.apply(first, "back", status=1)
+            assert "cannot start" in upgrades.apply(first, "back", status=1)
 
 
 def test_a_wrong_archive_changes_nothing(releases, tmp_path):
@@ -158,7 +158,7 @@ def test_from_the_oldest_to_the_newest_release(releases, tmp_path):
                 if etcd in ENDS:
                     refused_without_a_snapshot(upgrades, first, ENDS[etcd])
                 # etcd 3.7.4 reads everything that 3.6 reads.
-                assert ("has taken a snapshot" in upgrades.apply(first)) is (etcd != "3.7")
+                assert ("took a snapshot" in upgrades.apply(first)) is (etcd != "3.7")
                 assert len(upgrades.apply_killed(second)) >= 2
                 if etcd == "3.5.35":  # by chance, the others' WAL may be readable for 3.6
                     upgrades.apply_ended(third, lambda one: one.saves_at_once, "it saves at once")
@@ -367,5 +367,5 @@ def refused_without_a_snapshot(upgrades: Upgrades, member: Booted, words: str) -
         output = upgrades.apply(member, status=1)
     assert time.monotonic() - began < 40
     assert words in output
-    assert f"{runs} is running again" in output
+    assert f"Rolled back to {runs}" in output
     assert_untouched(member, runs)

@@ -15,8 +15,10 @@ from tests.specification.specs import PLAIN, Fault, assert_reported
 NO_BREAK_SPACE, IDEOGRAPHIC_SPACE, ZERO_WIDTH_SPACE = "\u00a0", "\u3000", "\u200b"
 
 FAULTS = {
-    "fence before the spec": Fault(f"```yaml\n{PLAIN}```\n", ("c.yaml:1:1: ", "Markdown fence")),
-    "fence after the spec": Fault(f"{PLAIN}```\n", ("c.yaml:6:1: ", "Markdown fence")),
+    "fence before the spec": Fault(
+        f"```yaml\n{PLAIN}```\n", ("c.yaml:1:1: ", "Markdown code fence")
+    ),
+    "fence after the spec": Fault(f"{PLAIN}```\n", ("c.yaml:6:1: ", "Markdown code fence")),
     "text before the fence": Fault(f"cluster.yaml:\n~~~\n{PLAIN}~~~\n", ("c.yaml:2:1: ", "fence")),
     "no-break space after a key": Fault(
         PLAIN.replace("cluster: c", f"cluster:{NO_BREAK_SPACE}c"),
@@ -48,7 +50,7 @@ FAULTS = {
     "full-width colon": Fault(
         PLAIN.replace("cluster: c", "cluster\uff1ac"), ("c.yaml:1:8: ", "replace it with :")
     ),
-    "web page": Fault("<!DOCTYPE html>\n<html>a: b</html>\n", ("HTML", "download the spec")),
+    "web page": Fault("<!DOCTYPE html>\n<html>a: b</html>\n", ("HTML", "download the raw file")),
     "inventory": Fault("[etcd]\na ansible_host=10.0.0.1\n", ("INI", "imagegen init")),
     "certificate": Fault("-----BEGIN CERTIFICATE-----\nAA\n", ("certificate", "pki.imports")),
     "PuTTY key": Fault("PuTTY-User-Key-File-3: a\nPublic: 1\nAA\n", ("key", "pki.imports")),

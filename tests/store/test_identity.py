@@ -63,7 +63,7 @@ def test_every_difference_is_reported_with_a_hint():
     [problem] = caught.value.problems
     for difference in ("a has moved", "not in the spec: b (", "other differs"):
         assert difference in problem.what
-    assert problem.hint.startswith("If no machine has booted yet, rebuild")
+    assert problem.hint.startswith("If no machine has booted yet (")
     # A cluster that has run must not be replaced.
     event = ObservedStatus(
         at=NOW, cluster_id=1, members=(), **dict.fromkeys(ObservedStatus.COUNTERS, 1)

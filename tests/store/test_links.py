@@ -138,7 +138,7 @@ def test_generations_of_failed_attempts_do_not_become_current(original, tmp_path
     copy = copy_project(original, tmp_path)
     shutil.copytree(copy.store.path / "generations/1", copy.store.path / "generations/3")
     (copy.store.path / ".unfinished").symlink_to("generations/3")
-    assert "the newest is 3" in copy.succeed("build cluster.yaml").err
+    assert "the newest generation is 3" in copy.succeed("build cluster.yaml").err
     assert list_links(copy) == list_links(original)
 
 

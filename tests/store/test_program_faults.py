@@ -14,7 +14,7 @@ from tests.fixtures.older import CLUSTER, NOW, VERSIONS, put_in_place
 from tests.helpers.command import Run
 
 FAULTY_VERSIONS = VERSIONS[: VERSIONS.index("0.3.0")]
-WARNING = "cannot see the programs on the members"
+WARNING = "cannot check which version the members have"
 SECTIONS = {
     "backup: {repository: /backups, password_file: password}\n": "user backup can become root",
     "renewal: {url: 'https://www.example.org'}\n": "never renews",

@@ -131,7 +131,7 @@ def test_status_connects_a_member_that_is_down_with_the_run_that_was_changing_it
     report = json.loads(simulated.try_imagegen("status", "cluster.yaml", "--json").stdout)
     assert report["problems"][0]["kind"] == "unfinished-run"
     [down] = (problem for problem in report["problems"] if problem["kind"] == "unreachable")
-    assert down["hint"].startswith("The unfinished run was changing this member")
+    assert down["hint"].startswith("This member was being changed when the run stopped")
 
 
 def test_a_run_has_not_begun_after_the_answer_no(simulated):

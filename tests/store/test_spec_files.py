@@ -96,9 +96,7 @@ def test_the_spec_is_found_beside_the_stores(old, new, file):
 def test_a_spec_elsewhere_is_reported_and_can_be_passed(old, new, file):
     (old.directory / "pki").rename(new.directory / "pki")
     assert "--spec FILE" in new.succeed("store backup without.tgz").err
-    assert "not a readable spec" in new.refuse(
-        f"store backup --with-ca-keys {file} --spec nothing.yaml"
-    )
+    assert "not the spec" in new.refuse(f"store backup --with-ca-keys {file} --spec nothing.yaml")
     assert not new.succeed(
         f"store backup --with-ca-keys {file} --spec {old.directory}/cluster.yaml"
     ).err

@@ -184,8 +184,8 @@ def _check_store_is_new(spec: Spec, record: ClusterRecord, store: Store) -> None
         raise ImagegenError("is the store of another cluster", where=str(store.path), hint=hint)
     if stored.record.built_members or stored.record.current_members != record.current_members:
         hint = (
-            "To continue the move, run `imagegen status SPEC` with the earlier adoption's spec. "
-            "To adopt the cluster again, pass an empty directory with --pki"
+            "To continue the migration, run `imagegen status SPEC` with the spec that `adopt` wrote"
+            " earlier. To adopt the cluster again, pass an empty directory with --pki"
         )
         raise ImagegenError("already has this cluster", where=str(store.path), hint=hint)
 
@@ -282,7 +282,7 @@ def _choose_quota(survey: Survey, settings: dict[str, str]) -> tuple[int, list[P
     message = (
         f"{format_quota(quota)} is a guess, because imagegen cannot read the members' /metrics"
     )
-    hint = "Set it to the old members' ETCD_QUOTA_BACKEND_BYTES, if they have that setting"
+    hint = "If the old members set ETCD_QUOTA_BACKEND_BYTES, set etcd.quota to that value"
     return quota, [create_warning("etcd.quota", message, hint)]
 
 

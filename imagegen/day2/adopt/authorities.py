@@ -43,8 +43,8 @@ _REJECTED_HINTS = {
 }
 #: What to do if new members and clients would reject the certificate of a port.
 _UNTRUSTED_HINTS = {
-    Role.SERVER: "Pass a --ca file with every CA that has signed server certificates. The "
-    "member's certificate must contain the host of this URL",
+    Role.SERVER: "Pass a --ca file that contains all CAs that signed the server certificates. The"
+    " member's certificate must also be valid for the host in this URL",
     Role.PEER: "If peers have their own CA, pass it with --peer-ca and --peer-ca-key. The "
     "certificate must contain the member's IP address",
 }
@@ -155,8 +155,11 @@ def _check_port(caller: Caller, name: str, role: Role, url: str) -> Problem | No
             if uses_auto_tls(url, caller.timeout):
                 return explain_auto_tls(f"{name} {url}")
             return Problem(where=f"{name} {url}", what=reason, hint=_UNTRUSTED_HINTS[role])
-        message = f"cannot tell whether this port accepts new certificates: {reason}"
-        hint = "Start the member if it is down. New members must be able to reach both its ports"
+        message = f"cannot tell whether this port accepts newly issued certificates: {reason}"
+        hint = (
+            "Start the member if it is down. New members must be able to reach its client and"
+            " peer ports"
+        )
         return create_warning(f"{name} {url}", message, hint)
     message = "rejects a newly issued certificate, so it would reject new members"
     return Problem(where=f"{name} {url}", what=message, hint=_REJECTED_HINTS[role])

@@ -20,6 +20,6 @@ def explain_auto_tls(where: str) -> Problem:
     return Problem(
         where=where,
         what="uses auto-tls, so its certificate is not signed by a CA that new members could trust",
-        hint='Give the members certificates from a CA first. See "auto-tls" in `imagegen docs '
+        hint='First switch the members to CA-signed certificates. See "auto-tls" in `imagegen docs '
         "adopt`",
     )

@@ -57,11 +57,14 @@ def find_client_changes(
 def _check_v2_api(old: OldService) -> Iterator[Problem]:
     names = old.name_members(lambda port: port.serves_v2)
     hint = (
-        "Change all clients to the v3 API, and copy the keys that they need. Then restart one "
-        f"member at a time with ETCD_ENABLE_V2=false. {_SEE_V2}"
+        "Switch all clients to the v3 API, and copy the keys that they need from v2 to v3. Then"
+        f" restart one member at a time with ETCD_ENABLE_V2=false. {_SEE_V2}"
     )
     if keys := sorted({key for port in old.ports for key in port.v2_keys}):
-        message = f"the v2 API has keys, such as {keys[0]!r}. New members do not serve them, and "
+        message = (
+            f"the v2 store still holds keys, such as {keys[0]!r}. New members will not serve them,"
+            " and "
+        )
         yield Problem(where=names, what=f"{message}snapshots do not contain them", hint=hint)
     elif names:
         yield create_warning(names, "new members will not serve the v2 API", hint)
@@ -74,7 +77,7 @@ def _check_client_certificates(
         yield create_warning(
             names,
             "clients can connect without a certificate, but new members will require one",
-            "Before the move, give a certificate to every client, including health checks and "
+            "Before you migrate, give a certificate to every client, including health checks and "
             f"Prometheus. {_SEE_PASSWORDS}",
         )
     elif not any(is_issued_by(item, ca) for item in old.client_chain for ca in cas):
@@ -89,15 +92,15 @@ def _check_logins(old: OldService) -> Iterator[Problem]:
     if names := old.name_members(lambda port: port.serves_gateway):
         yield create_warning(
             names,
-            "the JSON gateway accepts certificates with a common name, but will reject them on "
-            "new members",
-            "Before the move, give Patroni and other clients of the gateway a certificate without "
+            "on new members, the JSON gateway will reject certificates that have a common name."
+            " It currently accepts them",
+            "Before you migrate, give Patroni and other gateway clients a certificate without "
             f"a common name. {_SEE_PASSWORDS}",
         )
     yield create_note(
         "clients with a password",
-        "a new member may reject a token from an earlier login",
-        "Patroni and etcd's Go client log in again by themselves. Restart clients that do not",
+        "new members may reject authentication tokens issued by old members",
+        "Patroni and etcd's Go client log in again automatically. Restart any client that does not",
     )
 
 
@@ -108,7 +111,7 @@ def _check_server_certificates(
         lambda port: port.certificate and not is_issued_by(port.certificate, signer)
     ):
         message = "a different CA will sign the server certificates of new members"
-        hint = "Before the move, make sure that every client trusts all CAs in the --ca file"
+        hint = "Before you migrate, make sure that every client trusts all CAs in the --ca file"
         yield create_warning(names, message, hint)
     addresses = {urlsplit(port.member.client_url).hostname for port in old.ports}
     addresses |= {urlsplit(port.member.peer_url).hostname for port in old.ports}
@@ -123,8 +126,15 @@ def _check_server_certificates(
             kept = {*successor.server_names, *map(str, successor.server_addresses)}
             names_before = set(map(str, get_sans(port.certificate)))
             if lost := sorted(names_before - kept - addresses - UNSPECIFIED):
-                message = f"its certificate has names that a spec does not allow: {lost}"
-                yield create_warning(port.member.name, message, "Give its clients another name")
+                message = (
+                    "its server certificate has SANs that cannot be carried over to the spec:"
+                    f" {lost}"
+                )
+                yield create_warning(
+                    port.member.name,
+                    message,
+                    "Point its clients at a different host name or address",
+                )
 
 
 def _check_listeners(old: OldService, new: Cluster) -> Iterator[Problem]:
@@ -136,8 +146,8 @@ def _check_listeners(old: OldService, new: Cluster) -> Iterator[Problem]:
         successor, name = new.find_successor(port.member), port.member.name
         for url in dict.fromkeys(urls[name]):
             if successor and not _serves(successor, url):
-                hint = f"Before the move, change its clients to {successor.client_url}"
-                yield create_warning(name, f"a new member will not listen at {url!r}", hint)
+                hint = f"Before you migrate, point its clients at {successor.client_url}"
+                yield create_warning(name, f"its replacement will not listen on {url!r}", hint)
 
 
 def _find_configured_member(old: OldService, listen_urls: Sequence[str]) -> str:
@@ -170,18 +180,19 @@ def _list_unknown(old: OldService) -> Iterator[Problem]:
     for port in old.ports:
         if unanswered := [text for text, read in questions.items() if read(port) is None]:
             hint = "Compare its configuration with that of the other members"
-            message = f"it is not known {', or '.join(unanswered)}"
+            message = f"imagegen cannot tell {', or '.join(unanswered)}"
             yield create_warning(port.member.name, message, hint)
     if not old.settings:
         yield create_warning(
             "--config",
-            "imagegen cannot detect extra listeners, or settings such as compaction and timeouts. "
-            "New members will have etcd's defaults, which never compact the database",
+            "was not passed, so imagegen cannot detect extra listeners or settings such as"
+            " compaction and timeouts. New members will use etcd's defaults, so auto-compaction"
+            " will be off",
             "Pass a member's configuration with --config, or add its settings to the spec",
         )
     yield create_note(
         "clients",
-        "imagegen cannot tell whether other CAs signed any client certificates, or which "
-        "proxies, DNS records and firewall rules the clients depend on",
+        "imagegen cannot tell whether any client certificates come from CAs missing from --ca, or"
+        " which proxies, DNS records and firewall rules the clients depend on",
         "The --ca file must contain every CA in the members' ETCD_TRUSTED_CA_FILE",
     )

@@ -54,9 +54,9 @@ etcd:
 {etcd}
 {clients}"""
 _WITH_CONFIG = "The version and the settings of the running cluster."
-_WITHOUT_CONFIG = "The version and the quota of the running cluster. Add its other settings."
+_WITHOUT_CONFIG = "The running cluster's version and quota. Add its other settings by hand."
 _CLIENTS = """
-# The certificate for `--user`, because etcd's authentication is enabled.
+# etcd's authentication is enabled, so `--user` needs this client's certificate.
 clients:
   - name: {name}
     common_name: {user}

@@ -18,14 +18,14 @@ from imagegen.live.messages import ListedMember
 OLDEST_VERSION = Version(3, 4)
 
 ADD_TLS = (
-    "Add TLS on a second pair of ports first, and move the peers there with `etcdctl member "
-    "update`. Advertise the new client URLs only after every client has a certificate: Patroni "
-    'follows these URLs. See "Plain HTTP" in `imagegen docs adopt`'
+    "First enable TLS on a second pair of ports, and move the peers to it with `etcdctl member "
+    "update`. Advertise the new client URLs only after every client has a certificate, because "
+    'Patroni switches to them automatically. See "Plain HTTP" in `imagegen docs adopt`'
 )
 ADD_CA = (
-    "Pass the key with {option}. If it is lost, create a new CA. Restart one member at a time with "
-    "the old and the new CA in its CA files, and give both CAs to the clients. Then pass the new "
-    'key and a file with both CAs. See "The CA key is lost" in `imagegen docs adopt`'
+    "Pass the key with {option}. If it is lost, create a new CA, add it to the trusted CA files of "
+    "all members and clients, and restart one member at a time. Then pass the new key and a file "
+    'with both CAs. See "The CA key is lost" in `imagegen docs adopt`'
 )
 
 
@@ -54,13 +54,14 @@ def find_obstacles(survey: Survey, etcdctl: Sequence[str]) -> Iterator[Problem]:
         if is_unfit or not member.name or names.count(member.name) > 1:
             yield Problem(
                 where=format_id(member.member_id),
-                what=f"new members cannot identify this member by its name {member.name!r}",
+                what=f"new members cannot identify this member by the name {member.name!r}",
                 hint="Restart it with an ETCD_NAME that is unique, and has no comma or `=`",
             )
     if survey.version < OLDEST_VERSION or is_corrupting(survey.version):
         yield Problem(
             where=f"etcd {survey.version}",
-            what="new members cannot run this version: it is too old, or corrupts data under load",
+            what="is not supported for new members: versions before 3.4 are too old, and 3.5.0 to"
+            " 3.5.2 can corrupt data under load",
             hint="First upgrade all members to 3.4.x, or to 3.5.3 or newer",
         )
 
@@ -81,7 +82,7 @@ def _explain_unfinished(member: ListedMember, etcdctl: Sequence[str]) -> Problem
     promote = _format_command(etcdctl, "promote", member)
     return Problem(
         where=member.name,
-        what="is a learner, so another change is in progress",
+        what="is a learner, so a membership change is still in progress",
         hint=f"Promote it: `{promote}`. Or undo its addition: `{remove}`",
     )
 
@@ -96,7 +97,7 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
         yield explain_plain_http(member.name, plain_urls[0])
     elif other_urls:
         keep = _format_command(etcdctl, "update", member, f"--peer-urls={url}")
-        hint = f"Keep one URL that new members can reach, for example with `{keep}`"
+        hint = f"Keep only one, which new members must be able to reach, for example with `{keep}`"
         yield Problem(where=member.name, what="has several peer URLs", hint=hint)
     elif _is_local(host, urlsplit(choose_client_url(member)).hostname or ""):
         yield Problem(
@@ -122,7 +123,7 @@ def _check_client_url(member: ListedMember) -> Iterator[Problem]:
         yield Problem(
             where=member.name,
             what=f"other machines cannot use its client URL {url}",
-            hint="Restart it with its own address in ETCD_ADVERTISE_CLIENT_URLS",
+            hint="Restart it with its routable address in ETCD_ADVERTISE_CLIENT_URLS",
         )
 
 

@@ -169,7 +169,7 @@ def select_settings(
         if problem.severity is Severity.ERROR:
             reasons |= {name: problem.what for name in names if name in fit}
     warnings = [
-        create_warning(f"{path}: {name}", f"is left out of the spec: {reason}", _suggest(name))
+        create_warning(f"{path}: {name}", f"was not copied to the spec: {reason}", _suggest(name))
         for name, reason in reasons.items()
     ]
     return {name: value for name, value in fit.items() if name not in reasons}, warnings
@@ -177,9 +177,12 @@ def select_settings(
 
 def _suggest(name: str) -> str:
     if name == "ETCD_CONFIG_FILE":
-        return "Pass that file with --config instead: etcd reads its settings only from that file"
+        return (
+            "Pass the file that it names with --config instead: etcd reads its settings only from"
+            " there"
+        )
     if name == _ENVIRONMENT_FILE:
-        return "Pass that file with --config instead, or add its settings to the spec"
+        return "Pass the environment file with --config instead, or add its settings to the spec"
     if name in REFUSED:
         return "New members cannot use this setting. Check that no client depends on it"
     return "If new members need it, see etcd.settings in `imagegen docs spec`"
@@ -194,7 +197,7 @@ def _is_replaced(name: str, value: str) -> bool:
 def _explain_unfit(name: str, value: str, version: Version) -> str:
     """Return why a spec cannot have this variable; an empty text if it can."""
     if name == _ENVIRONMENT_FILE:
-        return "it names a file on the old member"
+        return "it refers to a file on the old member"
     if not value.isprintable():
         return "its value has control characters"
     if problems := check_setting(name, value, version):
@@ -202,7 +205,7 @@ def _explain_unfit(name: str, value: str, version: Version) -> str:
     if any(list_named_files({name: value})) or (
         name == "ETCD_LOG_OUTPUTS" and "/" in value.replace("systemd/", "")
     ):
-        return "it names a file on the old member"
+        return "it refers to a file on the old member"
     if SETTINGS[name].kind in LISTENING:
         hosts = {host for _, host, _ in split_urls(value)}
         if not all(is_loopback(host) or host in UNSPECIFIED for host in hosts):

@@ -20,13 +20,13 @@ from imagegen.live.metrics import parse_metrics
 UNSPECIFIED = frozenset({"0.0.0.0", "::"})  # noqa: S104  # compared, not bound
 #: What to check if the endpoint does not answer, by the cause.
 _HINTS: dict[Cause, str] = {
-    Cause.SERVER_CERTIFICATE: "Use --ca to pass the CA that signed the member's server "
-    "certificate, and use an address that this certificate contains",
+    Cause.SERVER_CERTIFICATE: "Use --ca to pass the CA that signed the member's server"
+    " certificate, and connect to an address that is listed in that certificate",
     Cause.CLIENT_CERTIFICATE: "Use --cert and --key to pass a client certificate that etcd accepts",
     Cause.DISCONNECTED: "Use --cert and --key to pass a client certificate that etcd accepts",
     Cause.NO_TLS: 'If the cluster uses plain HTTP, follow "Plain HTTP" in `imagegen docs adopt`',
-    Cause.SILENT: "If etcd starts without a quorum, it does not serve clients. Start the members "
-    "that are down, then run this command again",
+    Cause.SILENT: "etcd may have started without a quorum, in which case it does not serve"
+    " clients. Start the members that are down, then run this command again",
 }
 
 
@@ -104,8 +104,8 @@ def _check_quorum(etcd: MemberClient, endpoint: str) -> None:
     raise ImagegenError(
         f"does not have a quorum: {reason}",
         where=endpoint,
-        hint="Start the members that are down, or pass the client URL of another member. Members "
-        "can only be changed while there is a quorum",
+        hint="Start the members that are down, or pass the client URL of another member."
+        " Membership changes require a quorum",
     )
 
 

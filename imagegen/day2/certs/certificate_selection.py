@@ -86,7 +86,8 @@ def select_certificates(
     problems += [
         Problem(
             where=entry.of,
-            what=f"{name} uses this certificate; the other members would reject it",
+            what=f"{name} still uses this certificate; revoking it would make the other members"
+            f" reject {name}",
             hint=_suggest_new_keys(cluster, name),
         )
         for entry in entries
@@ -118,7 +119,7 @@ def _select_by_owner(
         ]
         if not matching:
             names = pki.client_credentials if kind == "client" else pki.members
-            message = f"{name} has no certificate in the store"
+            message = f"{name} does not have a certificate in the store"
             hint = f"Name a {kind} ({', '.join(names)}), or use --certificate or --serial"
             yield Problem(where=f"--{kind}", what=message, hint=hint)
             continue
@@ -129,9 +130,10 @@ def _select_by_owner(
         if not old:
             yield Problem(
                 where=f"member {name}",
-                what="still uses the keys of all its certificates",
+                what="cannot revoke any of its certificates, because it still uses their keys",
                 hint=_suggest_new_keys(cluster, name)
-                + ". If its machine is gone, remove the member first: see `imagegen member --help`",
+                + ". If its machine is gone, remove the member instead, then revoke: see"
+                " `imagegen member --help`",
             )
 
 
@@ -179,7 +181,7 @@ def _select_from_files(
                 where=str(path),
                 what="is a CA certificate; revoking it would lock out all members and clients",
                 hint="To replace the CA, run `imagegen certs rotate-ca SPEC`. If the file contains "
-                "several certificates, put the one to revoke first",
+                "several certificates, move the one that you want to revoke to the top",
             )
         elif not ports:
             message = "is not signed by a CA that the members trust, so etcd already rejects it"

@@ -139,7 +139,9 @@ def _read_built_serials(directory: Path) -> Mapping[tuple[str, str], set[int]]:
     manifest = read_manifest(directory)
     if manifest is None:
         hint = "Run `imagegen build SPEC`"
-        raise ImagegenError("contains no build of this cluster", where=str(directory), hint=hint)
+        raise ImagegenError(
+            "does not contain build output for this cluster", where=str(directory), hint=hint
+        )
     serials_by_owner: dict[tuple[str, str], set[int]] = {}
     try:
         for member in manifest["members"]:
@@ -152,7 +154,7 @@ def _read_built_serials(directory: Path) -> Mapping[tuple[str, str], set[int]]:
             (directory / CLIENT / "ca.pem").read_text(encoding="ascii")
         )
     except (KeyError, TypeError, ValueError, OSError) as error:
-        message = f"cannot read the output of the build: {error}"
+        message = f"cannot read the build output: {error}"
         hint = "Run `imagegen build SPEC --force`"
         raise ImagegenError(message, where=str(directory), hint=hint) from None
     serials = {certificate.serial_number for certificate in authorities}

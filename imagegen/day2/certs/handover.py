@@ -56,19 +56,24 @@ class Handover:
         self, where: str, file: Path, earlier: Sequence[x509.Certificate]
     ) -> Iterator[Problem]:
         built = self._read_built(file)
-        rebuild = f"Run `imagegen build SPEC --force`, then hand out {file}"
+        rebuild = f"Run `imagegen build SPEC --force`, then distribute {file}"
         if built and built in earlier:
-            message = f"was renewed, but not handed out: {file} {self._describe_expiry(built)}"
+            message = (
+                f"was renewed, but not distributed: the old certificate in {file}"
+                f" {self._describe_expiry(built)}"
+            )
             yield Problem(where=where, what=message, hint=rebuild, severity=self._rate(built))
         elif old := self._find_next_expiry(earlier):
             message = (
                 "was renewed, but imagegen cannot tell which certificate is in use. "
-                f"The earlier one {self._describe_expiry(old)}"
+                f"The old one {self._describe_expiry(old)}"
             )
             if built:
-                yield create_note(where, message, f"Hand out {file}, if you have not done so")
+                yield create_note(
+                    where, message, f"Distribute {file} if you have not already done so"
+                )
             else:
-                yield create_warning(where, message, f"{rebuild}, if you have not done so")
+                yield create_warning(where, message, f"{rebuild} if you have not already done so")
 
     def _read_built(self, file: Path) -> x509.Certificate | None:
         """Return the certificate that the last build has written to a file for clients."""
@@ -84,12 +89,10 @@ class Handover:
     def check_members(self) -> Iterator[Problem]:
         """Report earlier certificates that members may use. This cannot be confirmed offline."""
         hint = "Run `imagegen status SPEC` to check which certificates the members use"
-        unknown = "imagegen cannot tell offline whether the members have"
+        unknown = "this offline check cannot tell whether the members have"
         for authority in self.pki.authorities:
             if old := self._find_next_expiry(list_earlier_authorities(self.store, authority)):
-                message = (
-                    f"was renewed, and {unknown} it. The earlier one {self._describe_expiry(old)}"
-                )
+                message = f"was renewed, and {unknown} it. The old one {self._describe_expiry(old)}"
                 yield create_warning(authority.name, message, hint)
         earlier = [
             old
@@ -103,9 +106,7 @@ class Handover:
             )
         ]
         if old := self._find_next_expiry(earlier):
-            message = (
-                f"were renewed, and {unknown} them. An earlier one {self._describe_expiry(old)}"
-            )
+            message = f"were renewed, and {unknown} them. An old one {self._describe_expiry(old)}"
             yield create_note("members' certificates", message, hint)
 
     def _find_next_expiry(

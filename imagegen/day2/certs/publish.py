@@ -31,14 +31,14 @@ def check_published_directory(directory: Path, options: Options, cluster: str) -
     """Refuse a directory whose web server would also serve private keys."""
     published = directory.resolve()
     store, output = options.pki.resolve(), (options.output / cluster).resolve()
-    hint = "choose a directory that contains only published files, such as /srv/www/etcd"
+    hint = "choose a directory that is used only for public files, such as /srv/www/etcd"
     private = (store, *(output / name for name in _PRIVATE_FOLDERS))
     if any(published.is_relative_to(path) or path.is_relative_to(published) for path in private):
         message = f"the private keys in {options.pki} or {options.output} would also be published"
         raise ImagegenError(message, where=str(directory), hint=hint)
     # The output can also be elsewhere, or belong to another cluster.
     for key in (*directory.glob(f"*{KEY_ENDING}"), *directory.glob(f"*/*{KEY_ENDING}")):
-        message = f"private keys would also be published, such as {key}"
+        message = f"contains private keys, such as {key}, which would also be published"
         raise ImagegenError(message, where=str(directory), hint=hint)
 
 

@@ -272,10 +272,13 @@ def _renew_token_key(
     if not (request.new_keys and members and cluster.spec.authentication):
         return pki, [], []
     if len(members) < len(cluster.members):
-        message = "is not replaced, because all members share it. It can sign tokens for any user"
+        message = (
+            "is not being replaced, because all members share it and you selected only some."
+            " Anyone with this key can sign tokens for any user"
+        )
         hint = "If a member's keys were stolen, run: imagegen certs renew SPEC --new-keys"
         return pki, [], [create_warning(TOKEN_KEY, message, hint)]
-    line = f"tokens with a new {TOKEN_KEY}: clients with a password have to log in again"
+    line = f"tokens with a new {TOKEN_KEY}: clients that use a password will have to log in again"
     return replace(pki, token_key=create_token_key()), [line], []
 
 
@@ -296,11 +299,11 @@ def _choose_owners(
     for kind, name in requested:
         if (kind, name) not in owners:
             message = f"{name} is not in the spec"
-            hint = f"Name one of {', '.join(owner for group, owner in owners if group == kind)}"
+            hint = f"Specify one of: {', '.join(owner for group, owner in owners if group == kind)}"
             problems.append(Problem(where=f"--{kind}", what=message, hint=hint))
         elif (kind, name) in imported_owners:
-            message = f"the certificate of {name} comes from pki.imports"
-            hint = "Set the new certificate there, then run `imagegen build SPEC --force`"
+            message = f"cannot renew the certificate of {name}, because it comes from pki.imports"
+            hint = "Set the new certificate in pki.imports, then run `imagegen build SPEC --force`"
             problems.append(Problem(where=f"--{kind}", what=message, hint=hint))
     raise_errors(problems)
     return list(dict.fromkeys(requested)) or owners

@@ -134,7 +134,8 @@ def _make_plan(
     raise_errors(
         Problem(
             where="etcd.settings",
-            what=f"{setting} is set to your own CRL {spec.etcd.settings[setting]}",
+            what=f"imagegen cannot manage revocations, because {setting} is set to your own CRL:"
+            f" {spec.etcd.settings[setting]}",
             hint="Add the certificate to that CRL, or remove the setting",
         )
         for setting in CRL_SETTINGS.values()
@@ -188,10 +189,11 @@ def _replace_own_certificate(
         return None
     if loaded.imported and loaded.imported.client:
         raise ImagegenError(
-            "imagegen connects to the cluster with this certificate, which comes from pki.imports",
+            "cannot revoke this certificate: imagegen connects with it, and cannot replace it"
+            " because it comes from pki.imports",
             where=f"client {DEFAULT_CLIENT}",
-            hint="Set a new certificate there and run `imagegen build SPEC --force`. Then revoke "
-            "the old one with --certificate FILE",
+            hint="Set a new certificate in pki.imports and run `imagegen build SPEC --force`. Then"
+            " revoke the old one with --certificate FILE",
         )
     leaf, key = plan_client_leaves(cluster)[0], KEY_MAKERS[cluster.spec.pki.algorithm]()
     now = options.now.replace(microsecond=0)
@@ -215,17 +217,18 @@ def _find_users(cluster: Cluster, entries: Iterable[RevocationEntry]) -> Iterato
         elif certificates and (serial := certificates[0].serial_number) in serials:
             yield Problem(
                 where=urls[url],
-                what=f"still uses the certificate with serial {serial:x} at {url}; the other "
-                "members would reject it",
-                hint="Run the member's script from `imagegen certs renew` first. If the machine is "
-                "no longer yours, remove the member first: see `imagegen member --help`",
+                what=f"still uses the certificate with serial {serial:x} at {url}; revoking it"
+                " would make the other members reject this member",
+                hint="First run the script that `imagegen certs renew` wrote for this member. If"
+                " you no longer control the machine, remove the member instead: see `imagegen"
+                " member --help`",
             )
-    if unreachable:
+    for name in unreachable:
         yield create_warning(
-            ", ".join(unreachable),
+            name,
             "does not answer, so imagegen cannot check which certificate it uses",
             "If `imagegen certs renew` wrote a script for this member, check that it was run. If "
-            "the member still uses a revoked certificate, the others would reject it",
+            "the member still uses a revoked certificate, the others will refuse its connections",
         )
 
 
@@ -250,9 +253,16 @@ def _list_shared_secrets(spec: Spec) -> Iterator[Problem]:
 
     if spec.authentication:
         remedy = "run `imagegen certs renew SPEC --new-keys`, if you have not already done so"
-        yield warn("authentication", "the key that signs tokens for any user", remedy)
+        yield warn(
+            "authentication",
+            "the token signing key, which can be used to impersonate any user",
+            remedy,
+        )
     if spec.backup and (client := spec.backup.client):
-        remedy = f"run `imagegen certs revoke SPEC --client {client}`, then build and apply"
+        remedy = (
+            f"run `imagegen certs revoke SPEC --client {client}`, then rebuild and apply the"
+            " change to the members"
+        )
         yield warn("backup.client", f"the key of client {client}, which can write to etcd", remedy)
     if spec.backup:
         remedy = (
@@ -272,7 +282,9 @@ def _find_ignored_crl(spec: Spec) -> Iterator[Problem]:
         affected = (
             f"etcd {version}" if spec.etcd_release else f"etcd {version.branch} before {fixed}"
         )
-        exception = ", unless its package has the fix" if spec.package_tracker else ""
+        exception = (
+            ", unless the distribution has backported the fix" if spec.package_tracker else ""
+        )
         yield create_warning(
             CRL_IGNORED.setting,
             f"with this setting, {affected} ignores the CRL at its gRPC port ({CRL_IGNORED.name}), "

@@ -203,8 +203,8 @@ def _choose_ca(pki: Pki, name: str | None, loaded: LoadedSpec, *, go_on: bool) -
     if rotation is not None:
         if name in names and name != rotation.name:
             raise ImagegenError(
-                f"cannot be rotated now: {rotation.name} is in step {rotation.step} of its "
-                "rotation",
+                f"cannot be rotated yet: the rotation of {rotation.name} is still at step"
+                f" {rotation.step}",
                 where=name,
                 hint="Finish that rotation first: run `imagegen certs rotate-ca SPEC --next`",
             )
@@ -217,13 +217,16 @@ def _choose_ca(pki: Pki, name: str | None, loaded: LoadedSpec, *, go_on: bool) -
         raise ImagegenError(
             "imagegen cannot rotate a CA that you supply",
             where="pki.imports",
-            hint="Rotate the CA manually: pki.imports accepts a CA file with both the old and the "
-            "new certificate. Put the signing CA first",
+            hint="Rotate the CA manually: pki.imports accepts a CA file with both the old and the"
+            " new certificate. The first one in the file is used for signing",
         )
     if pki.has_one_ca:
         return pki.ca.name
     if name is None:
-        hint = "Choose one: --client for clients and servers, or --peer for peers"
+        hint = (
+            "Choose which to rotate: --client (signs client and server certificates) or --peer"
+            " (signs peer certificates)"
+        )
         raise ImagegenError("this cluster has two CAs", hint=hint)
     return name
 

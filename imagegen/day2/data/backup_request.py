@@ -28,7 +28,7 @@ def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
     if not cluster.spec.backup:
         raise ImagegenError("the spec has no `backup` section", where=cluster.name)
     if not cluster.members:
-        message = "has only old members, which do not make backups"
+        message = "has only old (adopted) members, which do not run imagegen's backups"
         hint = "Save a snapshot instead: imagegen snapshot save SPEC FILE"
         raise ImagegenError(message, where=cluster.name, hint=hint)
     problems = []

@@ -28,8 +28,9 @@ from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
 
 STOP_FIRST = (
-    "Stop etcd on the old members first. Keep their disks: they may have writes that the new "
-    "cluster lacks. To leave the old cluster running, as in a lab, build with --offline"
+    "Stop etcd on the old members first. Keep their disks: they may have writes that the new"
+    " cluster lacks. To leave the old cluster running, for example while you test in a lab, build"
+    " with --offline"
 )
 
 
@@ -66,19 +67,22 @@ def check_old_cluster_stopped(
             if _is_waiting(stored.pki, locate_files(store.path), name, url):
                 without_data.append(name)
             else:
-                message = f"is still running at {url}; a new cluster would not include it"
+                message = (
+                    f"is still running at {url}, and would keep serving the old cluster alongside"
+                    " the new one"
+                )
                 problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
         elif _is_for_member(certificates[0], name, url):
             message = (
-                f"a server at {url} presents a certificate that another CA issued for this "
-                "member, so an old cluster may still be running there"
+                f"a server at {url} presents a certificate for this member from a different CA,"
+                " so an old cluster may still be running there"
             )
             problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
     raise_errors(problems)
     notes = []
     if without_data:
         names = ", ".join(dict.fromkeys(without_data))
-        message = "has no data and is waiting in first boot; etcd has not started"
+        message = "has no data, and its first-boot setup is still waiting; etcd has not started"
         hint = "Boot it with its new seed. With the old seed it keeps waiting for the old cluster"
         notes.append(create_note(names, message, hint))
     unreachable = [name for name in dict.fromkeys(unreachable) if name not in without_data]
@@ -88,8 +92,8 @@ def check_old_cluster_stopped(
                 ", ".join(unreachable),
                 "no response on the ports of the old cluster; the member may be down, or "
                 "unreachable from here",
-                "If etcd is still running there, stop it. Otherwise it remains part of the old "
-                "cluster.",
+                "If etcd is still running there, stop it, or it will keep running as part of the"
+                " old cluster.",
             )
         )
     if (stored or has_run) and unreachable:
@@ -101,8 +105,8 @@ def _warn_of_old_disks(names: Sequence[str]) -> Problem:
     """Return how to save what the old members have acknowledged since the snapshot."""
     message = "the old disks could not be checked, and may have writes that the new cluster lacks"
     hint = (
-        "Keep the disks, unless the snapshot was saved after the last write. Before you empty or "
-        f"delete them, {suggest_rescue_of_all(names)}."
+        "Keep the disks, unless the snapshot was saved after the last write. Before you wipe or"
+        f" delete them, {suggest_rescue_of_all(names)}."
     )
     return create_warning(", ".join(names), message, hint)
 
@@ -123,7 +127,7 @@ def check_not_running(spec: Spec, store: Store) -> None:
             f"certificates from {issuer!r}",
             where=str(store.path),
             hint="Do not rebuild the cluster: the members would reject the new CAs. If you changed "
-            "`cluster` in the spec, restore the old name. Otherwise use --pki to pass the "
+            "`cluster` in the spec, change it back. Otherwise point --pki at the "
             'directory that contains the store, or see "The store is lost" in '
             "`imagegen docs recovery`",
         )

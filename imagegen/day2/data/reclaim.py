@@ -58,7 +58,9 @@ def _check_ready(view: ClusterState, cluster: str) -> None:
     alarms = {alarm for raised in view.alarms.values() for alarm in raised}
     hint = "Run `imagegen status SPEC` and follow its advice, then run this command again"
     if "CORRUPT" in alarms or view.data.is_different:
-        raise ImagegenError("the members may have different data", where=cluster, hint=hint)
+        raise ImagegenError(
+            "the data may be inconsistent between members", where=cluster, hint=hint
+        )
     if "NOSPACE" not in alarms:  # otherwise the cluster already rejects all writes
         raise_errors(
             Problem(where=member.name, what=f"is down: {view.explain_down(member)}", hint=hint)
@@ -109,10 +111,11 @@ def _defragment(
 def _explain_full_disk(name: str, size: int) -> ImagegenError:
     """Return the error after which some releases of etcd panic (etcd-io/etcd#18810)."""
     return ImagegenError(
-        f"its disk is full: a defragmentation needs {format_size(size)} for a second copy",
+        f"its disk is full: defragmentation needs {format_size(size)} for a temporary copy of the"
+        " database",
         where=name,
-        hint="Restart etcd on this member, because it may crash after this error. Free that much "
-        "space on every member before you run this command again",
+        hint="etcd may crash after this error, so restart it on this member. Make sure every"
+        " member has the required free space, then run this command again",
     )
 
 
@@ -129,9 +132,9 @@ def _check_sizes(view: ClusterState) -> None:
         Problem(
             where=probe.name,
             what=f"its database is still {format_size(probe.status.db_size)}, so the next write "
-            f"exceeds its quota of {format_size(probe.metrics.quota)}",
-            hint="Delete keys, then run this command again. Or stop the clients, raise etcd.quota "
-            "in the spec, and run `imagegen apply SPEC`",
+            f"will exceed the quota of {format_size(probe.metrics.quota)}",
+            hint="Delete unneeded keys from etcd, then run this command again. Or stop the"
+            " clients, raise etcd.quota in the spec, and run `imagegen apply SPEC`",
         )
         for probe in view.own_probes
         if probe.status and 0 < probe.metrics.quota <= probe.status.db_size

@@ -54,11 +54,11 @@ def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> Re
     records = list(list_former_records(Store(pki, spec.cluster)))
     names |= set(list_addresses(records).values())
     if name not in names:
-        hint = f"Name one of {', '.join(sorted(names))}"
+        hint = f"Specify one of: {', '.join(sorted(names))}"
         raise ImagegenError(f"--from: {name} is not a member", hint=hint)
     if records and records[0].is_adopted and not _was_added(name, records[0]):
         raise ImagegenError(
-            "imagegen did not build this machine, so it does not run scripts on it",
+            "imagegen did not build this machine, and does not run scripts on it",
             where=name,
             hint="Stop etcd there, and keep a copy of its whole data directory",
         )

@@ -113,7 +113,7 @@ def save_running_data(
         say(f"warning: cannot save the current data: {error.problems[0].what}")
     else:
         way_back = Task(command=RESTORE_COMMAND, arguments=(str(file),))
-        say(f"saved the current data. To return to it: {way_back}")
+        say(f"saved the current data. To roll back to it: {way_back}")
 
 
 def _render_script(cluster: Cluster, member: Member, templates: Templates) -> Artifact:
@@ -165,7 +165,10 @@ def restore_over_ssh(
     if len(reached) <= len(names) // 2:
         machines = format_count(len(names), "machine")
         message = f"imagegen can reach only {len(reached)} of {machines}: too few for a quorum"
-        hint = "start the others, or use new machines: see `imagegen docs restore new-machines`"
+        hint = (
+            "Start the other machines, or restore onto new ones: see `imagegen docs restore"
+            " new-machines`"
+        )
         raise ImagegenError(message, hint=hint)
     if not review.continues:  # otherwise the script checks this, and knows its own leftovers
         raise_errors(p for name in reached for p in _check_space(rollout, name, snapshot.size))

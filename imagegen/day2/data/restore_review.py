@@ -99,9 +99,9 @@ def _check_members(session: Session) -> None:
     """Check that the spec describes the present machines, because only their data changes."""
     if adopted := session.stored.record.adopted_members:
         raise ImagegenError(
-            "imagegen does not change old members, so it cannot replace their data",
+            "imagegen does not modify old (adopted) members, so it cannot replace their data",
             where=", ".join(adopted),
-            hint="Restore it on new machines: see `imagegen docs restore new-machines`",
+            hint="Restore the snapshot onto new machines: see `imagegen docs restore new-machines`",
         )
     if planned := sorted(session.cluster.identity.planned):
         hint = "remove it from the spec, and add it after the restore"
@@ -144,6 +144,6 @@ def _compare(session: Session, file: Path, contents: Contents) -> Iterator[Probl
     # A rescued file lists only the member that it comes from.
     if others := {*contents.members} - {"", *session.stored.record.current_members}:
         message = (
-            f"has members that {session.spec.cluster} does not have: {', '.join(sorted(others))}"
+            f"lists members that are not in {session.spec.cluster}: {', '.join(sorted(others))}"
         )
         yield create_warning(str(file), message, hint)

@@ -131,7 +131,7 @@ def _probe_member(
             if probe.status and name == urlsplit(probe.client_url).hostname:
                 return ClusterState(cluster_id=probe.cluster_id, probes=(probe,)), probe.member_id
         raise ImagegenError(
-            f"--from: {name} is not a member", hint=f"Name one of {', '.join(sorted(names))}"
+            f"--from: {name} is not a member", hint=f"Specify one of: {', '.join(sorted(names))}"
         )
     view = ClusterState(
         cluster_id=record.cluster_id, probes=probe_members(expected, who=who, names=[name])
@@ -144,8 +144,8 @@ def _probe_member(
             raise probe.error
         message = f"does not answer at {probe.client_url}: {describe_error(probe.error)}"
         hint = (
-            "If etcd starts without a quorum, it does not serve clients. Save the data from the "
-            f"member's disk instead: {RESCUE.format(name=name)}"
+            "etcd may have started without a quorum, in which case it does not serve clients."
+            f" Save the data from the member's disk instead: {RESCUE.format(name=name)}"
         )
         raise ImagegenError(message, where=name, hint=hint)
     if view.is_foreign(probe):

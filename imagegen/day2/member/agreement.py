@@ -33,8 +33,8 @@ def wait_for_agreement(
         raise ImagegenError(
             "none of the members in the spec is in the store's member list",
             where=cluster.name,
-            hint=f"Restore the recorded names in the spec: {', '.join(record.current_members)}. "
-            "imagegen identifies members by name",
+            hint="Change the names in the spec back to those in the store:"
+            f" {', '.join(record.current_members)}. imagegen identifies members by name",
         )
     probe = partial(
         probe_members, expected, who=lambda _: caller, names=tuple(record.current_members)
@@ -77,9 +77,7 @@ def _explain_unsettled(view: ClusterState, expected: ExpectedCluster) -> Imagege
             "advice",
         )
     quorum = view.facts.quorum
-    hint = (
-        "Members can only be changed while there is a quorum. Run `imagegen status SPEC` for advice"
-    )
+    hint = "This command needs a quorum. Run `imagegen status SPEC` for advice"
     if len(expected.moved_names) > 1:
         hint = suggest_move(expected.moved_names, expected.record.current_members)
     elif view.newest_member or any(get_cause(p.error) is Cause.SILENT for p in view.probes):

@@ -62,7 +62,7 @@ from imagegen.store.record import ClusterRecord, Event, MemberAdded, MemberPromo
 from imagegen.store.store import StoreContents
 
 #: The hint for every failed step: each run starts by reading the state of the cluster.
-RETRY_HINT = "Run this command again. It keeps the completed steps and resumes where it stopped"
+RETRY_HINT = "Run this command again. It skips the completed steps and resumes where it stopped"
 
 #: Free bytes required: enough for a member's documents and one generation of the store.
 REQUIRED_SPACE = 2**20
@@ -332,9 +332,9 @@ def _check_builder_is_known(
         is_silent = bool(member.client_urls) and member.member_id not in view.statuses
         if subject.peer_url in member.peer_urls and is_unrecorded and is_silent:
             raise ImagegenError(
-                "does not answer, so it is not known whether it is an old member again",
+                "is not responding, so imagegen cannot tell whether the old member has rejoined",
                 where=member.name,
-                hint="Wait until it answers, then run: imagegen status SPEC",
+                hint="Wait until it responds, then run: imagegen status SPEC",
             )
 
 

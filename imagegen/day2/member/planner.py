@@ -112,14 +112,14 @@ def find_joining_member(
     recorded = record.current_members.get(name)
     urls = {member.name: member.peer_url for member in cluster.members}
     if name not in urls:
-        hint = f"Name one of {', '.join(member.name for member in cluster.specified_members)}"
+        hint = f"Specify one of: {', '.join(member.name for member in cluster.specified_members)}"
         raise ImagegenError("is not in the spec", where=name, hint=hint)
     if not is_new and not recorded:
         raise ImagegenError(
             "is not in the store's member list",
             where=name,
-            hint=f"To add it: imagegen member add SPEC {name}. To replace a member, name one of "
-            f"{', '.join(record.current_members)}",
+            hint=f"To add it: imagegen member add SPEC {name}. To replace a member, specify one"
+            f" of: {', '.join(record.current_members)}",
         )
     members = record.current_members
     moved = [m.name for m in members.values() if urls.get(m.name, m.peer_url) != m.peer_url]
@@ -147,17 +147,18 @@ def _find_successor(
     member = member or cluster.find_successor(old)
     if member is None:
         raise ImagegenError(
-            "is an old member, and the spec does not have a member with its name or address",
+            "is an old member, but the spec does not have a replacement with the same name or"
+            " address",
             where=name,
             hint=f"To replace it at the same address, add a member at {old.peer_url} to the spec. "
-            "For a machine with a different address, see `imagegen docs adopt`",
+            "To use a different address, see `imagegen docs adopt`",
         )
     if is_new:
         words = {"name": member.name, "id": format_id(old.member_id)}
         raise ImagegenError(
             f"has the same name or address as the old member {old.name}, at {old.peer_url}",
             where=name,
-            hint="Give the new member a name and an address of its own. Or replace the old one: "
+            hint="Give the new member a different name and address. Or replace the old one: "
             + give_advice(Advice.REPLACE_OLD, {Evidence.ADOPTED}, **words),
         )
     subject = _make_planned_member(member.name, member.peer_url, cluster, record)
@@ -183,9 +184,9 @@ def find_leaving_member(
     known_id = next((number for number in known_ids if format_id(number) == name.lower()), None)
     if known_id is None and name not in {member.name for member in view.members}:
         names = (member.name or format_id(member.member_id) for member in view.members)
-        hint = f"Name one of its members: {', '.join(names)}"
+        hint = f"Specify one of its members: {', '.join(names)}"
         raise ImagegenError(
-            "is not a member of the cluster: no member has this name or ID", where=name, hint=hint
+            "does not match the name or ID of any member of the cluster", where=name, hint=hint
         )
     return PlannedMember(name=name, peer_url="", known_id=known_id, joined=False)
 
@@ -309,7 +310,9 @@ def _find_prerequisite(view: ClusterState, removed: Sequence[ListedMember]) -> s
     if not removed or any(safety.is_running(view, member) for member in removed):
         raise_errors(problems)
     names = ", ".join(problem.where for problem in problems)
-    return f"start or replace {names}, so that etcd accepts a new member" if names else ""
+    return (
+        f"start or replace {names}; until then, etcd will not accept a new member" if names else ""
+    )
 
 
 def plan_remove(view: ClusterState, subject: PlannedMember) -> tuple[MembershipStep, ...]:
@@ -319,7 +322,7 @@ def plan_remove(view: ClusterState, subject: PlannedMember) -> tuple[MembershipS
     if len(namesakes) > 1:
         members = (f"{format_id(m.member_id)} at {', '.join(m.peer_urls)}" for m in namesakes)
         message = f"{len(namesakes)} members have this name: {'; '.join(members)}"
-        hint = "Pass the ID of the member to remove instead of its name"
+        hint = "Specify the member to remove by ID instead of by name"
         raise ImagegenError(message, where=subject.name, hint=hint)
     problems = list(safety.find_other_changes(view, matching, subject.names)) if matching else []
     steps: list[MembershipStep] = []

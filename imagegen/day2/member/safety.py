@@ -70,8 +70,8 @@ def find_quorum_loss(view: ClusterState, removed: ListedMember) -> Iterator[Prob
         reasons = (f"{view.get_name(m.member_id)}: {view.explain_down(m)}" for m in down)
         yield Problem(
             where=removed.name,
-            what=f"without this member, a quorum needs {needed} of {voters}, but the cluster has "
-            f"only {len(remaining) - len(down)} running; {'; '.join(reasons)}",
+            what=f"without this member, a quorum would need {needed} of {voters}, but only"
+            f" {len(remaining) - len(down)} would be running; {'; '.join(reasons)}",
             hint="Removing this member would lose quorum permanently. Start the other members "
             "first.",
         )
@@ -89,7 +89,7 @@ def find_down_members(view: ClusterState) -> Iterator[Problem]:
         yield Problem(
             where=member.name or format_id(member.member_id),
             what=f"is down: {view.explain_down(member)}",
-            hint="etcd does not accept a new member while this many members are down. "
+            hint="Too many members are down for etcd to accept a new one. "
             "Start this member"
             + (f", or replace it: {command}" if command else "")
             + ". Then run this command again",
@@ -107,7 +107,10 @@ def find_foreign_member(view: ClusterState, name: str) -> Iterator[Problem]:
     """Yield a problem if a member of another cluster uses the address of the new member."""
     for probe in view.probes:
         if probe.name == name and view.is_foreign(probe):
-            message = f"a member of cluster {format_id(probe.cluster_id)} uses its address"
+            message = (
+                f"a member of cluster {format_id(probe.cluster_id)} is already using this member's"
+                " address"
+            )
             hint = f"Free the address {probe.client_url}, then run this command again"
             yield Problem(where=name, what=message, hint=hint)
 
@@ -124,9 +127,8 @@ def explain_conflict(
             Advice.REMOVE_STRANGER,
             evidence,
             id=format_id(member.member_id),
-            otherwise=f"If {name} is a new name for this member, restore the old name in the spec: "
-            "a member cannot be renamed. Otherwise give the new member a name and an address that "
-            "no other member has",
+            otherwise=f"If {name} is a new name for this member, change it back in the spec:"
+            " members cannot be renamed. Otherwise give the new member a unique name and address",
         ),
     )
 
@@ -134,15 +136,15 @@ def explain_conflict(
 def explain_not_lost(view: ClusterState, name: str, member: ListedMember) -> Problem:
     """Explain why replacing this member requires its ID."""
     member_id = format_id(member.member_id)
-    finding = f"member {member_id} answers, so it is not lost"
+    finding = f"member {member_id} is still responding, so it does not count as lost"
     if member.member_id not in view.statuses:
-        finding = f"member {member_id} does not answer, but may still be running: "
+        finding = f"member {member_id} is not responding, but may still be running: "
         finding += view.explain_down(member)
         finding += {
             True: "; the other members are connected to it",
             False: "",
-            None: "; cannot check the other members' connections to it, because their metrics are "
-            "not available",
+            None: "; imagegen cannot tell whether the other members are connected to it, because"
+            " their metrics are unavailable",
         }[view.is_connected(member.member_id)]
     evidence = {*view.collect_evidence(member), Evidence.CHOSEN}
     fallback = "Start the other members first. Without this member there would be no quorum"
@@ -155,7 +157,7 @@ def explain_not_lost(view: ClusterState, name: str, member: ListedMember) -> Pro
 def explain_silent_learner(view: ClusterState, learner: ListedMember) -> ImagegenError:
     """Return the error for a learner that has started before, and does not answer now."""
     evidence, member_id = view.collect_evidence(learner), format_id(learner.member_id)
-    hint = "Start its etcd, then run this command again"
+    hint = "Start etcd on this member, then run this command again"
     if command := give_advice(Advice.REPLACE_LEARNER, evidence, name=learner.name, id=member_id):
         hint += f". If its machine was recreated or its disk is lost, replace it: {command}"
     return ImagegenError(f"{learner.name} does not answer: {view.explain_down(learner)}", hint=hint)
@@ -190,7 +192,8 @@ def find_version_problems(spec: Spec, view: ClusterState, store: Path) -> Iterat
     if not problems and release.minor > minor and versions.may_reject_old_log(release):
         name, version = next(iter(oldest.items()))
         message = (
-            f"{name} runs etcd {version}; a new member with {release} may fail to read its log"
+            f"{name} runs etcd {version}; a new member running {release} may fail to read that"
+            " version's Raft log"
         )
         hint = f"Set etcd.version to {version} until the member has joined, then upgrade"
         problems.append((message, hint))
@@ -245,10 +248,16 @@ def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iter
     ]
     size = max(sizes, default=0)
     if quota <= size:
-        reason = f"the database is already {format_size(size)}, so all members would reject writes"
+        reason = (
+            f"the database is already {format_size(size)}, so it would trigger an alarm that"
+            " blocks writes on all members"
+        )
     elif quotas and not 0 < limit <= quota:
-        theirs = format_size(limit) if limit > 0 else "none"
-        reason = f"the other members' quota is {theirs}, and the lower one would stop all writes"
+        theirs = format_size(limit) if limit > 0 else "unlimited"
+        reason = (
+            f"the other members' quota is {theirs}, and all writes stop once any member reaches"
+            " its quota"
+        )
     else:
         return
     if quotas and limit == NO_QUOTA:

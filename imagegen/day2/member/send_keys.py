@@ -45,7 +45,9 @@ _CONTINUE = """\
 ! systemctl is-active --quiet imagegen-keys.path ||
     systemctl start --no-block imagegen-firstboot.service
 """
-_NEW_MACHINE = "Recreate the machine from the current seed, which `imagegen build SPEC` writes"
+_NEW_MACHINE = (
+    "Run `imagegen build SPEC` to write the current seed, then recreate the machine from it"
+)
 
 
 def send_keys(rollout: Rollout, *, wait: float) -> None:
@@ -56,7 +58,9 @@ def send_keys(rollout: Rollout, *, wait: float) -> None:
     session = Session(rollout.loaded, rollout.options)
     raise_errors(find_adopted_among(session.cluster, rollout.options.members))
     if session.spec.is_plain:
-        message = "members with `first_boot: plain` have their private keys in user-data"
+        message = (
+            "nothing to send: with `first_boot: plain`, the private keys are already in user-data"
+        )
         raise ImagegenError(message, where=session.spec.cluster)
     prepared, chosen = prepare_without_signing(session), rollout.options.members
     sources = {
@@ -119,7 +123,8 @@ def _read_config(host: SshHost, sources: Sources) -> dict[str, Any]:
     raise ImagegenError(
         f"the machine at {member.plan.address} booted from {seed}, not {member.instance_id}",
         where=member.name,
-        hint="Nothing was sent. Check which machine has this address, and which user-data it got",
+        hint="Nothing was sent. Check which machine has this address, and which user-data it"
+        " booted with",
     )
 
 
@@ -158,7 +163,8 @@ def _select_missing(
                 f"the machine needs {path}, but its seed was built with a different spec or "
                 "imagegen version",
                 where=sources.member.name,
-                hint=f"Copy the program-* files from that build to {folder}. Or: {_NEW_MACHINE}",
+                hint=f"{_NEW_MACHINE}. Or copy the program-* files that were built with its seed"
+                f" to {folder} on the machine",
             )
         missing[f"{folder}/{guest.SEPARATE_PROGRAMS[path]}"] = programs[path]
     return missing | {

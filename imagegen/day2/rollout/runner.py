@@ -187,7 +187,7 @@ class Rollout:
             if view.leader:  # there is none during an election
                 leader = view.get_name(view.leader)
                 if leader in later and previous_leader not in (None, leader):
-                    self.report(leader, "has become the leader, so it goes last")
+                    self.report(leader, "has become the leader, so it will be updated last")
                 previous_leader = leader
             self.report(name, "connected")
             attempts[name] += 1
@@ -196,7 +196,7 @@ class Rollout:
                     remaining.remove(name)
                     self.report(name, "done", Progress.DONE)
                 elif attempts[name] == ATTEMPTS:
-                    raise ImagegenError("the script has still not finished", where=name)
+                    raise ImagegenError("the script is still running", where=name)
             except ImagegenError as error:
                 self.report(name, error.problems[0].what, Progress.FAILED)
                 raise

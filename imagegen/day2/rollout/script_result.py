@@ -42,7 +42,8 @@ def run_for_result(
     status = host.run_script(folder, command, receive, files)
     if status == LOST:
         message = (
-            "the SSH connection was lost; if the script had started, it keeps running on the member"
+            "the SSH connection was lost; if the script has already started, it will keep running"
+            " on the member"
         )
         hint = "Run this command again. It resumes where this run stopped"
         raise ImagegenError(message, where=name, hint=hint)

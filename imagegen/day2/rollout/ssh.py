@@ -266,8 +266,9 @@ class SshHost:
                 f"port {port} is unreachable from this machine, and sshd does not allow port "
                 "forwarding",
                 where=self.member.name,
-                hint=f"Open port {port} for this machine, or set `DisableForwarding no` and "
-                "`AllowTcpForwarding local` for this user in sshd_config on the members",
+                hint=f"Allow connections from this machine to port {port}, or set"
+                " `DisableForwarding no` and `AllowTcpForwarding local` for the SSH user in"
+                " sshd_config on the members",
             )
 
     def _get_own_host(self, host: str) -> str:

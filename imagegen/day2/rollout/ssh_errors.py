@@ -6,11 +6,11 @@ import shlex
 import subprocess
 from collections.abc import Sequence
 
-_ALLOW_SUDO = "Allow this user to run sudo without a password, or change ssh.user in the spec"
+_ALLOW_SUDO = "Allow the SSH user to run sudo without a password, or change ssh.user in the spec"
 #: Messages of ssh and sudo, and what to do about them. The first one that matches counts.
 _HINTS = {
-    "HOST IDENTIFICATION HAS CHANGED": "If this machine was replaced, remove its old key with "
-    "`ssh-keygen -R {known_host}`, then log in with `{login}` and verify the new key",
+    "HOST IDENTIFICATION HAS CHANGED": "If the member's machine was replaced, remove its old host"
+    " key with `ssh-keygen -R {known_host}`, then log in with `{login}` and verify the new key",
     "Host key verification failed": "Log in once with `{login}`, and verify the host key",
     "must have a tty": "Add `Defaults:{user} !requiretty` to sudoers on the members, or set "
     "ssh.user to root",
@@ -18,8 +18,8 @@ _HINTS = {
 }
 _DENIED = "Permission denied"
 _JUMP_HINT = (
-    ". The connection goes through the jump host {jump}. imagegen's SSH options do not apply "
-    "to the jump host. If you have no terminal, set up passwordless login there"
+    ". The connection goes through the jump host {jump}, which does not use imagegen's SSH "
+    "options. For non-interactive runs, set up passwordless login to the jump host"
 )
 
 

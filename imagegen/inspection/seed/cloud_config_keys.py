@@ -81,8 +81,8 @@ _MISPLACED_KEYS = {
     ),
     "instance-id": "move it to meta-data",
     "local-hostname": "move it to meta-data, or rename it to hostname",
-    "datasource": "set it in the image, in /etc/cloud/cloud.cfg.d",
-    "datasource_list": "set it in the image, in /etc/cloud/cloud.cfg.d",
+    "datasource": "set it under /etc/cloud/cloud.cfg.d in the VM image",
+    "datasource_list": "set it under /etc/cloud/cloud.cfg.d in the VM image",
 }
 
 
@@ -134,15 +134,15 @@ def _check_value(
     if types and _describe_type(value) not in types and (is_entry or value is not None):
         yield _explain_type(value, types, path)
     elif not is_entry and cloud_init < tuple(map(int, since.split("."))):
-        hint = "remove it if the image has an older cloud-init (Debian 12 has 22.4)"
+        hint = "remove the key if the VM image has an older cloud-init (Debian 12 has 22.4)"
         yield f"{key} requires cloud-init {since} or newer", hint, path
     elif is_entry and key == "packages" and isinstance(value, dict) and cloud_init == (22, 4):
         message = "is a mapping, so cloud-init 22.4 does not install any packages"
         hint = "use plain package names if the image has cloud-init 22.4, as Debian 12 does"
         yield f"{format_path(path)} {message}", hint, path
     elif is_entry and key in ("runcmd", "bootcmd") and not isinstance(value, str | list | None):
-        message = f"neither text nor a list: cloud-init ignores all of {key}"
-        hint = "quote the command: an unquoted colon makes it a mapping"
+        message = f"not a string or a list, so cloud-init skips every command in {key}"
+        hint = "quote the command: YAML reads text with an unquoted colon as a mapping"
         yield f"{format_path(path)}: {message}", hint, path
     rules = value.get("sudo") if key == "users" and isinstance(value, dict) else None
     if rules and _describe_type(rules) not in (TEXT, LIST):
@@ -157,7 +157,7 @@ def _describe_type(value: Any) -> str:
 def _explain_type(value: Any, types: tuple[str, ...], path: tuple[Any, ...]) -> _Warning:
     message = (
         f"{format_path(path)} is {_describe_type(value)}, but cloud-init expects "
-        f"{' or '.join(types)} and may ignore all of {path[0]}"
+        f"{' or '.join(types)} and may ignore {path[0]} entirely"
     )
     return message, f"change it to {types[0]}", path
 
@@ -173,7 +173,7 @@ def _check_default_user(config: Mapping[Any, Any]) -> Iterator[tuple[str, str]]:
         "default" in re.findall(r"[\w.-]+", str(names)) for names in user_names
     ):
         yield (
-            "ssh_authorized_keys has no effect: it is for the image's default user, which is not "
-            "listed under `users`",
+            "ssh_authorized_keys has no effect: it applies to the image's default user, which is"
+            " not listed under `users`",
             "add `default` to `users`, or move the keys to one of the listed users",
         )

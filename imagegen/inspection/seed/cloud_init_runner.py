@@ -109,8 +109,8 @@ def find_interpreter() -> list[str]:
         return ["sh", "-c", text.replace(_MODULE, ""), program]
     message = "cloud-init is not installed on this machine"
     if program:
-        message = "cannot find the Python interpreter of cloud-init"
-    hint = "install the package cloud-init, or omit --with-cloud-init"
+        message = "cannot find the Python interpreter that cloud-init uses"
+    hint = "install the cloud-init package, or omit --with-cloud-init"
     raise ImagegenError(message, where=program or "", hint=hint)
 
 

@@ -29,7 +29,7 @@ def check_label(label: str, findings: Findings) -> None:
     if label not in LABELS:
         findings.add_unknown(
             f"the volume label is {sanitize_text(label) or 'empty'}: cloud-init finds this config "
-            "drive only if the image is configured for the ConfigDrive datasource",
+            "drive only if the VM image is configured for the ConfigDrive datasource",
             f"build the drive with the volume label {LABELS[0]}",
             seed=True,
         )
@@ -69,7 +69,7 @@ def _parse_json(content: bytes, findings: Findings, *types: type) -> Any:
         return None
     except ValueError as error:
         line = f" (line {error.lineno})" if isinstance(error, json.JSONDecodeError) else ""
-        hint = "write JSON, not YAML, in UTF-8 without a byte order mark"
+        hint = "use JSON, not YAML, and save it as UTF-8 without a byte order mark"
         findings.add_seed_error(f"not valid JSON{line}", hint)
         return None
     if not isinstance(value, types):

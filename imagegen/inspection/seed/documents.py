@@ -83,8 +83,8 @@ def _check_meta_data(
     doubt = partial(findings.add_unknown, seed=True)
     if isinstance(source, str) and source.startswith(_SOURCES):
         message = (
-            f"cloud-init reads user-data and vendor-data from {sanitize_text(source)} instead, and "
-            "ignores this seed if that fails"
+            "seedfrom is set: cloud-init reads user-data and vendor-data from"
+            f" {sanitize_text(source)}, and ignores this seed if it cannot read them"
         )
         yield doubt, "seedfrom", message, "remove seedfrom to use the documents on this seed"
     elif "seedfrom" in values:
@@ -92,7 +92,8 @@ def _check_meta_data(
         yield reject, "seedfrom", message, "remove it"
     if "network-interfaces" in values:
         message = (
-            "not checked: network-interfaces is deprecated, and cloud-init fails if it is invalid"
+            "network-interfaces is deprecated and was not checked; cloud-init fails if it is"
+            " invalid"
         )
         yield doubt, "network-interfaces", message, "use network-config"
 
@@ -142,7 +143,7 @@ def decode_document(
     if len(content) > _DOCUMENT_LIMIT:
         message = f"not checked: it is larger than {_DOCUMENT_LIMIT >> 20} MiB"
         findings.add_unknown(
-            message, "have the machine download large files instead of embedding them"
+            message, "download large files at boot instead of embedding them in the seed"
         )
         return None
     try:
@@ -201,6 +202,6 @@ def parse_document_mapping(
                 findings.add_warning(f"{message}; {effect}", "remove one of them", second)
             return document
         fault, mark = "not a mapping", document.find_mark()
-        hint = "write lines of the form key: value"
+        hint = "use `key: value` pairs at the top level"
     findings.add_error(f"{fault}: {effect}", _find_copied_character(text) or hint, mark)
     return None

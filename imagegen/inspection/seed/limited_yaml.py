@@ -90,7 +90,7 @@ class _LimitedLoader(yaml.SafeLoader):
         self._depth += 1
         self._count += 1
         if self._depth > DEEPEST:
-            raise LimitError(f"it is nested deeper than {DEEPEST} levels")
+            raise LimitError(f"it is nested more than {DEEPEST} levels deep")
         if self._count > MOST_NODES:
             raise LimitError(f"it has more than {MOST_NODES:,} values")
         node = super().compose_node(parent, index)

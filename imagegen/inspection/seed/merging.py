@@ -33,15 +33,15 @@ Rules = Mapping[type, Sequence[Any]]
 
 #: What happens to a member that loses imagegen's value of a key.
 _CONSEQUENCES = {
-    "bootcmd": "first boot cannot prepare its files or recover from a power cut",
-    "hostname": "the machine does not get the member's name",
+    "bootcmd": "the first-boot setup cannot prepare its files or recover from a power cut",
+    "hostname": "the hostname is not set to the member's name",
     "packages": "the packages for etcd are not installed",
-    "runcmd": "the commands that start first boot do not run, and etcd does not start",
+    "runcmd": "the first-boot setup does not run, so etcd does not start",
     "ssh_authorized_keys": "you cannot log in with the spec's SSH keys",
     "users": "the member's users are not created",
     "write_files": "etcd's settings and certificates are not written, and etcd does not start",
 }
-_OTHER_CONSEQUENCE = "the member does not get the spec's value"
+_OTHER_CONSEQUENCE = "the value from the spec is not applied to the member"
 #: Every user-data from imagegen writes at least one of these files.
 _IMAGEGEN_FILES = (guest.CONFIG, guest.ETCD_DROPIN, guest.ETCD_UNIT)
 
@@ -162,7 +162,7 @@ def find_replaced_keys(
             cause = "replaces imagegen's value in" if generated is before else "is overridden by"
             yield key, f"{name} {cause} an earlier part: {consequence}", hint
         elif merged.get(key) == part[key] != before[key]:
-            yield key, f"{name} replaces the value in an earlier part, and that value is lost", hint
+            yield key, f"{name} overwrites the value from an earlier part", hint
 
 
 def _is_from_imagegen(config: Mapping[Any, Any]) -> bool:

@@ -125,8 +125,8 @@ def _expand_part(
         content, kind = decompress(compressed), "text/plain"
         if compressed and content is compressed:
             raise CloudInitStageError(
-                "a part is not compressed, but has the MIME type of compressed data",
-                hint="correct the type of this part",
+                "a MIME part is declared as compressed, but its content is not",
+                hint="correct that part's Content-Type",
             )
     if isinstance(content, bytes) and kind.startswith("text/"):
         content = content.decode("utf-8", "surrogateescape")
@@ -148,7 +148,7 @@ def _expand_archive(archive: str | bytes) -> Iterator[UserDataPart]:
     except InvalidYamlError as error:
         if error.escapes:
             raise CloudInitStageError(
-                "an archive has a value that is not valid YAML", hint="quote it"
+                "a cloud-config archive has a value that is not valid YAML", hint="quote it"
             ) from None
         entries = None
     if not isinstance(entries, list | set):
@@ -179,7 +179,7 @@ def _parse_archive_entry(entry: Mapping[Any, Any]) -> UserDataPart:
         or not all(isinstance(value, str) for value in headers.values())
     ):
         raise CloudInitStageError(
-            "an archive has an invalid entry",
+            "a cloud-config archive has an invalid entry",
             hint="give each entry a type, such as text/cloud-config, and a string as its content",
         )
     if "launch-index" in entry:

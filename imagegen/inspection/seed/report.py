@@ -123,7 +123,7 @@ class SeedReport:
         if self.outcome is SeedOutcome.DROPPED:
             return f"cloud-init would not accept {subject}"
         if not self.accepted:
-            return f"cloud-init would not accept all of {subject}"
+            return f"cloud-init would ignore some or all of {subject}"
         unknown = [file.name for file in self.files if file.outcome is SeedOutcome.UNKNOWN]
         if self.outcome is SeedOutcome.UNKNOWN or unknown:
             return f"cannot tell whether cloud-init would accept all of {subject}"
@@ -153,6 +153,6 @@ def _format_user_data(user_data: UserDataSummary) -> Iterator[str]:
         for certificate in file.certificates:
             yield (
                 f"    {certificate.subject or 'no subject'}, "
-                f"for {', '.join(certificate.sans) or 'no names'}, "
-                f"until {certificate.not_after:%Y-%m-%d}"
+                f"SANs {', '.join(certificate.sans) or 'none'}, "
+                f"expires {certificate.not_after:%Y-%m-%d}"
             )

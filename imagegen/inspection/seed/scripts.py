@@ -47,7 +47,7 @@ def explain_first_line(script: str) -> tuple[str, str] | None:
         return "a byte order mark comes before #!", "save it as UTF-8 without one"
     if script.lstrip().startswith("#!"):
         hint = "remove the spaces and empty lines before #!; in Terraform, use a <<-EOT heredoc"
-        return "#! is not at the very start", hint
+        return "#! is not at the very start of the file", hint
     return "the first line does not begin with #!", "make #!/bin/sh the very first line"
 
 

@@ -84,8 +84,10 @@ def read_stream(file: BinaryIO, *, source: str) -> bytes:
     while max(size, data.tell()) <= limit:
         if not data.write(file.read(1024 * 1024)):
             return data.getvalue()
-    hint = f"pass the seed itself (at most {limit >> 20} MiB), not an installation or disk image"
-    raise ImagegenError("is too large for a seed", where=source, hint=hint)
+    hint = (
+        f"pass the seed itself (at most {limit >> 20} MiB), not an installer ISO or a VM disk image"
+    )
+    raise ImagegenError("is too large to be a seed", where=source, hint=hint)
 
 
 def read_source(path: Path) -> SeedSource:
@@ -112,8 +114,8 @@ def parse_source(data: bytes, *, source: str) -> SeedSource:
         return replace(_create_drive_source(source, volume.files), volume=volume)
     if volume.files and all(file.name.endswith(KEY_ENDING) for file in volume.files):
         raise SeedError(
-            "this is the key ISO of a member, not a seed",
-            hint="attach this ISO and the seed to the member, so that first boot finds the keys",
+            "this is a member's key ISO, not a seed",
+            hint="pass the member's seed instead. At first boot, attach both the seed and this ISO",
             where=source,
         )
     files = {name: volume.find(name) for name in NOCLOUD}
@@ -205,7 +207,8 @@ def _read_folder(path: Path) -> SeedSource:
     if not any(guess_document(file.name) for file in files):
         raise SeedError(
             "this directory does not contain a seed",
-            hint=f"pass an image, one document, or a directory with {' and '.join(NOCLOUD[:2])}",
+            hint="pass a seed image, a single file such as user-data, or a directory with"
+            f" {' and '.join(NOCLOUD[:2])}",
             where=str(path),
         )
     return SeedSource(source=str(path), documents=documents, files=tuple(files))

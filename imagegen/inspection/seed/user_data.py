@@ -118,7 +118,7 @@ class UserDataReader:
         if self.decoded_size > DECODED_LIMIT:
             findings.add_unknown(
                 f"not checked: {_LARGER}",
-                "have the machine download large files instead of embedding them",
+                "download large files at boot instead of embedding them in the seed",
             )
             self.outcomes.add(SeedOutcome.UNKNOWN)
         elif part.content.strip() and self._read_content(findings, part):
@@ -133,7 +133,8 @@ class UserDataReader:
             self._report_unknown(findings, part.kind, raw)
         elif part.archived and part.kind in (mime_parts.ARCHIVE, *mime_parts.INCLUDES):
             findings.add_error(
-                "cloud-init ignores an archive or include inside another archive",
+                "cloud-init ignores an #include or archive that is nested in a cloud-config"
+                " archive",
                 "move it out of the archive",
             )
         elif part.kind == mime_parts.ARCHIVE:
@@ -159,7 +160,8 @@ class UserDataReader:
     def _report_unknown(self, findings: Findings, kind: str, content: bytes) -> None:
         if self.has_part_handler:
             findings.add_unknown(
-                "not checked: an earlier part handler may support this type",
+                "not checked: unknown MIME type, which a part handler earlier in this document"
+                " may support",
                 "make sure that the part handler supports this type",
             )
         elif kind in (mime_parts.UNTYPED, "text/plain"):
@@ -167,7 +169,7 @@ class UserDataReader:
             findings.add_error(f"{cause}: cloud-init ignores all of it", hint)
         else:
             findings.add_error(
-                f"unknown type {sanitize_text(kind)}: cloud-init ignores all of it",
+                f"unknown MIME type {sanitize_text(kind)}: cloud-init ignores this part",
                 "set the type to text/cloud-config or text/x-shellscript",
             )
 
@@ -177,7 +179,7 @@ class UserDataReader:
         if not any(line.strip() and not line.lstrip().startswith(b"#") for line in lines):
             return False
         findings.add_unknown(
-            "not checked: cloud-init downloads these URLs, and ignores both user-data and "
+            "not checked: cloud-init downloads the #include URLs, and ignores both user-data and "
             "vendor-data if a download fails",
             "copy their content into user-data if possible",
         )
@@ -186,7 +188,8 @@ class UserDataReader:
     def _read_template(self, findings: Findings, text: str, headers: Mapping[str, str]) -> bool:
         """Check a jinja template without tags as plain text. Other templates are not rendered."""
         findings.add_warning(
-            "a jinja template: cloud-init renders every {{, {% and {# in it, even in write_files",
+            "this is a Jinja template: cloud-init interprets every"
+            " {{, {% and {# in it, even in write_files",
             "remove the line `## template: jinja` unless you need templating",
         )
         header, _, body = text.partition("\n")
@@ -195,7 +198,7 @@ class UserDataReader:
         if is_plain and not has_tags and detect_content_type(body) == mime_parts.CONFIG:
             return self._read_config(findings, text, headers)
         findings.add_unknown(
-            "not checked: the result depends on the machine",
+            "not checked: the template's output depends on the machine",
             "check it with --with-cloud-init, or run cloud-init devel render on the machine",
         )
         config = None
@@ -205,7 +208,7 @@ class UserDataReader:
         for file in self._list_written_files(document, Findings("")):
             self.private_keys += file.private_keys if file.encoded else 0
             if file.private_keys and int(file.mode, 8) & 0o004:
-                message = f"{file.path}: a private key that all users can read"
+                message = f"{file.path}: contains a private key but is world-readable"
                 findings.add_warning(message, "set permissions: '0600'")
         return True
 
@@ -237,7 +240,7 @@ class UserDataReader:
             return True
         if config.keys() - MERGE_KEYS and not config.keys() & merged.keys():
             findings.add_error(
-                "the merge rules have no dict(): cloud-init ignores this whole part",
+                "the merge rules do not include dict(): cloud-init ignores this whole part",
                 "add dict(), as in list(append)+dict()+str()",
             )
         for key, what, hint in find_replaced_keys(self.config, config, merged):
@@ -254,8 +257,8 @@ class UserDataReader:
         if None in (self.launch_index, index) or parse_number(index) == self.launch_index:
             return True
         findings.add_error(
-            f"launch-index is {sanitize_text(index)}, but {self.launch_index} in meta-data: "
-            "cloud-init ignores this whole part",
+            f"launch-index is {sanitize_text(index)} in this part but {self.launch_index} in"
+            " meta-data: cloud-init ignores this whole part",
             "remove launch-index",
         )
         return False
@@ -270,7 +273,7 @@ class UserDataReader:
             if size > DECODED_LIMIT:
                 findings.add_warning(
                     f"write_files was checked only in part: {_LARGER}",
-                    "have the machine download large files instead of embedding them",
+                    "download large files at boot instead of embedding them in the seed",
                 )
                 break
             files.append(file)

@@ -24,16 +24,16 @@ def check_volume(seed: SeedVolume, findings: Findings, labels: Sequence[str] = L
         findings.add_error(
             f"the volume label is {sanitize_text(seed.label) or 'empty'}, "
             f"but cloud-init looks for {' or '.join(labels)}",
-            f"build the seed with the volume label {labels[0]}, or set another label in the VM "
-            "image (datasource: NoCloud: fs_label)",
+            f"build the seed with the volume label {labels[0]}, or change the expected label in"
+            " the VM image (datasource: NoCloud: fs_label)",
         )
     present = {name for name in NOCLOUD if seed.find(name)}
     is_plain = not seed.is_fat and seed.rock_ridge is None and seed.joliet is None
     check_required(present, [file.name for file in seed.files], findings, is_plain=is_plain)
     if is_plain:
         findings.add_warning(
-            "the volume has neither Rock Ridge nor Joliet, so it cannot store names such as "
-            "user-data",
+            "the volume has neither Rock Ridge nor Joliet extensions, so it cannot store file"
+            " names such as user-data",
             f"build the seed with both: {_WITH_EXTENSIONS}",
         )
     _check_versions(seed, findings)
@@ -70,15 +70,16 @@ def _check_versions(seed: SeedVolume, findings: Findings) -> None:
     """Report later sessions, and files that differ between Rock Ridge and Joliet."""
     if seed.later_session:
         findings.add_warning(
-            "the image has several sessions: a virtual drive shows the first one, which was "
-            "checked, but a physical drive shows the last one",
-            "rebuild the seed with one session",
+            "this is a multi-session ISO: virtual drives read the first session, but physical"
+            " drives read the last. Only the first was checked",
+            "rebuild the seed as a single-session ISO",
         )
     joliet = {file.name: file.content for file in seed.joliet or ()}
     for file in seed.rock_ridge or ():
         joliet_content = joliet.get(file.name)
         if joliet_content and joliet_content != file.content:  # Joliet stores links as empty files
             findings.at(sanitize_text(file.name)).add_warning(
-                "its Rock Ridge and Joliet versions differ; Linux uses the Rock Ridge version",
+                "the Rock Ridge and Joliet copies of this file differ; Linux uses the Rock Ridge"
+                " copy",
                 "rebuild the seed",
             )

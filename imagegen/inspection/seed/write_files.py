@@ -107,8 +107,8 @@ def _check_types(entry: Mapping[Any, Any], warn: _Warn) -> None:
             warn(key, "not text", "quote it", SeedOutcome.DROPPED)
     if (encoding := entry.get("encoding")) and not isinstance(encoding, str):
         message = (
-            "not text: cloud-init 22.4 stops writing files here, and newer versions write the "
-            "encoded content"
+            "not a string: cloud-init 22.4 stops writing files at this entry, and newer versions"
+            " write the content without decoding it"
         )
         warn("encoding", message, "set encoding: b64", SeedOutcome.UNKNOWN)
 
@@ -125,7 +125,11 @@ def decode_content(entry: Mapping[Any, Any], warn: _Warn = lambda *_: None) -> b
     steps = WRITE_FILES.get(_get_encoding(entry))
     if steps is None:
         steps = ()
-        warn("encoding", "unknown: the content is written without decoding", "use b64 or gz+b64")
+        warn(
+            "encoding",
+            "unknown encoding: cloud-init writes the content without decoding it",
+            "use b64 or gz+b64",
+        )
     if "base64" in steps:
         try:
             data = base64.b64decode(data)
@@ -167,8 +171,9 @@ def _check_owner(owner: str, deferred: bool, warn: _Warn) -> None:
     elif unknown:
         warn(
             "owner",
-            f"{sanitize_text(unknown[0])} may not exist yet: cloud-init writes files before "
-            "creating users and installing packages, and would stop writing files here",
+            f"{sanitize_text(unknown[0])} may not exist yet: cloud-init writes files before"
+            " creating users and installing packages, and an unknown owner makes it skip the"
+            " remaining files",
             "use root and change the owner later; or, if `users` or `packages` creates that "
             "user, set defer: true",
             SeedOutcome.UNKNOWN,

@@ -73,10 +73,10 @@ def _check_certificates(context: FindingContext) -> Iterator[Finding]:
 
 def _report_remaining(context: FindingContext, remaining: list[MemberAdopted]) -> Iterator[Finding]:
     where, names = context.known.cluster.name, ", ".join(old.name for old in remaining)
-    message = f"old members, which imagegen did not build and does not change: {names}"
+    message = f"these old members were not built by imagegen, and it does not modify them: {names}"
     yield note("old-members", where, message, _suggest_next_step(context, remaining))
     if context.known.stored.pki.crl_pem:
-        message = "old members do not get the CRL, and still accept revoked certificates"
+        message = "old members do not receive the CRL, so they still accept revoked certificates"
         yield warning("revocation-list", names, message, "Move them to new machines.")
 
 
@@ -105,7 +105,10 @@ def _suggest_next_step(context: FindingContext, remaining: list[MemberAdopted]) 
     old = min(successors, key=lambda old: old.member_id == view.leader)
     words = {"name": successors[old].name, "id": format_id(old.member_id)}
     replacement = give_advice(Advice.REPLACE_OLD, {Evidence.ADOPTED}, **words)
-    return f"For a new machine at another address, {add}. At the same address: {replacement}"
+    return (
+        f"To move a member to a new machine at a different address, {add}. To reuse the same"
+        f" address: {replacement}"
+    )
 
 
 def _check_shared_ca(context: FindingContext) -> Iterator[Finding]:

@@ -24,8 +24,8 @@ from imagegen.store.program_faults import list_outdated_members
 #: A member reports the start of its etcd only in whole seconds.
 _TOLERANCE = timedelta(seconds=2)
 _HINT = (
-    "Run `imagegen certs renew SPEC --before 0`, then run the members' scripts (or add --ssh). "
-    "Members that do not have the new certificate restart once."
+    "Run `imagegen certs renew SPEC --before 0`, then run the generated script on each member (or"
+    " add --ssh). etcd restarts once on each member that does not have the new certificate yet."
 )
 
 
@@ -33,9 +33,9 @@ class _State(Enum):
     """The CA certificate that a member has, worded for a finding."""
 
     NEW = "use the new certificate"
-    EARLIER = "still use the earlier certificate"
-    NOT_ASKED = "could not be queried, and may still use the earlier certificate"
-    UNKNOWN = "have restarted since then, but may still use the earlier certificate"
+    EARLIER = "are still using the old certificate"
+    NOT_ASKED = "could not be queried, and may still be using the old certificate"
+    UNKNOWN = "have restarted since the renewal, but may still be using the old certificate"
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:

@@ -10,7 +10,10 @@ from imagegen.live.findings.context import Finding, note, warning
 
 #: Members test a backup every week, so an older proof means that at least one test has failed.
 PROVEN_LIMIT = timedelta(days=14)
-_HINT = "Run `journalctl -u imagegen-backup` on the members, or `imagegen backup now SPEC --ssh`."
+_HINT = (
+    "Check `journalctl -u imagegen-backup` on the members, or take a backup with `imagegen backup"
+    " now SPEC --ssh`."
+)
 
 
 @frozen
@@ -34,9 +37,11 @@ def find_backup_problems(
             "backup", name, f"the newest backup is {_format_age(at - ages.newest)} old", _HINT
         )
     if not ages.proven:
-        yield warning("backup", name, "the repository does not have a proven backup", _HINT)
+        yield warning(
+            "backup", name, "the repository does not have a proven (restore-tested) backup", _HINT
+        )
         return
-    message = f"the newest proven backup is {_format_age(at - ages.proven)} old"
+    message = f"the newest proven (restore-tested) backup is {_format_age(at - ages.proven)} old"
     is_old = at - ages.proven > max(PROVEN_LIMIT, timedelta(seconds=2 * interval))
     yield warning("backup", name, message, _HINT) if is_old else note("backup", name, message, "")
 

@@ -32,14 +32,16 @@ FETCHED_WITHIN = timedelta(days=1, hours=1)
 #: The hint if the member has a newer certificate than the store, signed by the store's CA. Either
 #: copy of the store may have certificates that the other lacks.
 COMPARE_COPIES = (
-    "This certificate is newer than the one in the store, so another copy or generation of the "
-    "store signed it. Keep all copies: each may have keys that the others lack. `imagegen store "
-    "history SPEC` lists the generations. To continue with this store, run: imagegen certs renew "
-    "SPEC --member {name} --new-keys"
+    "This certificate is newer than the one in the store, so it comes from another copy or"
+    " generation of the store. Keep all copies: each may have keys that the others lack."
+    " `imagegen store history SPEC` lists the generations. To continue with this store, run:"
+    " imagegen certs renew SPEC --member {name} --new-keys"
 )
 #: The hint if only this member has a certificate of another CA.
 IDENTIFY_MACHINE = "Find out which machine has this address before you change anything on it."
-COMPARE_CLOCKS = "Compare the clocks of this machine and of the one that signed the certificate."
+COMPARE_CLOCKS = (
+    "Compare this machine's clock with the clock of the machine that signed the certificate."
+)
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
@@ -88,7 +90,7 @@ def _check_other_clients(context: FindingContext) -> Iterator[Finding]:
             pki.clients[name].certificate_pem if name in pki.clients else "",
         )
         hint = (
-            f"Run `imagegen certs renew SPEC --client {name}`, then hand out the new certificate."
+            f"Run `imagegen certs renew SPEC --client {name}`, then distribute the new certificate."
         )
         for certificate in parse_stored_certificate(text):
             if certificate.serial_number in pki.revoked:
@@ -178,7 +180,10 @@ def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> 
             message = f"{fault}, according to the member's own clock"
             yield error(port.kind, port.where, message, "set the member's clock")
     if not faults and (deadline := _find_fetch_deadline(context, port)):
-        message = f"was renewed: the member fetches the new one by {deadline:%Y-%m-%d %H:%M} UTC"
+        message = (
+            "has been renewed; the member will fetch the new certificate by"
+            f" {deadline:%Y-%m-%d %H:%M} UTC"
+        )
         yield note(
             port.kind,
             port.where,

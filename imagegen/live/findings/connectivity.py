@@ -53,7 +53,7 @@ def _report_other_machine(context: FindingContext, probe: MemberProbe, owner: st
     message = f"the machine at {probe.client_url} presents the certificate of {owner}"
     other = next((other for other in context.view.probes if other.name == owner), None)
     if other and context.identify_machine(other) == probe.name:
-        message += f": {probe.name} and {owner} have swapped their addresses"
+        message += f": {probe.name} and {owner} have swapped addresses"
         hint = "Give each machine its original address, then restart etcd on both."
     else:
         hint = f"Check whether {owner}, or a machine built from its seed, has this address."
@@ -79,10 +79,13 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
         replacement = _suggest_replacement(context, probe)
         hint = f"Replace it: {replacement}" if replacement else RESTORE_QUORUM_FIRST
         if "without its WAL" in probe.peer.refusal_reason:
-            hint = f"Its database may be the only copy: `{RESCUE.format(name=name)}`. {hint}"
+            hint = (
+                "The member's database may be the only copy of the data, so save it first:"
+                f" `{RESCUE.format(name=name)}`. {hint}"
+            )
         yield error("refused-start", name, message, hint)
     elif probe.peer.waiting:
-        hint = f"The reason is on the console and in {guest.RESULT} on the member."
+        hint = f"To find out why, check the member's console, or read {guest.RESULT} on the member."
         yield error("first-boot", name, "has not finished its first boot", hint)
     elif isinstance(probe.error, DeniedError) or cause is Cause.SERVER_CERTIFICATE:
         return  # _check_permissions and findings.certificates report these
@@ -124,7 +127,7 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
             "port."
         )
     elif old := context.known.adopted.get(probe.name):
-        hint = f"Start etcd on its machine.{_suggest_giving_up(context, probe, old)}"
+        hint = f"Start etcd on the member's machine.{_suggest_giving_up(context, probe, old)}"
     else:
         is_plain = context.known.cluster.spec.is_plain
         log = "/var/log/cloud-init-output.log" if is_plain else guest.RESULT
@@ -140,11 +143,14 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
         if cause is Cause.UNREACHABLE:
             hint = f"If the machine is running, {_suggest_firewall(probe)} {hint}"
         elif cause is Cause.CLOSED and is_connected is None:
-            hint += f" If etcd or first boot is running, {_suggest_firewall(probe)}"
+            hint += (
+                " If etcd is running or first boot is still in progress,"
+                f" {_suggest_firewall(probe)}"
+            )
     is_replaceable = probe.member and probe.name in context.known.record.current_members
     replacement = _suggest_replacement(context, probe)
     if replacement and is_replaceable and not is_connected:
-        hint += f" If its machine or disk is lost, replace it: {replacement}"
+        hint += f" If the machine or its disk is lost, replace the member: {replacement}"
     return hint
 
 
@@ -162,17 +168,17 @@ def _suggest_giving_up(context: FindingContext, probe: MemberProbe, old: MemberA
     successor = context.known.cluster.find_successor(old)
     command = f"replace SPEC {successor.name}" if successor else f"remove SPEC {quote(old.name)}"
     return (
-        f" If its machine is lost, keep its disk and run `imagegen member {command}` "
+        f" If that machine is lost, keep its disk and run `imagegen member {command}` "
         f"({Evidence.OTHERS_SERVE}; {Evidence.GONE})"
     )
 
 
 def _explain_not_joined(context: FindingContext) -> str:
     if not context.view.serving:
-        return "etcd is running there, and serves clients only once there is a quorum."
+        return "etcd is running there, but does not serve clients until there is a quorum."
     return (
         "etcd is running there but has not joined the cluster. Compare the cluster ID in its log "
-        "with this cluster's ID: the member may have been started with another token."
+        "with this cluster's ID: the member may have been started with a different cluster token."
     )
 
 
@@ -204,14 +210,23 @@ def _check_permissions(context: FindingContext) -> Iterator[Finding]:
             # Most etcd versions report their status to every user.
             if "permission denied" in probe.error.message:
                 version = f" ({probe.metrics.version})" if probe.metrics.version else ""
-                message = f"status needs the root role on this etcd version{version}: {message}"
-                hint = "Run `imagegen status SPEC --user root`, or `imagegen upgrade SPEC`."
+                message = (
+                    f"reading the status requires the root role on this etcd version{version}:"
+                    f" {message}"
+                )
+                hint = (
+                    "Run `imagegen status SPEC --user root`. Or use `imagegen upgrade SPEC` to"
+                    " install an etcd that does not require this role."
+                )
             yield error("authentication", where, message, hint)
             return
     for probe in context.view.probes:
         if probe.authentication_error:
             [problem] = probe.authentication_error.problems
-            hint = f"This permission is needed to change members and save snapshots. {problem.hint}"
+            hint = (
+                "Membership changes and snapshots need the permission that was denied."
+                f" {problem.hint}"
+            )
             yield note("authentication", where, problem.what, hint)
             return
 
@@ -219,9 +234,12 @@ def _check_permissions(context: FindingContext) -> Iterator[Finding]:
 def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Finding:
     """Explain which other cluster the member may belong to, and what to do about it."""
     name, foreign_id, record = probe.name, format_id(probe.cluster_id), context.known.record
-    replacement = "Keep its data directory until you know that the other cluster does not need it."
+    replacement = (
+        "Keep the machine's data directory until you are sure that the other cluster does not"
+        " need it."
+    )
     if advice := context.advise(Advice.REPLACE, probe, Evidence.OTHER_CLUSTER):
-        replacement = f"If its data is not needed, stop its etcd, and {advice}"
+        replacement = f"If the data on that machine is not needed, stop etcd there and {advice}"
     if probe.cluster_id == ACCIDENTAL:
         message = (
             f"has been running as a separate cluster ({foreign_id}) since its etcd package was "
@@ -235,10 +253,12 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
     if (urls and urls <= expected_urls) or probe.peer.waiting:
         ids = [compute_member_id(entry.peer_urls, DEFAULT_TOKEN) for entry in probe.known_members]
         is_default = compute_cluster_id(ids) == probe.cluster_id
-        token = f"etcd's default token, {DEFAULT_TOKEN}" if is_default else "another token"
+        token = (
+            f"etcd's default token, {DEFAULT_TOKEN}" if is_default else "a different cluster token"
+        )
         message = (
             f"belongs to cluster {foreign_id} instead of {format_id(record.cluster_id)}: it was "
-            f"bootstrapped with {token}, or has the data directory of an earlier bootstrap"
+            f"bootstrapped with {token}, or has a data directory left from an earlier bootstrap"
         )
         hint = f"Set ETCD_INITIAL_CLUSTER_TOKEN to {record.token} if it differs. {replacement}"
         hint = replacement if record.is_adopted else hint  # the token is unknown
@@ -255,7 +275,7 @@ def _check_id(context: FindingContext, probe: MemberProbe, specified: Member) ->
         return
     member = next((m for m in context.view.members if m.member_id == member_id), None)
     if member and member.name == probe.name and specified.peer_url in member.peer_urls:
-        message = f"has the new ID {format_id(member_id)}: it was removed and added again"
+        message = f"has a new ID ({format_id(member_id)}): it has been removed and re-added"
         if recorded_id:
             message += f" since the store recorded {format_id(recorded_id)}"
         hint = "No action is needed: the store now records the new ID."

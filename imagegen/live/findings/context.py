@@ -23,13 +23,13 @@ from imagegen.pki.pem import name_certificate_file
 #: Smaller differences are not measurable: a Date header has whole seconds, plus network latency.
 MEASURABLE_SKEW = timedelta(seconds=5)
 #: The hint of all findings that can be fixed only with a quorum.
-RESTORE_QUORUM_FIRST = "Restore quorum first: without it this member cannot be replaced"
+RESTORE_QUORUM_FIRST = "Restore quorum first: a member can be replaced only while there is a quorum"
 FIX_CERTIFICATE_FIRST = (
     "Fix the `peer-certificate` error first: members reject a peer whose certificate is invalid."
 )
 RECLAIM = (
-    "Delete old revisions, and defragment one member at a time: `imagegen reclaim SPEC`. Each "
-    "disk needs space for a second copy of the data."
+    "Run `imagegen reclaim SPEC` to compact old revisions and defragment one member at a time."
+    " Each disk needs space for a second copy of the data."
 )
 
 

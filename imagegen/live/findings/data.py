@@ -23,7 +23,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     elif view.data.is_different:
         yield error("data-differs", where, *_explain_difference(view))
     elif view.hash_problem:
-        message = f"the data of the members was not compared: {view.hash_problem.what}"
+        message = f"the members' data was not compared: {view.hash_problem.what}"
         yield note("data-not-compared", where, message, view.hash_problem.hint or RETRY)
 
 
@@ -31,7 +31,7 @@ def describe_data(view: ClusterState) -> Fact:
     """Return whether all members that serve reads have the same keys and values."""
     if view.different_ids:
         different, majority = join_names(view, view.different_ids), join_names(view, view.majority)
-        return bad(f"the data of {different} differs from that of {majority}")
+        return bad(f"the data on {different} differs from the data on {majority}")
     if view.data.is_different:
         return bad(_explain_difference(view)[0])
     if view.hash_problem:
@@ -39,7 +39,7 @@ def describe_data(view: ClusterState) -> Fact:
     if len(view.serving) < 2:
         return unknown("fewer than two members serve reads")
     if not view.data.is_same:
-        return unknown("the members were not asked for hashes of their data")
+        return unknown("imagegen did not request hashes of the members' data")
     # etcd's hash of keys does not cover users, roles and leases.
     names = join_names(view, view.serving)
     return good(f"{names} have the same keys and values (users and leases were not compared)")
@@ -48,7 +48,7 @@ def describe_data(view: ClusterState) -> Fact:
 def _report_different_member(view: ClusterState, member_id: int) -> Finding:
     """Report a member whose data differs from the majority's data, and how to replace it."""
     name = view.get_name(member_id)
-    message = f"its data differs from that of {join_names(view, view.majority)}"
+    message = f"its data differs from the data on {join_names(view, view.majority)}"
     entries = (view.statuses[other].raft_index for other in view.majority)
     if member_id == view.leader and view.statuses[member_id].raft_index < max(entries):
         message += "; it is the leader but has an older log, so the cluster cannot accept writes"
@@ -64,7 +64,10 @@ def _explain_difference(view: ClusterState) -> tuple[str, str]:
     """Return the message and the hint if members differ, and no majority has the same data."""
     if view.data.is_complete:
         groups = "; ".join(join_names(view, group) for group in view.data.groups)
-        message = f"the members have different data, and no majority agrees: {groups}"
+        message = (
+            "the members have different data, and no majority agrees. Members grouped by matching"
+            f" data: {groups}"
+        )
         evidence = {Evidence.NO_MAJORITY} if len(view.serving) == view.voter_count else ()
         return message, give_advice(Advice.CHOOSE_DATA, evidence, otherwise=CHECK_AGAIN)
     positions = ", ".join(

@@ -10,7 +10,7 @@ from imagegen.etcd.ids import format_id
 from imagegen.live.findings.context import Finding, FindingContext, error, warning
 from imagegen.live.probe import MemberProbe
 
-SHUT_DOWN = "shut down these machines, and keep them from starting again"
+SHUT_DOWN = "shut down these machines, and prevent them from starting again"
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
@@ -31,7 +31,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         )
         save = SAVE.format(name=urlsplit(serving[0].client_url).hostname)
         hint = (
-            "Give all clients the current endpoints. Save the data of the second cluster: "
+            "Give all clients the current endpoints. Save the second cluster's data: "
             f"`{save}`. Then {SHUT_DOWN}."
         )
         yield error("second-cluster", _join_names(running), message, hint)
@@ -42,7 +42,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         )
         rescue = RESCUE.format(name=running[0].name if len(running) == 1 else "NAME")
         hint = (
-            f"Save their data, because it may have writes that this cluster lacks: `{rescue}`. "
+            f"Save their data, which may include writes that this cluster lacks: `{rescue}`. "
             f"Then {SHUT_DOWN}."
         )
         yield warning("second-cluster", _join_names(running), message, hint)

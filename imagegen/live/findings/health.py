@@ -27,9 +27,9 @@ from imagegen.store.record import DataLost
 WRITES_REJECTED = "the cluster rejects writes until the alarm is disarmed"
 START_MEMBERS = "Start the members that are down. They keep their data and rejoin the cluster."
 CHECK_LINKS = (
-    "If there is still no quorum, check that the members can reach each other's peer ports and "
-    "that they connect from the addresses in their certificates. If their addresses have changed, "
-    "put the new ones in the spec, and check the status again."
+    "If there is still no quorum, check that the members can reach each other's peer ports. Each"
+    " member must connect from an address in its certificate. If the members' addresses have"
+    " changed, put the new ones in the spec, and check the status again."
 )
 
 
@@ -79,7 +79,7 @@ def _warn_of_missing_checks(context: FindingContext) -> str:
     if not affected:
         return ""
     is_enabled = context.view.facts.authentication.is_bad
-    condition = "Authentication is enabled, so" if is_enabled else "If authentication is enabled,"
+    condition = "Authentication is enabled, but" if is_enabled else "If authentication is enabled,"
     return (
         f". {condition} etcd {min(affected)} does not check permissions while the alarm is active, "
         "and restarting a member can make the members' data diverge"
@@ -95,7 +95,7 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
     if view.different_ids:
         # etcd compares only with the leader, so its alarm may name the wrong member.
         hint = "First fix the `data-differs` error, then disarm the alarm."
-        return f"the data of the members differs, and {WRITES_REJECTED}", hint
+        return f"the members have different data, and {WRITES_REJECTED}", hint
     if describe_data(view).is_good and len(view.serving) == view.voter_count:
         return f"the members have the same keys, but {WRITES_REJECTED}", disarm
     members = [member for member in view.members if member_id in (0, member.member_id)]
@@ -109,9 +109,9 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
         id=format_id(member_id) if member_id else "ID",
         otherwise="compare the members' data first: `imagegen status SPEC --compare-data`",
     )
-    reason = "its data differs from that of the other members"
+    reason = "its data differs from the other members' data"
     if not member_id:
-        reason = "the data of the members differs, and etcd does not report which member is wrong"
+        reason = "the members have different data, and etcd does not report which member is corrupt"
     hint = f"{hint}. After you have replaced the corrupt member: {disarm}"
     return f"{reason}; {WRITES_REJECTED}", hint
 
@@ -139,8 +139,8 @@ def _suggest_quorum(context: FindingContext) -> str:
             return _explain_awaited_voter(context, voter)
         if view.newest_member and _needs_new_voter(context):
             return (
-                "The quorum needs a member that has never started, but that member can start only "
-                f"when the others already have a quorum. So {explain_survivors(view)}"
+                "Quorum depends on a member that has never started, but that member cannot start"
+                f" without a quorum. To recover, {explain_survivors(view)}"
             )
     if any(map(context.has_invalid_peer_certificate, view.probes)):
         return FIX_CERTIFICATE_FIRST
@@ -172,7 +172,10 @@ def _explain_awaited_voter(context: FindingContext, voter: ListedMember) -> str:
     name = next((names[url] for url in voter.peer_urls if url in names), "")
     step = suggest_first_start(context, name or "NAME", voter)
     step = step if name else f"add it to the spec, then {step}"
-    return f"The quorum needs the new member at {', '.join(voter.peer_urls)}: {step}"
+    return (
+        f"There will be no quorum until the new member at {', '.join(voter.peer_urls)} starts:"
+        f" {step}"
+    )
 
 
 def _needs_new_voter(context: FindingContext) -> bool:
@@ -205,14 +208,14 @@ def _find_separate_members(context: FindingContext) -> Iterator[Finding]:
     for probe in context.view.own_probes:
         if context.view.is_split_off(probe):
             message = (
-                "split brain: this member and the others run as two separate clusters with the "
-                "same ID, as happens after ETCD_FORCE_NEW_CLUSTER is used"
+                "split brain: this member and the others are running as two separate clusters"
+                " with the same ID; ETCD_FORCE_NEW_CLUSTER can cause this"
             )
             hint = context.advise(Advice.REUNITE, probe)
             hint = hint or "Stop all clients, then decide which data to keep."
             yield error("split", probe.name, message, hint)
         elif probe.quorum_read.is_bad:
-            message = f"does not serve reads, but other members do: {probe.quorum_read.why}"
+            message = f"is not serving reads, unlike other members: {probe.quorum_read.why}"
             hint = "On the member, check why it cannot reach the others: journalctl --unit=etcd"
             if any(probe.member_id in link for link in context.view.broken_links):
                 hint = "Fix the `link` error first."
@@ -244,7 +247,7 @@ def _report_data_loss(context: FindingContext) -> Iterator[Finding]:
         yield error("data-lost", where, message, hint)
     elif events and isinstance(accepted := events[-1], DataLost):
         message = (
-            f"is running without the data that it had at revision {accepted.revision} and raft "
+            f"lost data after reaching revision {accepted.revision} and raft "
             f"index {accepted.raft_index}; this loss was accepted on {accepted.at:%Y-%m-%d}"
         )
         yield warning("data-lost", where, message, f"To restore the data after all: {restore}")

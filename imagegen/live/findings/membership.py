@@ -23,7 +23,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report learners, unstarted members, and members missing from the spec or the cluster."""
     if not context.view.members:
         if moved := context.known.moved_names:
-            message = "the addresses in the spec differ from those in the store's record"
+            message = "the addresses in the spec differ from those recorded in the store"
             hint = suggest_move(moved, context.known.record.current_members)
             yield error("not-listed", ", ".join(moved), message, hint)
         return
@@ -42,12 +42,18 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
             missing.add(member.name)
             yield _report_missing_member(context, member, is_listed=member.name in names)
         elif not entry.client_urls and member.name not in explained:
-            message = f"was added to the cluster as {format_id(entry.member_id)}, but never started"
+            message = (
+                f"was added to the cluster with ID {format_id(entry.member_id)}, but has never"
+                " started"
+            )
             hint = suggest_first_start(context, member.name, entry)
             yield error("not-started", member.name, message, hint)
         elif entry.name and entry.name != member.name:
             message = f"is called {entry.name} in the cluster"
-            hint = "Check ETCD_NAME on the member. The cluster works anyway: etcd uses only IDs."
+            hint = (
+                "Check ETCD_NAME on the member. The cluster is not affected: etcd identifies"
+                " members by ID."
+            )
             if entry.name in context.known.record.current_members:
                 hint = explain_renamed({entry.name: member.name})
             yield warning("name", member.name, message, hint)
@@ -80,9 +86,11 @@ def suggest_first_start(context: FindingContext, name: str, entry: ListedMember)
     if recorded is None and (context.view.facts.quorum.is_good or context.view.awaited_voter):
         return f"create its seed: imagegen member add SPEC {name}"
     if recorded is None:
-        return "Restore quorum first: a new machine starts only when the others have a quorum"
+        return (
+            "Restore quorum first: a new member can start only when the other members have a quorum"
+        )
     if recorded.member_id == entry.member_id:
-        return "boot its machine from its seed"
+        return "boot the machine with this member's seed"
     evidence = context.view.collect_evidence(entry)
     return give_advice(Advice.REPLACE, evidence, name=name, otherwise=RESTORE_QUORUM_FIRST)
 
@@ -94,7 +102,11 @@ def _report_unexpected_member(context: FindingContext, entry: ListedMember) -> F
     evidence = {*context.view.collect_evidence(entry), Evidence.NOT_IN_SPEC}
     # Identify the member by its ID, because a member of the spec may have the same name.
     remove = give_advice(Advice.REMOVE, evidence, name=entry.name, id=format_id(entry.member_id))
-    hint = f"If it is lost, remove it from the cluster: {remove}. Otherwise: " if remove else ""
+    hint = (
+        f"If that member is permanently lost, remove it from the cluster: {remove}. Otherwise: "
+        if remove
+        else ""
+    )
     hint += explain_removed([entry.name or urls])
     return error("not-in-spec", context.known.cluster.name, message, hint)
 

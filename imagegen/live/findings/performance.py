@@ -38,8 +38,8 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         if skew := context.get_clock_skew(probe):
             create = error if abs(skew) >= BACKDATED else warning
             hint = (
-                "Synchronise the clocks. A member whose clock is an hour behind rejects new "
-                "certificates."
+                "Synchronise the clocks. A member whose clock is an hour or more behind rejects"
+                " new certificates."
             )
             yield create("clock-skew", probe.name, format_clock_skew(skew), hint)
         if probe.status and not context.view.is_foreign(probe):
@@ -57,7 +57,7 @@ def get_quota(context: FindingContext, probe: MemberProbe) -> int:
 def _check_size(context: FindingContext, probe: MemberProbe, status: Status) -> Iterator[Finding]:
     size, quota = status.db_size, get_quota(context, probe)
     if quota > 0 and size > quota * NEARLY_FULL:
-        message = f"its database uses {size / quota:.0%} of its quota of {format_size(quota)}"
+        message = f"its database uses {size / quota:.0%} of the {format_size(quota)} quota"
         hint = RECLAIM
         # A restart with another quota during an alarm can make the members' data diverge.
         if not context.view.alarms:
@@ -86,13 +86,14 @@ def _check_delays(
     if seconds - fastest > SLOW:
         shortest = format_duration(fastest)
         message = (
-            f"answers in {format_duration(seconds)}, while the fastest member answers in {shortest}"
+            f"takes {format_duration(seconds)} to respond, while the fastest member takes"
+            f" {shortest}"
         )
-        hint = "Check the load on its machine, and whether the hypervisor is pausing the machine."
+        hint = "Check whether the machine is overloaded or is being paused by the hypervisor."
         yield warning("slow", probe.name, message, hint)
     behind = context.view.count_entries_behind(status) or 0
     if behind > FAR_BEHIND and not status.is_learner:
-        message = f"is {behind:,} entries behind the leader, and needs a snapshot to catch up"
+        message = f"is {behind:,} entries behind the leader, which has to send it a full snapshot"
         yield warning("lag", probe.name, message, "Check its disk and its network.")
 
 

@@ -21,13 +21,13 @@ def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
     )
     message = (
         f"a restore of {run.task.arguments[0]} is unfinished: {restored if run.finished else ''}"
-        f"it has not run on {', '.join(run.remaining)}"
+        f"the restore script has not run on {', '.join(run.remaining)}"
     )
-    hint = f"Unless it is still running, continue it: {run.task}"
+    hint = f"Otherwise, unless the restore is still running, continue it: {run.task}"
     if number := _find_unchanged_generation(context, run):
         return f"{message}. All members are still in the old cluster", (
             f"To abandon the restore and keep the current data, run `imagegen store use {number} "
-            f"SPEC`. Otherwise continue it: {run.task}"
+            f"SPEC`. To continue the restore: {run.task}"
         )
     return message, f"To return to the earlier data, see `imagegen docs restore go-back`. {hint}"
 

@@ -61,7 +61,7 @@ def _explain(finding: Finding, run: Run, context: FindingContext) -> str:
         return f"The unfinished run causes this. Continue it first: {run.task}"
     if finding.kind in _DOWN and places & run.begun.keys():
         return (
-            "The unfinished run was changing this member, which may still be starting. Once the "
-            f"member is back, continue: {run.task}. If it stays down: {finding.hint}"
+            "This member was being changed when the run stopped, and may still be starting. Once"
+            f" the member is back, continue the run: {run.task}. If it stays down: {finding.hint}"
         )
     return ""

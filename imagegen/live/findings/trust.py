@@ -18,8 +18,8 @@ from imagegen.store.store import Store
 CHECK_STORE = (
     "Do not install certificates from this store: clients and members would reject them. Look for "
     "the cluster's store in other directories (--pki DIR), backups (imagegen store restore FILE) "
-    'and generations (imagegen store history SPEC). If there is none, follow "The store is lost" '
-    "in `imagegen docs recovery`"
+    "and this store's other generations (imagegen store history SPEC). If you cannot find it, "
+    'follow "The store is lost" in `imagegen docs recovery`'
 )
 
 
@@ -44,7 +44,8 @@ def find_unknown_cas(expected: ExpectedCluster, view: ClusterState) -> Iterator[
     if not unknown:
         return
     ports = " and ".join(unknown)
-    message, hint = f"no CA of this store has signed the members' {ports} certificates", CHECK_STORE
+    message = f"the members' {ports} certificates were not signed by any CA in this store"
+    hint = CHECK_STORE
     store = Store(expected.store_path.parent, expected.cluster.name)
     is_same_cluster = len(unknown) < sum(map(bool, presented.values())) or any(
         expected.list_key_owners(chain) for chains in unknown.values() for chain in chains
@@ -52,10 +53,10 @@ def find_unknown_cas(expected: ExpectedCluster, view: ClusterState) -> Iterator[
     if not is_same_cluster and (
         other := next(find_other_names(expected.cluster.spec, store), None)
     ):
-        message += f"; the store of {other.cluster} in the same directory has the same members"
+        message += f"; the same directory has a store for {other.cluster} with the same members"
         hint = explain_old_name(other.cluster)
     elif all(_is_newer(expected, role, chains[0]) for role, chains in unknown.items()):
-        cause = "is older than the cluster" if is_same_cluster else "may be older than the cluster"
+        cause = "is out of date" if is_same_cluster else "may be out of date"
         message = f"{cause} (it may have missed a CA rotation): {message}"
     yield Problem(where=str(store.path), what=message, hint=hint)
 

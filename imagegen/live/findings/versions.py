@@ -22,8 +22,8 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         message = f"a downgrade to etcd {target.branch} is in progress"
         cancel = context.format_etcdctl("downgrade cancel")
         hint = (
-            f"Choose a {target.branch} release in the spec, then run `imagegen upgrade SPEC`. If "
-            f"no member has been downgraded yet, you can cancel with `{cancel}`."
+            f"To finish it, set a {target.branch} release in the spec, then run `imagegen upgrade"
+            f" SPEC`. If no member has been downgraded yet, you can cancel with `{cancel}`."
         )
         yield warning("versions", where, message, hint)
     elif len({version.branch for version in running.values()}) > 1:
@@ -35,7 +35,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
             yield error("versions", where, message, hint)
     for name, version in running.items():
         if is_corrupting(version):
-            message = f"runs etcd {version}, which corrupts data under load"
+            message = f"runs etcd {version}, which can corrupt data under load"
             yield error("versions", name, message, "use 3.5.3 or newer: imagegen upgrade SPEC")
     spec = context.known.cluster.spec
     tracker = spec.package_tracker

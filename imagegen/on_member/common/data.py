@@ -59,13 +59,13 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
     if owner[1] == expected[1] and f"{owner[0]:x}" in config.get("earlier_ids", ()):
         raise StrangeDataError(
             f"{path.parent} contains this member's own data from before it was replaced",
-            f"that member was removed: save a copy of {config['data_dir']}, empty it, and reboot",
+            f"its old ID was removed: save a copy of {config['data_dir']}, empty it, and reboot",
         )
     if owner != expected:
         names = {int(member["member_id"], 16): member["name"] for member in config["others"]}
         raise StrangeDataError(
-            f"{path.parent} contains data of {names.get(owner[0], 'an unknown member')} "
-            f"(member {owner[0]:x} of cluster {owner[1]:x}), not of {config['member']} "
+            f"{path.parent} belongs to {names.get(owner[0], 'an unknown member')} "
+            f"(member {owner[0]:x} of cluster {owner[1]:x}), not to {config['member']} "
             f"(member {expected[0]:x} of cluster {expected[1]:x})",
             "attach this member's own disk, or boot with the other member's seed; keep this "
             "disk: it may hold the only copy of that data",

@@ -32,7 +32,7 @@ class Database:
         self._file, self._size = file, os.fstat(file.fileno()).st_size
         magic, self._page_size, self._root, transaction = META.unpack(self._read(16, META.size))
         if magic != MAGIC or self._page_size < 512:
-            raise ValueError("it does not begin like a database")
+            raise ValueError("its header is invalid")
         # Transactions write the first two pages in turns.
         magic, _, root, later = META.unpack(self._read(self._page_size + 16, META.size))
         if magic == MAGIC and later > transaction:

@@ -37,7 +37,7 @@ def open_path(path: str | Path, *, create: bool = False) -> int:
         try:
             opened = os.open(name, flags, dir_fd=folder)
         except OSError as problem:
-            hint = "symbolic links are followed only in root's directories"
+            hint = "symlinks are followed only in root-owned directories"
             raise FailedError(f"{path}: cannot open {name}: {problem.strerror}", hint) from problem
         finally:
             os.close(folder)

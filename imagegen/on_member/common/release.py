@@ -49,7 +49,7 @@ def install_files(config: EtcdConfig, progress: Progress) -> None:
         paths = [str(fetch_file(file, config, progress, folder)) for file in files]
         progress.report("installing", " ".join(file["package"] for file in files))
         if problem := try_install(paths, options.get("hold", "")):
-            raise FailedError(problem, "add every package that the image lacks to the bundle")
+            raise FailedError(problem, "add all missing dependencies to install.bundle")
     for path in folder.iterdir():
         path.unlink()
 

@@ -42,14 +42,14 @@ def main() -> int:
     """Run one command, and record the error that ends it."""
     parser = argparse.ArgumentParser()
     parser.add_argument("command", choices=("run", "start-check", "fetch", "without"))
-    parser.add_argument("name", nargs="?", help="member that will never start, for `without`")
+    parser.add_argument("name", nargs="?", help="for `without`: member that will never start")
     parser.add_argument("--config", type=Path, default=CONFIG)
     arguments = parser.parse_intermixed_args()
     try:
         config = json.loads(arguments.config.read_text())
     except (OSError, ValueError) as problem:
         # A power cut can damage this file: see check_files.
-        hint = "reboot with the seed attached: cloud-init rewrites the file"
+        hint = "reboot with the seed attached so cloud-init can rewrite it"
         tell(f"cannot read {arguments.config}: {problem} ({hint})")
         return FAILED
     # etcd's user has to read the installed files, but a caller may have set umask 077.

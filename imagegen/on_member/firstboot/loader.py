@@ -64,7 +64,7 @@ def install_programs(programs: Iterable[SeparateProgram], folder: Path) -> str:
         if read_verified(path, program["sha256"]):
             continue
         if not source.exists():
-            return f"private keys and programs are missing: no {source}"
+            return f"private keys and programs are missing: {source} not found"
         # Install the bytes that were checked: the file may change meanwhile.
         if not (content := read_verified(source, program["sha256"])):
             return f"{source} is incomplete, or does not belong to this seed"

@@ -33,7 +33,7 @@ def check_files(config: FirstBootConfig, progress: Progress) -> None:
         if len(data) % 4096 == 0 or b"\0" in data:
             raise LostError(
                 f"{path} is incomplete ({len(data)} bytes) after a power cut",
-                "reboot with the seed attached: cloud-init rewrites the file",
+                "reboot with the seed attached so cloud-init can rewrite it",
             )
         progress.say("waiting", f"{path} differs from the seed; continuing")
 
@@ -65,7 +65,7 @@ def wait_for_addresses(config: FirstBootConfig, progress: Progress) -> None:
         progress.report(
             "waiting",
             f"no interface has {', '.join(missing)}; found: {present}",
-            "check the MAC addresses in network-config; on a cloud, set the private IP address",
+            "check the MAC addresses in network-config; in the cloud, assign that private IP",
         )
         time.sleep(ASK_EVERY)
 

@@ -89,7 +89,7 @@ def is_accepted(config: FirstBootConfig, name: str, answer: dict[str, Any]) -> b
     member = find_member(config["member_id"], answer["members"])
     hint = f"run: imagegen member replace SPEC {config['member']}"
     if member.get("clientURLs"):
-        reason = f"{config['data_dir']} is empty, but {name} reports that this member has started"
+        reason = f"{config['data_dir']} is empty, but {name} reports that this member ran before"
         raise RefusedError(reason, hint)
     if answer["quorum"] and not member:
         raise RefusedError(f"{name} reports that this member was removed from the cluster", hint)

@@ -26,7 +26,7 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
             # copy.
             raise StrangeDataError(
                 f"another machine uses {twin}",
-                f"stop the copy, then run: systemctl start {config['service']}",
+                f"stop that clone and run: systemctl start {config['service']}",
             )
         check_owner(config, progress)
         return
@@ -40,7 +40,7 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
             f"run imagegen snapshot rescue. Then restore the WAL, or {replace}",
         )
     if progress.finished.exists():
-        raise RefusedError(f"{config['data_dir']} is empty, but this member had data", replace)
+        raise RefusedError(f"{config['data_dir']} is empty, but used to contain data", replace)
     consent = (ask_others if config["others"] else bootstrap_alone)(config, progress)
     if twin := find_twin(config):
         hint = "two machines have the same seed: stop one of them"

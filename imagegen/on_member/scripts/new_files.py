@@ -87,7 +87,7 @@ def check_new_files(files: Sequence[NewFile], staged: dict[str, str], member: st
             check_new_crl(file)
         elif file.kind == "token-key" and file.content is None and not file.path.exists():
             raise FailedError(
-                f"{file.path.name} is missing next to this script, and etcd cannot start without it"
+                f"{file.path.name} is not in this script's directory; etcd cannot start without it"
             )
 
 
@@ -97,7 +97,7 @@ def check_new_certificate(file: NewFile, staged: dict[str, str], member: str) ->
     new, installed = file.content or b"", read_file(file.path)
     if not is_trusted(new, staged.get(ca, ca)):
         raise FailedError(
-            f"the new certificate for {file.path} is not valid now, or its CA is not in {ca}",
+            f"the new {file.path} has expired, is not yet valid, or is from a CA not in {ca}",
             f"compare the clocks. If they agree, {OLDER_STORE}",
         )
     if new == installed:
@@ -139,8 +139,8 @@ def check_new_cas(config: ApplyConfig, files: Sequence[NewFile], tls: dict[str, 
         # one. So suggest to force the change only if the cluster has already made it.
         hint = OLDER_STORE
         if new >= old and is_accepted_by_another(tls, config["others"]):
-            hint = f"{config['member']} has missed a step of the CA rotation: set IMAGEGEN_FORCE=1"
-        raise FailedError(f"the new {ca.path} does not contain the CA of {installed}", hint)
+            hint = f"{config['member']} missed a CA rotation step: rerun with IMAGEGEN_FORCE=1"
+        raise FailedError(f"the new {ca.path} lacks the CA that issued {installed}", hint)
 
 
 def check_new_crl(file: NewFile) -> None:
@@ -152,6 +152,6 @@ def check_new_crl(file: NewFile) -> None:
         options = " ".join(f"--serial {serial}" for serial in missing)
         raise FailedError(
             f"this script's CRL lacks certificates that {file.path} revokes",
-            "use the newest script. If you already do, the store is outdated. Add the missing "
-            f"revocations: imagegen certs revoke SPEC {options}",
+            "use the newest script. If this is the newest, the store is outdated. Add the"
+            f" revocations: imagegen certs revoke SPEC {options}",
         )

@@ -51,14 +51,14 @@ def rescue(config: ScriptConfig, _folder: Path, before_restore: bool) -> ScriptR
         position = describe_wal(config, wal_files)
         database = copy / DATABASE
         if not recover(config, copy, files, partial(apply_wal, copy, settings, owner)):
-            announce(config, "warning: the snapshot may lack the last writes. Keep this disk")
+            announce(config, "warning: the snapshot may lack recent writes. Keep this disk")
             position, database = None, data_dir / DATABASE
         contents = read_contents(database)
         snapshot = write_snapshot_file(database, parent, config["member"])
     announce(config, f"keys: {'not known' if contents.keys is None else contents.keys}")
     if position:
         announce(config, f"last entry: term {position['term']}, index {position['index']}")
-        announce(config, "if you rescue several members, pick the highest term, then index")
+        announce(config, "when comparing rescues, the highest term wins; index breaks ties")
     announce(config, f"wrote {snapshot} with revision {contents.revision}")
     return {"state": "done", "snapshot": snapshot, "position": position}
 
@@ -69,7 +69,7 @@ def find_folders(settings: dict[str, str], *, before_restore: bool) -> tuple[Pat
     if before_restore:
         folders = sorted(data_dir.glob("before-*"), key=lambda path: path.lstat().st_mtime)
         if not folders:
-            raise FailedError(f"{data_dir} does not contain data from before a restore")
+            raise FailedError(f"{data_dir} does not contain any pre-restore data")
         kept = folders[-1].name
     if not (data_dir / kept / DATABASE).exists():
         hint = "if the member has a separate disk for its data, mount it first"
@@ -102,7 +102,7 @@ def recover(
         return True
     with suppress(FailedError, OSError, LookupError, TypeError):
         if restart_from_wal(copy, files):
-            announce(config, "the WAL has the whole history, so etcd builds a new database from it")
+            announce(config, "rebuilding the database from the WAL, which has the full history")
             apply()
             read_contents(copy / DATABASE)
             return True

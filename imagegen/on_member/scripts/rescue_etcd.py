@@ -47,7 +47,7 @@ def apply_wal(copy: Path, settings: dict[str, str], owner: os.stat_result) -> No
             time.sleep(0.2)
         log.seek(0)
         output = log.read().decode(errors="replace")
-    raise FailedError(f"etcd does not start with a copy of the data: {find_reason(output)[:300]}")
+    raise FailedError(f"etcd failed to start on a copy of the data: {find_reason(output)[:300]}")
 
 
 def find_reason(output: str) -> str:

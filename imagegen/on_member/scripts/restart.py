@@ -80,8 +80,8 @@ class Restart:
             finding += ", or uses a CA that this script does not contain"
             hint = f"run: imagegen status SPEC. If the member is healthy, {OLDER_STORE}"
         return FailedError(
-            f"{other['name']} ({other['peer_url']}) {finding}; restarting another member could "
-            f"lose quorum: {reason}",
+            f"{other['name']} ({other['peer_url']}) {finding}: {reason}. Restarting another member"
+            " could lose quorum",
             hint,
         )
 
@@ -98,9 +98,9 @@ class Restart:
         seconds = EXPIRED_TIMEOUT if self.is_ca_expired else RESTART_TIMEOUT
         trouble = wait_until(partial(check_health, self.tls, self.config["http_url"]), seconds)
         if trouble and not self.is_ca_expired:
-            raise FailedError(f"etcd is unhealthy: {trouble}", "check its log, then run this again")
+            raise FailedError(f"etcd is unhealthy: {trouble}", "check its log and rerun the script")
         self.forget()
-        waiting = "is waiting for the other members: run their scripts now, then this one again"
+        waiting = "is waiting for the other members: run their scripts now, then rerun this one"
         announce(self.config, f"etcd {waiting if trouble else 'is healthy'}")
         return not trouble
 

@@ -66,7 +66,7 @@ def check_machine(config: ScriptConfig) -> None:
     # In an adopted cluster, the machine of an old member can have the same names.
     if config.get("token", "") not in settings.read_text():
         raise FailedError(
-            f"this is the machine of an old member: {settings} has a different cluster token",
+            f"this is an old member's machine: {settings} has a different cluster token",
             "run this script on the new machine",
         )
 

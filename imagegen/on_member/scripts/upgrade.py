@@ -107,7 +107,7 @@ def repair(etcd: Etcd, *, back: bool) -> str:
     except FailedError as failure:
         newest = parse_version(current) if current else get_etcd_version(PACKAGED)
         if back and previous and parse_version(previous) < newest:
-            say(f"{failure}; also start etcd on any other member where it has stopped")
+            say(f"{failure}; if etcd has stopped on other members, start it there too")
             revert(etcd, previous, previous)
             return previous
         if not isinstance(failure, EndedError):
@@ -116,7 +116,7 @@ def repair(etcd: Etcd, *, back: bool) -> str:
         return start_again(etcd)
     if current and running != current and (etcd.releases / running).is_dir():
         etcd.select_release(running, before=None)
-        say(f"etcd {running} is running; reverted an interrupted switch to {current}")
+        say(f"the interrupted switch to {current} was undone; etcd {running} is running")
     return running
 
 
@@ -148,9 +148,8 @@ def switch(etcd: Etcd, running: str, release: str, packages: list[str] | None) -
         say(f"etcd {release} did not start: {trouble}")
         revert(etcd, running, previous)
         raise FailedError(
-            f"etcd {release} did not start, and {running} is running again: {trouble}",
-            "fix the cause, then run this script again; meanwhile, the cluster can run both "
-            "versions",
+            f"etcd {release} did not start: {trouble}. Rolled back to {running}",
+            "fix the cause, then run this script again; the cluster can run mixed versions for now",
         ) from None
 
 
@@ -161,7 +160,7 @@ def revert(etcd: Etcd, release: str, previous: str | None) -> None:
             cluster = etcd.get_cluster_version(member["peer_url"])
             if parse_version(cluster)[1] > parse_version(release)[1]:
                 raise FailedError(
-                    f"etcd {release} would not start, because the cluster's version is {cluster}"
+                    f"etcd {release} cannot start because the cluster version is {cluster}"
                 )
     etcd.select_release(release, before=previous)
     say(f"returning to etcd {release}")

@@ -31,8 +31,8 @@ def check_conditions(etcd: Etcd, running: str, release: str) -> None:
     minor = parse_version(cluster)[1]
     if new < minor:
         raise FailedError(
-            f"etcd {release} would not start, because the cluster's version is {cluster}",
-            f"to allow the previous minor version, run: etcdctl downgrade enable 3.{new}",
+            f"etcd {release} cannot start because the cluster version is {cluster}",
+            f"to allow a minor-version downgrade, run: etcdctl downgrade enable 3.{new}",
         )
     if new > old + 1:
         hint = "upgrade one minor version at a time"
@@ -64,8 +64,8 @@ def check_others(etcd: Etcd, rejected: Container[str] = ()) -> tuple[str, str]:
             ask_patiently(partial(check_quorum, etcd.config["tls"], member["peer_url"]))
         except NotYetError as problem:
             raise FailedError(
-                f"{member['name']} is unhealthy; restarting another member could lose quorum: "
-                f"{problem}",
+                f"{member['name']} is unhealthy: {problem}. Restarting another member could lose"
+                " quorum",
                 "fix it first, or set IMAGEGEN_FORCE=1",
             ) from None
     return cluster, alarm

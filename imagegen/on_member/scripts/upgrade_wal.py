@@ -28,7 +28,7 @@ def prepare_wal(etcd: Etcd, running: str, release: str) -> None:
             if time.monotonic() > end:
                 raise FailedError(f"etcd {running} did not take a snapshot within {PATIENCE} s")
             time.sleep(0.2)
-    say(f"etcd {running} has taken a snapshot; etcd {release} can read the rest of the WAL")
+    say(f"etcd {running} took a snapshot, so etcd {release} can now read the WAL")
     check_others(etcd)
 
 

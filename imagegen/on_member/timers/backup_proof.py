@@ -41,7 +41,7 @@ def count_restored_keys(file: Path, revisions: str) -> int:
     revision = int(float(metrics["etcd_debugging_mvcc_current_revision"]))
     first, last = map(int, revisions.split("-"))
     if not first <= revision <= last:
-        raise BackupError("proof", f"the backup has revision {revision}, not {first} to {last}")
+        raise BackupError("proof", f"backup is at revision {revision}, expected {first}-{last}")
     return int(float(metrics["etcd_debugging_mvcc_keys_total"]))
 
 
@@ -50,7 +50,7 @@ def wait_for_leader(etcd: subprocess.Popen[bytes]) -> dict[str, str]:
     metrics, deadline = {"etcd_server_has_leader": "0"}, time.monotonic() + START_TIMEOUT
     while metrics["etcd_server_has_leader"] != "1":
         if etcd.poll() is not None or time.monotonic() > deadline:
-            raise BackupError("proof", "etcd did not start with this backup")
+            raise BackupError("proof", "etcd did not start from this backup")
         time.sleep(1)
         with suppress(OSError):
             metrics = read_metrics()

@@ -116,7 +116,7 @@ class BackupRun:
             raise
         self.remember(failed_test=None)
         self.repository.add_proof(backup, keys)
-        print(f"restored backup {backup.id[:8]} as a test; number of keys: {keys}")
+        print(f"test restore of backup {backup.id[:8]} passed; key count: {keys}")
         return self.save_gauges(self.repository.read_listing())
 
     def restore(self, backup: Saved) -> int:

@@ -15,7 +15,9 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
     if backup is None:
         return
     if draft.get(str, "distribution") == "ubuntu-22.04":
-        message = "needs restic 0.14 or newer on the members, and ubuntu-22.04 has an older one"
+        message = (
+            "needs restic 0.14 or newer on the members, but ubuntu-22.04 ships an older version"
+        )
         yield SettingProblem(("backup",), message, "use ubuntu-24.04 or newer")
     if re.search(r"://[^/@]*:[^/@]*@", backup.repository):
         # This password would be in user-data even if `secrets` is split or external.

@@ -47,7 +47,8 @@ def check_distribution_support(draft: Draft) -> Iterator[SettingProblem]:
     install = draft.get(Install, "install")
     if distribution in TOO_OLD_FOR_ANY:
         message = (
-            f"{distribution} ships a Python that is too old: first boot requires 3.10 or newer"
+            f"{distribution} ships an outdated Python version: first boot requires Python 3.10 or"
+            " newer"
         )
         yield SettingProblem(("distribution",), message, f"use one of: {', '.join(DISTRIBUTIONS)}")
     elif distribution in TOO_OLD and install and install.mode == "package":
@@ -115,7 +116,7 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
     clients = [client for _, client in draft.iterate(Client, "clients", int)]
     if section and not any(client.name == section.client and client.is_root for client in clients):
         name = section.client or "backup"
-        message = "with `authentication`, backups need a client with the role root"
+        message = "when `authentication` is enabled, backups need a client with the root role"
         hint = f"set `client: {name}`, and add `{{name: {name}, access: root}}` to `clients`"
         yield SettingProblem(("backup", "client"), message, hint)
 
@@ -130,13 +131,17 @@ def check_limited_clients(draft: Draft) -> Iterator[SettingProblem]:
     for path, client in clients:
         if not client.all_grants or client.user not in root_users:
             continue
-        cause, hint = f"its user {client.user} has the role root", "give it another `common_name`"
+        cause, hint = (
+            f"it maps to the etcd user {client.user}, which has the root role",
+            "give it another `common_name`",
+        )
         if replace(client, name="", common_name=None).is_root:
             setting = "access: root" if client.access else f"for: {client.for_}"
-            cause, hint = f"`{setting}` gives it the role root", f"remove `{setting}`"
+            cause, hint = f"`{setting}` gives it the root role", f"remove `{setting}`"
         yield create_seed_error(
             path,
-            f"its permissions would not limit this client, because {cause}",
+            "this client would have full access regardless of its listed permissions, because"
+            f" {cause}",
             f"{hint}. If it needs full access, use only `access: root`",
         )
 
@@ -168,7 +173,10 @@ def check_listen_urls(draft: Draft) -> Iterator[SettingProblem]:
             tls = str(scheme == "https").lower()
             suggestion = f"write `metrics: {{at: member, port: {port}, tls: {tls}}}`"
             if several and not ip_address(host).is_unspecified:
-                message = f"{host} belongs to one machine, but every member would listen on it"
+                message = (
+                    f"{host} is a single machine's address, but every member would try to listen"
+                    " on it"
+                )
                 hint = suggestion if metrics else "use 0.0.0.0 or [::]"
                 yield SettingProblem(source.path, message, hint)
             elif metrics and scheme == "http":
@@ -221,7 +229,7 @@ def check_conflicting_settings(draft: Draft) -> Iterator[SettingProblem]:
         if first.value != source.value:
             yield create_warning(
                 source.path,
-                f"is {source.value}, which replaces the value {first.value} set by "
+                f"is {source.value}, which overrides the value {first.value} set by "
                 f"{format_path(first.path)} on line {draft.get_line(first.path)}",
                 "remove one of them",
             )
@@ -255,8 +263,8 @@ def check_directories(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(path, f"{min(emptied)} is emptied at every reboot", hint)
         elif inaccessible := ancestors.intersection(_INACCESSIBLE):
             message = (
-                f"{min(inaccessible)} is not accessible to user etcd, unless your image changes "
-                "that"
+                f"{min(inaccessible)} is not accessible to the etcd user, unless your image grants"
+                " access"
             )
             yield create_warning(path, message, hint)
 
@@ -268,8 +276,9 @@ def check_data_directory_on_disk(draft: Draft) -> Iterator[SettingProblem]:
     if disk and directory and not directory.startswith(f"{disk.mount_point}/"):
         yield SettingProblem(
             ("etcd", "data_directory"),
-            f"{directory} is not below {disk.mount_point}, the mount point of the data disk",
-            f"use {disk.mount_point}/data, because the root of a file system contains lost+found",
+            f"{directory} is not under {disk.mount_point}, the mount point of the data disk",
+            f"use a subdirectory such as {disk.mount_point}/data; the mount point itself contains"
+            " lost+found",
         )
 
 
@@ -305,20 +314,22 @@ def check_wal_directory(draft: Draft) -> Iterator[SettingProblem]:
     etcd_directories = (data, disk.mount_point) if disk else (data,)
     mounts = [entry for _, entry in draft.iterate(list, "extra_user_data", "mounts", int)]
     if str(wal) in [point for mount in mounts for point in mount[1:2]]:
-        message = "etcd replaces its WAL directory, which fails if a disk is mounted there"
+        message = (
+            "cannot be a mount point: etcd creates its WAL directory by renaming a temporary one"
+        )
         yield SettingProblem(
             path,
             message,
             f"mount the disk on {data}, or use a `data_disk` for both the data and the WAL",
         )
     elif member in (wal, *wal.parents):
-        yield SettingProblem(path, f"etcd keeps other data in {member}", hint)
+        yield SettingProblem(path, f"{member} is reserved for etcd's other data", hint)
     elif str(wal.parent) not in etcd_directories or str(wal) == data:
         # In a custom image, user etcd may already own that directory.
         is_sure = draft.get(str, "install", "mode") != "preinstalled"
         yield SettingProblem(
             path,
-            f"etcd creates its WAL directory in {wal.parent}, but user etcd cannot write there",
+            f"etcd creates its WAL directory in {wal.parent}, but the etcd user cannot write there",
             hint,
             Severity.ERROR if is_sure else Severity.WARNING,
         )
@@ -335,7 +346,7 @@ def check_log_outputs(draft: Draft) -> Iterator[SettingProblem]:
         if output.startswith("/") and not output.startswith((f"{data}/", "/dev/")):
             yield create_warning(
                 outputs.path,
-                f"user etcd may not be able to write to {output}, in which case etcd would exit",
+                f"{output} might not be writable by the etcd user, which would make etcd exit",
                 f"use stderr, which goes to the journal, or a file in {data}; otherwise make "
                 f"{output} writable in your image or with extra_user_data",
             )

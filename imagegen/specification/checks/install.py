@@ -28,18 +28,19 @@ from imagegen.specification.yaml_nodes import Path, format_path
 
 #: Settings that have no effect in an install mode, with a hint.
 NOT_IN_MODE: Mapping[str, tuple[tuple[str, ...], str]] = {
-    "package": (("release", "bundle"), "remove it: mode package installs only from APT sources"),
+    "package": (("release", "bundle"), "remove it: `mode: package` installs only from APT sources"),
     "release": (
         ("packages", "hold", "bundle"),
-        "remove it: mode release downloads etcd; list other packages in `extra_packages`",
+        "remove it: `mode: release` downloads etcd itself. List other packages in `extra_packages`",
     ),
     "bundle": (
         ("packages", "extra_packages", "apt", "release"),
-        "remove it: mode bundle does not download anything; list package files in `bundle`",
+        "remove it: `mode: bundle` does not download anything. List package files in `bundle`",
     ),
     "preinstalled": (
         ("packages", "hold", "extra_packages", "release", "bundle"),
-        "remove it, and put the software in the image: first boot does not install anything",
+        "remove it, and put the software in the image: first boot does not install anything in"
+        " this mode",
     ),
 }
 
@@ -53,7 +54,7 @@ def check_install_mode(draft: Draft) -> Iterator[SettingProblem]:
         if draft.get(object, "install", name) not in (None, default):
             is_mode = name in ("release", "bundle")
             remedy = f"write `mode: {name}`, or remove this setting" if is_mode else hint
-            yield SettingProblem(("install", name), f"has no effect in mode {mode}", remedy)
+            yield SettingProblem(("install", name), f"has no effect in {mode} mode", remedy)
     install = draft.get(Install, "install")
     if install is None:
         return
@@ -62,7 +63,7 @@ def check_install_mode(draft: Draft) -> Iterator[SettingProblem]:
             ("install",),
             f"mode {install.mode} requires `{install.mode}`",
             "download an archive or packages, verify them, run "
-            "`imagegen pin FILE...`, and add the lines that it prints",
+            "`imagegen pin FILE...`, and add its output to the spec",
         )
     yield from _check_bundle(install.bundled_files)
 
@@ -100,7 +101,7 @@ def check_versions_agree(draft: Draft) -> Iterator[SettingProblem]:
         "for your version to install.apt, or use `install: {mode: release, ...}`"
     )
     if pinned and shipped and not pinned.startswith(f"{Version.parse(shipped).branch}."):
-        message = f"{source}; first boot would wait for {pinned}"
+        message = f"{source}; first boot would keep trying to install {pinned}"
         yield create_warning(("install", "packages"), message, hint)
     severity = Severity.WARNING
     if pinned:
@@ -133,9 +134,10 @@ def check_package_names(draft: Draft) -> Iterator[SettingProblem]:
         if package.partition("=")[0] == "etcd":
             yield create_warning(
                 path,
-                "distributions no longer have a package named etcd; first boot would wait for it",
-                "use etcd-server, and etcd-client for etcdctl; or add an APT source that has this "
-                "package to install.apt",
+                "distributions no longer have a package named etcd; first boot would keep trying"
+                " to install it",
+                "use etcd-server (plus etcd-client for etcdctl), or add an APT source with this"
+                " package under install.apt",
             )
 
 
@@ -172,10 +174,10 @@ def check_source_components(draft: Draft) -> Iterator[SettingProblem]:
     for path, source in draft.iterate(AptSource, "install", "apt", "sources", int):
         is_path = source.suite.endswith("/")
         if is_path and source.components:
-            message = "cannot be used if `suite` is a path; apt would not read any source"
+            message = "cannot be used if `suite` is a path; apt would reject its entire source list"
             yield SettingProblem((*path, "components"), message, "remove it")
         elif not is_path and not source.components:
-            message = "requires `components`; without them, apt would not read any source"
+            message = "requires `components`; without them, apt would reject its entire source list"
             hint = "write `components: [main]`, or end the suite with / if it is a path"
             yield SettingProblem(path, message, hint)
 
@@ -189,8 +191,8 @@ def check_source_keys(draft: Draft) -> Iterator[SettingProblem]:
         if is_outdated(key):
             yield create_warning(
                 path,
-                "apt in Debian 13 and newer rejects this key: it uses DSA, RSA with less than 2048 "
-                "bits, or SHA-1",
+                "apt in Debian 13 and newer rejects this key: it uses DSA, RSA with fewer than"
+                " 2048 bits, or SHA-1",
                 "ask the repository's maintainer for a newer key",
             )
 
@@ -240,7 +242,7 @@ def _check_arm_support(
     version: str, architectures: Iterable[str], path: Path
 ) -> Iterator[SettingProblem]:
     if "arm64" in architectures and Version.parse(version).minor < 5:
-        message = f"upstream's etcd {version} does not start on arm64"
+        message = f"the upstream release of etcd {version} does not start on arm64"
         yield SettingProblem(path, message, "use 3.5 or newer for arm64")
 
 
@@ -300,7 +302,7 @@ def _check_bundle(files: Sequence[BundledFile]) -> Iterator[SettingProblem]:
             yield SettingProblem((*path, index), f"{name} is listed twice", "remove one of them")
     releases = {file.release for file in files}
     if len(releases) > 1:
-        message = "must contain either packages or the archives of a single release"
+        message = "must contain only packages, or only archives of a single etcd release"
         yield SettingProblem(path, message, f"choose between {', '.join(sorted(names))}")
     elif releases == {None} and not any(name.startswith("etcd-server_") for name in names):
         message = "none of the packages contains the etcd server"

@@ -25,10 +25,10 @@ def check_cluster_size(draft: Draft) -> Iterator[SettingProblem]:
     """Warn if the number of members tolerates few failures or slows down writes."""
     count = draft.count("members", int)
     if count == 1:
-        message, hint = ("a single member cannot tolerate any failure", "use 3 or 5 members")
+        message, hint = ("a single-member cluster has no fault tolerance", "use 3 or 5 members")
     elif count and count % 2 == 0:
         message = (
-            f"{count} members tolerate the same number of failures as {count - 1} "
+            f"{count} members tolerate no more failures than {count - 1} members do "
             f"(at most {(count - 1) // 2})"
         )
         hint = f"use {count - 1} or {count + 1} members"
@@ -153,7 +153,7 @@ def check_client_names(draft: Draft) -> Iterator[SettingProblem]:
             message = f"{name} is reserved: imagegen always creates client/{name}.pem"
             yield SettingProblem(path, message, "use another name")
         elif name.endswith("-key"):
-            message = f"{name}.pem is the file name of another client's private key"
+            message = f"{name}.pem could collide with another client's private key file"
             yield SettingProblem(path, message, "use a name that does not end in -key")
 
 

@@ -126,7 +126,7 @@ def check_interface_names(draft: Draft) -> Iterator[SettingProblem]:
     for path, name in (item for shape in shapes for item in draft.iterate(str, *shape)):
         first = first_paths.setdefault((path[1], name), path)
         if first != path:
-            message = f"{name} is already the name of {format_path(first[:-1])}"
+            message = f"the interface name {name} is already used by {format_path(first[:-1])}"
             hint = f"give each NIC its own name, or use only `mac`; {SEVERAL_NETWORKS_HINT}"
             yield SettingProblem(path, message, hint)
 
@@ -197,7 +197,7 @@ def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[S
     members = []
     for path, member in draft.iterate(MemberSpec, "members", int):
         if member.address == network.gateway:
-            message = f"{member.address} is already the address of the gateway"
+            message = f"{member.address} is the gateway's address"
             yield SettingProblem((*path, "address"), message, "give the member its own address")
         if member.network_config:
             continue  # the member's network_config may use another network
@@ -227,7 +227,7 @@ def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[S
             hint = "check network.prefix, network.gateway and the address"
             yield SettingProblem((*path, "address"), message, hint)
     if is_alone and network.gateway is None:
-        message = f"with prefix {prefix}, members can reach each other only through a gateway"
+        message = f"with a /{prefix} prefix, members can reach each other only through a gateway"
         yield SettingProblem(("network",), message, "set network.gateway, or check network.prefix")
     if first != network.gateway:  # reported above
         yield from _check_routers(("network",), list_nics(network, members[0][1])[0])

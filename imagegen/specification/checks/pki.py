@@ -30,14 +30,17 @@ def check_layout(draft: Draft) -> Iterator[SettingProblem]:
     yield SettingProblem(("pki", "layout"), message, hint, severity)
     if not (pki.imports and pki.imports.shared):
         hint = "set imports.shared.certificate, imports.shared.key and imports.ca_certificate"
-        yield SettingProblem(("pki",), "layout shared requires an existing certificate", hint)
+        yield SettingProblem(("pki",), "`layout: shared` requires an existing certificate", hint)
 
 
 def check_lifetimes(draft: Draft) -> Iterator[SettingProblem]:
     """Check that certificates do not outlast their CA, and leave time to renew them by hand."""
     pki = draft.get(PkiSpec, "pki") or PkiSpec()
     if pki.leaf_days > pki.ca_days:
-        message = f"certificates expire with their CA, after {format_count(pki.ca_days, 'day')}"
+        message = (
+            "exceeds ca_days, so certificates will expire with their CA after"
+            f" {format_count(pki.ca_days, 'day')}"
+        )
         yield create_warning(("pki", "leaf_days"), message, "raise ca_days")
     renewal = draft.get(Renewal, "renewal")
     if pki.leaf_days < SOON.days and not (renewal and renewal.url):

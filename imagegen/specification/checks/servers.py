@@ -68,8 +68,8 @@ def check_renewal_directory(draft: Draft) -> Iterator[SettingProblem]:
     for hidden in filter(directory.is_relative_to, _HIDDEN_FROM_RENEWAL):
         yield create_seed_error(
             ("renewal", "url"),
-            "members would never renew their certificates: the renewal service cannot see "
-            f"{hidden}",
+            "members would never renew their certificates: the sandboxed renewal service cannot"
+            f" access {hidden}",
             "mount the directory elsewhere on the members, and use a URL such as file:///mnt/etcd",
         )
 

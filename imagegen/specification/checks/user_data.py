@@ -24,10 +24,11 @@ from imagegen.specification.yaml_nodes import Path, format_path
 #: Keys of cloud-config that only imagegen may set, with a hint.
 NOT_EXTRA: Mapping[str, str] = {
     **dict.fromkeys(
-        ("hostname", "fqdn", "preserve_hostname"), "remove it: the host name is the member's name"
+        ("hostname", "fqdn", "preserve_hostname"),
+        "remove it: imagegen uses the member's name as the host name",
     ),
     "manage_etc_hosts": "remove it, and list host names under `hosts`",
-    "network": "use the setting `network`: user-data cannot configure the network",
+    "network": "use the spec's top-level `network` setting: user-data cannot configure the network",
 }
 #: A module list of cloud-init, the setting that uses it (empty if imagegen always does), and the
 #: modules that must be in it.
@@ -61,8 +62,10 @@ def check_extra_keys(draft: Draft) -> Iterator[SettingProblem]:
         elif key in appended and not isinstance(value, list):
             yield SettingProblem(path, "must be a list", "write a list; imagegen appends it")
         elif key in ("merge_how", "merge_type") and "dict" not in str(value):
-            message = "does not have a rule for mappings, so cloud-init would ignore all user-data"
-            hint = "remove this setting: cloud-init does not need to merge the user-data"
+            message = (
+                "does not include a `dict` merge rule, so cloud-init would ignore all user-data"
+            )
+            hint = "remove this setting: imagegen has already merged your user-data with its own"
             yield SettingProblem(path, message, hint)
         elif "PRIVATE KEY-----" in str(value):
             yield create_warning(
@@ -83,8 +86,11 @@ def check_module_lists(draft: Draft) -> Iterator[SettingProblem]:
         # names.
         modules = re.findall(r"\w+", str(draft.get(list, *path)).replace("-", "_"))
         if missing := ", ".join(module for module in needed if module not in modules):
-            caller = f"the setting {format_path(setting)}" if setting else "imagegen"
-            message = f"replaces cloud-init's own list but lacks {missing}, which {caller} needs"
+            caller = f"the `{format_path(setting)}` setting" if setting else "imagegen"
+            message = (
+                f"replaces cloud-init's default module list but omits {missing}, which {caller}"
+                " needs"
+            )
             severity = Severity.WARNING if setting else Severity.ERROR
             yield SettingProblem(path, message, f"add {missing}, or remove this list", severity)
 
@@ -94,7 +100,10 @@ def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
     for key in ("bootcmd", "runcmd"):
         for path, command in draft.iterate(object, "extra_user_data", key, int):
             if not isinstance(command, str | list | None):
-                message = f"must be text or a list of words; cloud-init would not run {key} at all"
+                message = (
+                    f"must be a string or a list of arguments; cloud-init would not run {key} at"
+                    " all"
+                )
                 yield SettingProblem(path, message, _UNQUOTED)
         for path, word in draft.iterate(object, "extra_user_data", key, int, int):
             if isinstance(word, dict | list):
@@ -108,9 +117,9 @@ def check_planned_reboot(draft: Draft) -> Iterator[SettingProblem]:
         if draft.get(object, *path) and draft.get(str, "first_boot") != FirstBoot.PLAIN:
             yield create_warning(
                 path,
-                "if this setting triggers a reboot, cloud-init repeats all its steps, as after a "
-                "power cut: the machine gets new SSH host keys, and files with `append` get "
-                "duplicate lines",
+                "if this setting triggers a reboot, cloud-init reruns all its steps, as it would"
+                " after a power failure: the machine gets new SSH host keys, and files with"
+                " `append` get duplicate lines",
                 "remove it, and run `imagegen reboot SPEC --ssh --if-required` once the cluster is "
                 "healthy",
             )
@@ -130,7 +139,9 @@ def check_shell_syntax(draft: Draft) -> Iterator[SettingProblem]:
             match command:
                 case ["sh" | "/bin/sh", "-c" | "-ec", str(script), *_]:
                     if message := shell.find_script_fault(script):
-                        hint = "correct its quotes, brackets and keywords, or run it with bash"
+                        hint = (
+                            "check the script's quotes, brackets and keywords, or run it with bash"
+                        )
                         yield create_warning((*path, index, 2), message, hint)
 
 
@@ -156,18 +167,19 @@ def check_extra_files(draft: Draft) -> Iterator[SettingProblem]:
             value = file.get(key)
             # cloud-init treats 0 as an owner or encoding that is not set.
             if not isinstance(value, str | None) and (value or key == "content"):
-                message = "must be text; cloud-init would write neither this file nor any later one"
+                message = "must be a string; cloud-init would skip this file and all files after it"
                 yield SettingProblem(
                     (*path, key), message, "quote it, or use a YAML block scalar (|)"
                 )
         names = str(file.get("owner")).split(":")
         if "etcd" in names and draft.get(str, "install", "mode") != "preinstalled":
             message = (
-                "user etcd does not exist yet at this point; cloud-init would fail here and "
-                "write neither this file nor any later one"
+                "this file is written before the etcd user exists; cloud-init would fail and skip"
+                " this file and all files after it"
             )
             hint = (
-                "remove `owner`: first boot makes etcd the owner of files named in `etcd.settings`"
+                "remove `owner`: first boot makes etcd the owner of any file that `etcd.settings`"
+                " refers to"
             )
             yield SettingProblem((*path, "owner"), message, hint)
         mode = file.get("permissions")
@@ -187,7 +199,7 @@ def check_logins(draft: Draft) -> Iterator[SettingProblem]:
     """
     for path, user in draft.iterate(User, "users", int):
         if not user.ssh_authorized_keys:
-            message = f"{user.name} cannot log in without an SSH key"
+            message = f"{user.name} does not have an SSH key, and so cannot log in"
             yield create_warning(path, message, "add ssh_authorized_keys to this user")
         if user.name in SYSTEM_USERS:
             yield create_warning(
@@ -205,8 +217,8 @@ def check_extra_users(draft: Draft) -> Iterator[SettingProblem]:
         names: list[Any] = user if isinstance(user, list) else [name]
         if not all(isinstance(name, str) for name in names):
             message = (
-                "must be a user name or a mapping with `name`; cloud-init would not install any "
-                "SSH key"
+                "must be a user name or a mapping with `name`; cloud-init would not install any"
+                " SSH keys"
             )
             yield SettingProblem(path, message, "write, for example, {name: ops, groups: [adm]}")
         elif duplicates := user_names.intersection(names):
@@ -215,8 +227,8 @@ def check_extra_users(draft: Draft) -> Iterator[SettingProblem]:
         rules = user.get("sudo") if isinstance(user, dict) else None
         if rules and not isinstance(rules, str | list):
             message = (
-                "must be text or a list; cloud-init would not install any SSH key or create "
-                "later users"
+                "must be a string or a list; cloud-init would not install any SSH keys or create"
+                " the remaining users"
             )
             yield SettingProblem((*path, "sudo"), message, 'for example "ALL=(ALL) NOPASSWD:ALL"')
 
@@ -254,7 +266,10 @@ def check_group_names(draft: Draft) -> Iterator[SettingProblem]:
     for conflict in find_group_conflicts(extra | {"users": entries}, default_names, image_groups):
         path, hint = locate(conflict.group or conflict.user or ("user",)), conflict.hint
         if conflict.user and locate(conflict.user)[0] == "users":
-            hint = f"remove {conflict.name} here: the user {conflict.name} gets this group anyway"
+            hint = (
+                f"remove {conflict.name} from these groups: the user {conflict.name} gets a group"
+                " of that name automatically"
+            )
         elif not (conflict.user or conflict.group):
             hint = f"add `primary_group: {conflict.name}` to the default user"
         # An image that the operator made may already have the default user.

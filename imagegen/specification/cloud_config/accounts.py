@@ -25,10 +25,10 @@ class GroupConflict(NamedTuple):
     def what(self) -> str:
         """Describe the conflict."""
         user = "user" if self.user else "default user"
-        origin = "cloud-init first creates" if self.group else "the image already has"
+        origin = "cloud-init will already have created" if self.group else "the image already has"
         return (
-            f"{origin} a group named {self.name}, so useradd fails: "
-            f"the {user} {self.name} and its SSH keys are not set up"
+            f"{origin} a group named {self.name}, so useradd will fail to create the {user}"
+            f" {self.name}, and that user's SSH keys will not be installed"
         )
 
     @property

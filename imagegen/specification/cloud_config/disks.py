@@ -15,8 +15,8 @@ from imagegen.specification.model import DataDisk
 from imagegen.specification.yaml_nodes import Path
 
 _LOSS = (
-    "cloud-init can erase etcd's data whenever the instance-id changes (for example, when you "
-    "raise `generation`)"
+    "cloud-init can erase etcd's data whenever the instance-id changes (for example, when you"
+    " increment `generation`)"
 )
 
 
@@ -51,8 +51,8 @@ def check_erased_disks(
         ):
             message = f"if {erasure.device} is another name for etcd's disk, {_LOSS}"
             hint = (
-                "use the same kind of path for this disk and etcd's disk, such as "
-                f"/dev/disk/by-id/ID. Alternatively, {erasure.hint}"
+                "name both disks the same way, such as /dev/disk/by-id/ID, so that imagegen can"
+                f" compare them. Alternatively, {erasure.hint}"
             )
             yield create_warning(path, message, hint)
 

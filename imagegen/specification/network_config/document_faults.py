@@ -93,12 +93,13 @@ def explain_mac(mac: object) -> tuple[str, str]:
     """Return a message and a hint for a MAC address that cloud-init or netplan does not accept."""
     if isinstance(mac, int):
         return (
-            "the MAC address is read as a number, which does not match any device",
+            "YAML reads this MAC address as a number, so it does not match any device",
             'write it in quotes, such as "52:54:00:12:34:56"; YAML reads digits with colons as a '
             "base-60 number",
         )
     return (
-        "the MAC address must be in lower case with colons, because cloud-init compares it as text",
+        "the MAC address must be lowercase and colon-separated, because cloud-init compares it as"
+        " text",
         f'write "{normalize_mac(str(mac)) or "52:54:00:12:34:56"}"',
     )
 
@@ -128,7 +129,7 @@ def explain_unknown_key(
     """Return a message and a hint for a key of a mapping that cloud-init ignores."""
     name, similar = identify_key(key, mapping, keys)
     hint = f"write {similar}" if similar else "use a key that docs.cloud-init.io lists"
-    return f"cloud-init does not know {name} and ignores it", hint
+    return f"cloud-init does not recognize {name} and ignores it", hint
 
 
 def identify_key(key: object, mapping: Iterable[object], keys: Iterable[str]) -> tuple[str, str]:
@@ -188,9 +189,7 @@ def check_references(
         if missing is not None:
             is_bridge = "bridges" in device.path or "bridge_interfaces" in device.value
             renderers = NETPLAN | IFUPDOWN if is_bridge and missing in members else NETPLAN
-            message = (
-                f"the device refers to {missing}, which is not described in this network-config"
-            )
+            message = f"the device refers to {missing}, which is not defined in this network-config"
             device.report(
                 message, "add that device; an entry with only its name is enough", renderers
             )

@@ -67,7 +67,7 @@ def _limit_number(limit: int) -> _Value:
 def _map_ports(rule: _Value) -> _Value:
     description, is_valid = rule
     return (
-        f"a mapping from each port to {description}",
+        f"a mapping that gives each port {description}",
         lambda value: isinstance(value, dict) and all(map(is_valid, value.values())),
     )
 
@@ -248,7 +248,7 @@ def check_netplan(config: DocumentNode) -> None:
         if not isinstance(devices.value, dict):
             continue
         if kind == "wifis":
-            message = "imagegen does not check netplan's rules for access points"
+            message = "imagegen does not check whether netplan accepts these access points"
             hint = "check them with: netplan generate --root-dir DIR"
             devices.report(message, hint, NETPLAN, is_uncertain=True)
         for name, device in devices.items() if kind in (*RULES, "tunnels") else ():
@@ -256,8 +256,8 @@ def check_netplan(config: DocumentNode) -> None:
                 _reject(device, "duplicate device name", "give each device its own name")
             if not (str(name).isascii() and re.fullmatch(r"[^\s*?[\]]+", str(name))):
                 hint = (
-                    "use letters, digits and ._-; to select several NICs, write "
-                    "nic0: {match: {name: 'en*'}}"
+                    "use letters, digits, dots, underscores and hyphens; to match several NICs,"
+                    " write nic0: {match: {name: 'en*'}}"
                 )
                 _reject(device, "this is not a valid device name", hint)
             if isinstance(device.value, dict):
@@ -292,7 +292,7 @@ def check_value(node: DocumentNode, rule: Rule) -> None:
                 value.report(message, "remove it for older images", NETPLAN, is_uncertain=True)
             else:
                 name, _ = identify_key(key, node.value, rule)
-                _reject(value, f"netplan does not know {name}", _suggest_key(node, key, rule))
+                _reject(value, f"netplan does not recognize {name}", _suggest_key(node, key, rule))
 
 
 def _check_gateway(gateway: DocumentNode, device: DocumentNode) -> None:
@@ -328,9 +328,9 @@ def _suggest_key(mapping: DocumentNode, key: Any, rules: dict[str, Rule]) -> str
             f"use {', '.join(rules)}" if len(rules) <= 12 else "use a key from netplan's reference"
         )
     if similar == "nameservers" and not isinstance(value, dict):
-        return "use nameservers, and list the servers below it as `addresses: [...]`"
+        return "rename it to `nameservers`, and list the servers under it as `addresses: [...]`"
     if isinstance(rules[similar], list) and not isinstance(value, list):
-        return f"use {similar}, and put its value in [brackets]"
+        return f"rename it to `{similar}`, and put its value in [brackets]"
     return f"use {similar}"
 
 
@@ -360,7 +360,7 @@ def check_families(route: DocumentNode, keys: Iterable[str]) -> None:
     """Check that all addresses of a route have the same IP version."""
     addresses = (str(route.value.get(end)).partition("/")[0] for end in keys)
     if len({ip_address(end).version for end in addresses if is_address(end)}) > 1:
-        message = "an entry cannot have both IPv4 and IPv6 addresses"
+        message = "an entry cannot mix IPv4 and IPv6 addresses"
         _reject(route, message, "write two entries")
 
 
@@ -377,5 +377,5 @@ def _check_overrides(device: DocumentNode) -> None:
         )
         if ipv4_value != ipv6_value:
             option = device.get(f"dhcp{4 if key in overrides[0] else 6}-overrides").get(key)
-            hint = f"use the same {key} in dhcp4-overrides and dhcp6-overrides"
+            hint = f"set {key} to the same value in dhcp4-overrides and dhcp6-overrides"
             _reject(option, f"{key} differs between IPv4 and IPv6", hint)

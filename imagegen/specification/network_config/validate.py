@@ -43,7 +43,10 @@ def find_faults(document: Mapping[Any, Any]) -> list[Fault]:
     is_mapping = isinstance(config.value, dict)
     version = config.value.get("version") if is_mapping else None
     if isinstance(version, str) or version not in (1, 2):
-        hint = "write version: 1 or version: 2, without quotes, at the top or below `network:`"
+        hint = (
+            "write `version: 1` or `version: 2`, without quotes, at the top level or under"
+            " `network:`"
+        )
         place = config.get("version") if is_mapping else config
         place.report("the version must be 1 or 2", hint)
     elif version == 1:
@@ -54,7 +57,7 @@ def find_faults(document: Mapping[Any, Any]) -> list[Fault]:
         _check_kernel_rules(config)
     if not have_addresses and not any(fault.renderers == ALL for fault in faults):
         hint = "add a device, or remove the document"
-        config.report("the document does not describe any device", hint)
+        config.report("the document does not define any devices", hint)
     elif have_addresses and not any(have_addresses):
         hint = "add dhcp4: true" if version == 2 else "add subnets: [{type: dhcp}]"
         config.report("no device has an address or uses DHCP", hint, frozenset())
@@ -99,7 +102,10 @@ def _check_kernel_rules(config: DocumentNode) -> None:
     for name, device in _iterate_devices(config):
         if reason := explain_interface_name(str(name)):
             message = f"{str(name)[:40]} {reason}: this device would not exist"
-            hint = f"use at most {LONGEST_NAME} letters, digits and ._-"
+            hint = (
+                f"use at most {LONGEST_NAME} characters: letters, digits, dots, underscores and"
+                " hyphens"
+            )
             device.report(message, hint, frozenset(), breaks_device=True)
         _check_routers(device)
         mtu = device.get("mtu")
@@ -149,8 +155,9 @@ def _check_routers(device: DocumentNode) -> None:
         is_ipv4 = is_address(via.value) and ":" not in via.value
         if is_ipv4 and not any(ip_address(via.value) in network for network in networks):
             via.report(
-                f"{via.value} is outside the device's networks, so the kernel rejects the route",
-                "correct the address; or, if the router is on this link, add on-link: true",
+                f"gateway {via.value} is not in any of the device's subnets, so the kernel rejects"
+                " the route",
+                "correct the address, or add `on-link: true` if the gateway is directly reachable",
                 frozenset(),
             )
 

@@ -74,7 +74,7 @@ def check_version1(config: DocumentNode) -> list[bool]:
         kind = str(entry.value.get("type"))
         if kind not in _REQUIRED_KEYS:
             hint = f"use one of: {', '.join(_REQUIRED_KEYS)}"
-            entry.get("type").report("cloud-init does not know this type", hint)
+            entry.get("type").report("cloud-init does not recognize this type", hint)
             continue
         required = _REQUIRED_KEYS[kind]
         _check_keys(entry, (*required, *_OPTIONAL_KEYS.get(kind, _DEVICE)))
@@ -85,7 +85,9 @@ def check_version1(config: DocumentNode) -> list[bool]:
             if not isinstance(entry.value.get("name"), str):
                 entry.report("a device with a MAC address requires a name", "add name: eth0")
         if any(key not in entry.value for key in required):
-            message = f"cloud-init ignores an entry of type {kind} without {' or '.join(required)}"
+            message = (
+                f"cloud-init ignores an entry of type {kind} unless it has {' and '.join(required)}"
+            )
             entry.report(message, "add the missing key", frozenset())
         elif kind == "route":
             _check_route(entry)
@@ -154,8 +156,8 @@ def _check_subnet(subnet: DocumentNode) -> None:
         kind.report("a subnet requires a type", "write type: static or type: dhcp")
     elif kind.value not in _TYPES:
         kind.report(
-            "cloud-init does not recognize this type of subnet; with netplan, the device does not "
-            "get an address from it",
+            "cloud-init does not recognize this subnet type (with netplan, the subnet does not"
+            " give the device an address)",
             f"use one of: {', '.join((*_STATIC, *_DYNAMIC))}",
             IFUPDOWN,
         )

@@ -49,7 +49,9 @@ def check_version2(config: DocumentNode) -> list[bool]:
             continue
         if kind not in _KINDS:
             hint = f"use only {', '.join(_KINDS)}, or network-config version 1"
-            devices.report("cloud-init cannot convert this kind of device", hint, CONVERTED)
+            devices.report(
+                "cloud-init supports this type of device only with netplan", hint, CONVERTED
+            )
             if isinstance(devices.value, dict):  # such as tunnels, which netplan supports
                 have_addresses += [True] * len(devices.value)
             continue
@@ -73,7 +75,7 @@ def _check_device(kind: str, name: str, device: DocumentNode) -> None:
         known = {*RULES[kind]["parameters"], "arp-ip-target"}
         for key, value in parameters.items() if parameters.has_type(dict, CONVERTED) else ():
             if key not in known - _ONLY_NETPLAN:
-                value.report("cloud-init does not know this parameter", "remove it", CONVERTED)
+                value.report("cloud-init does not recognize this parameter", "remove it", CONVERTED)
     overrides = [f"{key}-overrides" for key in ("dhcp4", "dhcp6") if device.value.get(key)]
     for key in ("nameservers", *overrides):
         device.get(key, {}).has_type(dict, CONVERTED)
@@ -103,8 +105,8 @@ def _check_match(name: str, device: DocumentNode) -> None:
         mac.report(*explain_mac(mac.value), renderers)
     if match.value.get("name") != (new_name or name) and not (new_name and mac.value):
         match.report(
-            "only netplan can find the NIC by this `match`; without netplan, the NIC must have the "
-            "same name as this entry",
+            "only netplan supports this `match` (without netplan, the NIC must have the same name"
+            " as this entry)",
             "add set-name and match.macaddress, so that cloud-init renames the NIC",
             CONVERTED,
             is_uncertain=True,
@@ -114,13 +116,13 @@ def _check_match(name: str, device: DocumentNode) -> None:
 def _check_route(route: DocumentNode, *, has_subnets: bool) -> None:
     to, via = route.get("to"), route.get("via")
     if to.value == "default" and is_address(via.value):
-        message = "cloud-init cannot convert a route with `to: default` before version 25.3"
+        message = "cloud-init before 25.3 supports `to: default` only with netplan"
         to.report(message, "use network-config version 1", CONVERTED, is_uncertain=True)
     else:
         check_destination(to, CONVERTED)
         check_prefix_length(to)
     if not via.value and has_subnets:
-        route.report("the route does not have `via`", "add via: 10.0.0.1", IFUPDOWN)
+        route.report("the route does not have a gateway (`via`)", "add via: 10.0.0.1", IFUPDOWN)
 
 
 def _has_subnets(device: dict[Any, Any]) -> bool:

@@ -50,9 +50,9 @@ def test_a_host_name_for_clients_is_no_obstacle():
         ({"peer_urls": ("https://127.0.0.1:2380",)}, "cannot use its peer URL"),
         ({"peer_urls": ("https://localhost:2380",)}, "cannot use its peer URL"),
         ({"peer_urls": ("https://0.0.0.0:2380",)}, "cannot use its peer URL"),
-        ({"name": "b"}, "by its name"),
-        ({"name": "a=b"}, "by its name"),
-        ({"name": "a\x1b[2J"}, "by its name 'a\\x1b[2J'"),
+        ({"name": "b"}, "by the name"),
+        ({"name": "a=b"}, "by the name"),
+        ({"name": "a\x1b[2J"}, "by the name 'a\\x1b[2J'"),
     ],
 )
 def test_an_obstacle_is_named(change, finding):
@@ -61,7 +61,7 @@ def test_an_obstacle_is_named(change, finding):
 
 @pytest.mark.parametrize("version", ["3.3.27", "3.5.1"])
 def test_a_version_that_new_members_cannot_run(version):
-    assert "cannot run this version" in list_findings(MEMBER, version)[0]
+    assert "is not supported for new members" in list_findings(MEMBER, version)[0]
 
 
 def test_the_client_url_is_one_that_other_machines_can_use():

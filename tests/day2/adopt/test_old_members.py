@@ -128,7 +128,7 @@ def test_an_interrupted_replacement_continues(adopted, call):
 
 
 def test_a_running_old_member_is_replaced_only_by_its_id(adopted):
-    with pytest.raises(ImagegenError, match="is not lost"):
+    with pytest.raises(ImagegenError, match="does not count as lost"):
         plan_replacement(adopted.loaded, adopted.options, "cp-2", who=adopted.who)
     with pytest.raises(ImagegenError, match="address as the old member cp-2"):
         plan_addition(adopted.loaded, adopted.options, "cp-2", who=adopted.who)
@@ -171,7 +171,7 @@ def test_a_new_member_needs_the_minor_version_of_the_cluster(adopted):
 def test_no_seed_can_start_a_second_cluster(adopted):
     built = adopted.run("build SPEC")
     assert built.status == 0, built.err
-    assert "old members do not have seeds" in built.err
+    assert "old (adopted) members do not have seeds" in built.err
     assert not list_folders(adopted.folder / "out/prod/members")
     assert "192.0.2.13:2379" in (adopted.folder / "out/prod/client/etcdctl.env").read_text()
     cluster = adopted.replace("etcd1", "etcd1").built.cluster
@@ -183,7 +183,7 @@ def test_no_seed_can_start_a_second_cluster(adopted):
 
 def test_a_new_cluster_cannot_get_the_old_id(adopted):
     adopted.edit_spec(token="old-token")
-    with pytest.raises(ImagegenError, match="the ID of the old one"):
+    with pytest.raises(ImagegenError, match="the same ID as the old one"):
         determine_identity(adopted.loaded.spec, adopted.record, now=NOW, new_cluster=True)
 
 
@@ -198,7 +198,7 @@ def test_offline_commands_accept_a_spec_without_the_old_members(adopted, command
 @pytest.mark.parametrize("command", ["build SPEC --member cp-2", "render SPEC --member cp-2"])
 def test_an_old_member_has_no_documents(adopted, command):
     result = adopted.run(command)
-    assert (result.status, "is an old member" in result.err) == (1, True), result.err
+    assert (result.status, "is an old (adopted) member" in result.err) == (1, True), result.err
 
 
 @pytest.mark.parametrize("has_new_member", [False, True])
@@ -218,7 +218,7 @@ def test_scripts_skip_old_members(adopted, has_new_member):
 
 def test_a_ca_is_not_rotated_while_old_members_remain(mixed):
     result = mixed.run("certs rotate-ca SPEC --peer --offline")
-    assert (result.status, "would reject a new CA" in result.err) == (1, True), result.err
+    assert (result.status, "would not trust a new CA" in result.err) == (1, True), result.err
     assert not mixed.store.load_existing().pki.rotation
 
 
@@ -242,7 +242,7 @@ def test_a_rotation_keeps_a_lost_ca_until_its_last_step(adopted):
 
 def test_settings_for_a_program_need_a_new_member(adopted):
     result = adopted.run("build SPEC --for patroni")
-    assert (result.status, "has only old members" in result.err) == (1, True), result.err
+    assert (result.status, "has only old (adopted) members" in result.err) == (1, True), result.err
 
 
 def test_space_is_reclaimed_on_old_members(adopted):
@@ -286,7 +286,7 @@ def test_snapshots_come_from_old_members_only_through_their_etcd(mixed):
         with pytest.raises(ImagegenError, match="did not build this machine"):
             write_rescue_script(spec, name, output=options.output, pki=options.pki)
     assert write_rescue_script(spec, "etcd1", output=options.output, pki=options.pki).path.exists()
-    with pytest.raises(ImagegenError, match="does not change old members"):
+    with pytest.raises(ImagegenError, match=r"does not \w+ old \(adopted\) members"):
         review_restore(mixed.loaded, options, Path("saved.db"))
 
 
@@ -307,5 +307,5 @@ def test_a_silent_member_at_an_old_address_is_not_recorded(mixed):
     with mixed.store.lock():
         mixed.store.record_event(MemberRemoved(at=NOW, name="etcd1"))
     mixed.cluster.stop("etcd1")
-    with pytest.raises(ImagegenError, match="whether it is an old member again"):
+    with pytest.raises(ImagegenError, match="whether the old member has rejoined"):
         plan_addition(mixed.loaded, mixed.options, "etcd1", who=mixed.who)

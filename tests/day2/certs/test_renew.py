@@ -377,7 +377,7 @@ def test_warning_if_etcd_ignores_the_crl(place, etcd, words):
         assert (problem.where, problem.severity) == (setting, Severity.WARNING)
         assert words in problem.what
         assert "GHSA-3wh4-j44w-pg92" in problem.what
-        package = "unless its package has the fix" in problem.what
+        package = "unless the distribution has backported the fix" in problem.what
         assert package == ("release" not in etcd)
         assert "etcd 3." in problem.hint
 
@@ -394,7 +394,7 @@ def test_client_that_left_the_spec_can_be_revoked(place):
 
 def test_revocations_that_are_refused(place):
     """The client is unknown, or the operator maintains the CRL."""
-    with pytest.raises(ImagegenError, match="nobody has no certificate"):
+    with pytest.raises(ImagegenError, match="nobody does not have a certificate"):
         revoke(place.loaded, place.options(), clients("nobody"))
     text = "\netcd: {settings: {ETCD_CLIENT_CRL_FILE: /etc/my.der}}\n"
     text += "extra_user_data: {write_files: [{path: /etc/my.der}]}\n"

@@ -183,7 +183,7 @@ def test_certificate_in_use_by_a_running_member_is_not_revoked(place):
     assert place.pki == before
     with serving(place.store.path / "members/a/server", "127.99.9.1", 2379):
         done = revoke(place.loaded, place.options(NOW), request)
-    assert "a, b" in {problem.where for problem in done.warnings}
+    assert {"a", "b"} <= {problem.where for problem in done.warnings}
 
 
 def test_removed_member_loses_all_certificates(tmp_path):

@@ -149,7 +149,7 @@ def test_a_member_that_has_missed_steps_needs_the_force_of_its_operator(tmp_path
         cluster.now += timedelta(minutes=1)
         rotate_ca(cluster.loaded, cluster.options, None, go_on=True, offline=True)
     refused = cluster.run_script("c", "rotate-ca")
-    assert "c has missed a step of the CA rotation" in refused.stderr
+    assert "c missed a CA rotation step" in refused.stderr
     script = str(cluster.get_script("c", "rotate-ca"))
     assert cluster.run("c", "IMAGEGEN_FORCE=1", "sh", script).returncode == 0
 
@@ -175,7 +175,7 @@ def test_force_is_not_suggested_before_another_member_has_the_new_ca(tmp_path, c
         cluster.now += timedelta(minutes=1)
         rotate_ca(cluster.loaded, cluster.options, None, go_on=True, offline=True)
     refused = cluster.run_script("c", "rotate-ca")
-    assert "does not contain the CA of" in refused.stderr
+    assert "lacks the CA that issued" in refused.stderr
     assert "FORCE" not in refused.stderr
 
 

@@ -35,5 +35,5 @@ def test_restic_gets_only_credentials(tmp_path):
 
 
 def test_an_address_cannot_have_options_for_rclone(tmp_path):
-    with pytest.raises(ImagegenError, match="options for rclone"):
+    with pytest.raises(ImagegenError, match="rclone options"):
         run_restic(tmp_path, "RESTIC_REPOSITORY=rclone::sftp,ssh=program:path\n")

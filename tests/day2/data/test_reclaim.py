@@ -53,20 +53,20 @@ def test_the_history_of_members_with_different_data_is_kept(built: SimulatedClus
     built.etcd.server("c").missing = 1
     requests: list[str] = []
     built.etcd.on_call = requests.append
-    with pytest.raises(ImagegenError, match="different data"):
+    with pytest.raises(ImagegenError, match="inconsistent between members"):
         reclaim(built)
     assert "before compact" not in requests
 
 
 def test_current_keys_that_fill_the_quota_are_an_error(built: SimulatedCluster) -> None:
     built.etcd.quota = built.etcd.compacted_size = 2**20
-    with pytest.raises(ImagegenError, match=r"next write exceeds its quota of 1\.0 MiB"):
+    with pytest.raises(ImagegenError, match=r"next write will exceed the quota of 1\.0 MiB"):
         reclaim(built)
 
 
 def test_the_history_is_kept_during_the_alarm_corrupt(built: SimulatedCluster) -> None:
     built.etcd.raise_alarm(built.etcd.server("b").member_id, "CORRUPT")
-    with pytest.raises(ImagegenError, match="different data"):
+    with pytest.raises(ImagegenError, match="inconsistent between members"):
         reclaim(built)
 
 
@@ -86,4 +86,4 @@ def test_a_full_disk_is_named_with_its_member_and_what_to_do(simulated, monkeypa
 
     monkeypatch.setattr(SimulatedEtcd, "defragment", refuse)
     output = simulated.imagegen("reclaim", "cluster.yaml", status=1)
-    assert re.search(r"error: [abc]: its disk is full: .* needs .*\nhint: Restart etcd", output)
+    assert re.search(r"error: [abc]: its disk is full: .* needs .*\nhint: .*restart it", output)

@@ -38,7 +38,7 @@ def test_the_script_does_not_need_a_store(folder: Path) -> None:
 def test_an_unknown_member_is_an_error(folder: Path) -> None:
     result = Run(*RESCUE, "../x", cwd=folder)
     assert result.status == 1
-    assert "Name one of a, b, c" in result.err
+    assert "Specify one of: a, b, c" in result.err
 
 
 def test_an_existing_file_is_kept(folder: Path) -> None:

@@ -125,14 +125,14 @@ def test_wrong_types_and_unknown_keys_are_reported() -> None:
 @pytest.mark.parametrize(
     ("line", "what", "hint"),
     [
-        ("ssh_svcname:\n  a: b", "know ssh_svcname ", "docs.cloud-init.io"),
-        ("host_name: b", "know host_name ", "docs.cloud-init.io"),
-        ("run-cmd: [ls]", "know run-cmd ", "write runcmd"),
-        ("write-files: []", "know write-files ", "write write_files"),
+        ("ssh_svcname:\n  a: b", "recognize ssh_svcname ", "docs.cloud-init.io"),
+        ("host_name: b", "recognize host_name ", "docs.cloud-init.io"),
+        ("run-cmd: [ls]", "recognize run-cmd ", "write runcmd"),
+        ("write-files: []", "recognize write-files ", "write write_files"),
         ("ethernets: {}", "ethernets: cloud-init ignores", "move it to network-config"),
-        ("users: [{passwd: x, passwdd: y}]", "know passwdd ", "docs.cloud-init.io"),
+        ("users: [{passwd: x, passwdd: y}]", "recognize passwdd ", "docs.cloud-init.io"),
         ("users: [{lock-passwd: true, lock_password: true}]", "lock_password ", "docs.cloud-init"),
-        ("users: [{name: b, passwd:hunter2}]", "know this key ", "docs.cloud-init.io"),
+        ("users: [{name: b, passwd:hunter2}]", "recognize this key ", "docs.cloud-init.io"),
         ("? {a: b}\n: c", "not valid YAML", "look for"),
     ],
 )

@@ -22,17 +22,17 @@ from tests.inspection.seed.seeds import (
 #: Lines of an interface in version 1, the expected problems, and the result in netplan.
 VERSION_1 = {
     "subnet: [{type: static, address: 10.0.0.5/24, gateway: 10.0.0.1}]": (
-        ["does not know subnet ", "no device has an address"],
+        ["does not recognize subnet ", "no device has an address"],
         Card(),
     ),
     "address: 10.0.0.5/24": (["address only below subnets", "no device has an address"], Card()),
-    "subnets: [{type: DHCP}]": (["type of subnet"], Card()),
+    "subnets: [{type: DHCP}]": (["subnet type"], Card()),
     "subnets: [{type: static, address: 10.0.0.5, mask: 255.255.0.0}]": (
-        ["does not know mask "],
+        ["does not recognize mask "],
         Card(addresses={"10.0.0.5/24"}),
     ),
     "subnets: [{type: static, address: 10.0.0.5/24, gateway4: 10.0.0.1}]": (
-        ["does not know gateway4 "],
+        ["does not recognize gateway4 "],
         Card(addresses={"10.0.0.5/24"}),
     ),
     "subnets: [{type: dhcp, dns_nameservers: [10.0.0.1]}]": (
@@ -104,10 +104,10 @@ class TestNetworkConfig:
     def test_a_mac_address_in_another_spelling(self) -> None:
         """cloud-init waits for an interface with exactly this address; netplan ignores case."""
         upper = NETWORK.replace(b"52:54:00:12:34:56", b"52:54:00:AB:CD:EF")
-        assert_error(inspect(network_config=upper), "lower case", "seed.iso/network-config:5:16")
+        assert_error(inspect(network_config=upper), "lowercase", "seed.iso/network-config:5:16")
         device = b"version: 2\nethernets:\n  a: {match: {macaddress: '52:54:00:AB:CD:EF'}%s}\n"
         assert inspect(network_config=device % b", dhcp4: true").renderers["netplan"] == "used"
-        assert_error(inspect(network_config=device % b", dhcp4: true, set-name: a"), "lower case")
+        assert_error(inspect(network_config=device % b", dhcp4: true, set-name: a"), "lowercase")
 
     def test_the_outcome_depends_on_the_renderer(self) -> None:
         """Some keys are rejected only by netplan, others only by the other renderers."""

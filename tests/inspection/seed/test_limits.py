@@ -31,7 +31,7 @@ def join_parts(number: int) -> str:
     ("user_data", "limit"),
     [
         (f"#cloud-config\nwrite_files:\n{FILES}", "more than 20,000 values"),
-        (f"#cloud-config\na: {'[' * 101}{']' * 101}\n", "deeper than 100 levels"),
+        (f"#cloud-config\na: {'[' * 101}{']' * 101}\n", "more than 100 levels deep"),
         (f"#cloud-config\na: {'1' * 101}\n", "more than 100 digits"),
         (f"#!/bin/sh\n{'#' * 30_000_000}", "larger than 16 MiB"),
         (f"#!/bin/sh\n{'#' * 5_000_000}", "larger than 4 MiB"),

@@ -42,12 +42,12 @@ def find_losses(user_data: bytes) -> list[Problem]:
 @pytest.mark.parametrize(
     ("example", "own", "consequence"),
     [
-        ("smallest", "runcmd: [date]", "commands that start first boot do not run"),
+        ("smallest", "runcmd: [date]", "first-boot setup does not run"),
         ("smallest", "runcmd: []", "etcd does not start"),
         ("smallest", "write_files: [{path: /etc/a}]", "certificates are not written"),
         ("smallest", "bootcmd: [date]", "power cut"),
         ("icc-etcd-plain", "packages: [vim]", "packages for etcd are not installed"),
-        ("smallest", "manage_etc_hosts: true", "does not get the spec's value"),
+        ("smallest", "manage_etc_hosts: true", "value from the spec is not applied"),
     ],
 )
 def test_a_second_part_replaces_a_key(example, own, consequence):
@@ -70,7 +70,7 @@ def test_the_warning_agrees_with_cloud_init(rules, is_own_first, version):
     user_data = combine(*parts, rules=rules)
     commands = merged(version, user_data)["runcmd"]
     is_lost = any(command not in commands for command in yaml.safe_load(render())["runcmd"])
-    assert any("first boot" in problem.what for problem in find_losses(user_data)) == is_lost
+    assert any("first-boot" in problem.what for problem in find_losses(user_data)) == is_lost
 
 
 def test_the_operators_part_comes_first():
@@ -85,7 +85,7 @@ def test_other_keys_are_not_reported():
 
 def test_parts_that_are_not_from_imagegen():
     [problem] = find_losses(combine(RUNCMD, "#cloud-config\nruncmd: [id]\n"))
-    assert problem.what.startswith("runcmd replaces the value")
+    assert problem.what.startswith("runcmd overwrites the value")
     assert "extra_user_data" not in problem.hint
 
 

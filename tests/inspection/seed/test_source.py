@@ -128,7 +128,7 @@ def test_a_single_document_is_checked() -> None:
     report = inspect_source(parse_source(b"#cloud-config\na: b: c\n", source="a/b.yaml"))
     [problem] = report.problems
     assert problem.where == "a/b.yaml:2:5"
-    assert "not accept all of this user-data" in report.lines()[0]
+    assert "ignore some or all of this user-data" in report.lines()[0]
 
 
 @pytest.mark.parametrize(

@@ -84,7 +84,7 @@ class TestHeader:
 
     def test_a_template_without_tags_is_checked_as_text(self) -> None:
         report = inspect(b"## template: jinja\n#cloud-config\nhostname: etcd-1\n")
-        assert_warning(report, "renders every")
+        assert_warning(report, "interprets every")
         assert report.user_data is not None
         assert report.user_data.hostname == "etcd-1"
         problems = inspect(b"## template: jinja\n#cloud-config\na: b: c\n").problems
@@ -113,7 +113,7 @@ class TestHeader:
         file = {"path": "/root/a.key", "content": encoded, "encoding": "b64"}
         config = cloud_config(hostname="{{ v1.x }}", write_files=[file])
         report = inspect(b"## template: jinja\n" + config)
-        assert "/root/a.key: a private key" in report.problems[-1].what
+        assert "/root/a.key: contains a private key" in report.problems[-1].what
         assert report.user_data is not None
         assert report.user_data.private_keys == 1
 
@@ -184,7 +184,7 @@ class TestCloudConfig:
             ("runcmd: [a]\npackages: [b]\nruncmd: [c]\n", "duplicate key, first on line 2", ":4:1"),
             ("apt: {b: 1, c: 2, b: 3}\n", "duplicate key, first on line 2", ":2:19"),
             ("network: {version: 2}\n", "network: cloud-init ignores", ":2:10"),
-            ("runcmd:\n- echo a: b\n", r"runcmd\[0\]: neither text nor a list", ":3:3"),
+            ("runcmd:\n- echo a: b\n", r"runcmd\[0\]: not a string or a list", ":3:3"),
         ],
     )
     def test_accepted_but_probably_not_intended(self, body: str, what: str, where: str) -> None:

@@ -24,7 +24,7 @@ def test_a_renewed_ca_is_a_warning_until_each_member_has_it(tmp_path):
     for ca in ("client-ca", "peer-ca"):
         [(severity, message)] = find(years, ca).items()
         assert severity is Severity.WARNING
-        assert "still use the earlier certificate" in message
+        assert "still using the old certificate" in message
         assert message.endswith(": b, c")
 
     years.run_scripts("bc")
@@ -46,7 +46,7 @@ def test_a_fetched_certificate_does_not_prove_a_new_ca(tmp_path):
     years.members["a"].started = years.now
     findings = find(years, "client-ca")
     assert findings[Severity.WARNING].endswith(": b, c")
-    assert "but may still use" in findings[Severity.NOTE]
+    assert "but may still be using" in findings[Severity.NOTE]
 
 
 def test_members_have_a_day_to_fetch_their_certificates(tmp_path):
@@ -56,7 +56,7 @@ def test_members_have_a_day_to_fetch_their_certificates(tmp_path):
     years.go_to(1040.9)
     [(severity, message)] = find(years, "a: server certificate").items()
     assert severity is Severity.NOTE
-    assert "fetches the new one by" in message
+    assert "will fetch the new certificate by" in message
     years.go_to(1041.1)
     assert find(years, "a: server certificate").keys() == {Severity.WARNING}
 
@@ -69,6 +69,6 @@ def test_clients_are_warnings_even_after_they_have_expired(tmp_path):
     years.go_to(101)
     assert "expired on" in find(years, "client app")[Severity.WARNING]
     years.publish()
-    assert "not handed out" in find(years, "client app")[Severity.WARNING]
+    assert "not distributed" in find(years, "client app")[Severity.WARNING]
     years.hand_out()
     assert not years.check_status()

@@ -13,18 +13,18 @@ from tests.conftest import NOW
 @pytest.mark.parametrize(
     ("newest", "proven", "expected"),
     [
-        (1, 70, ["note: the newest proven backup is 2 days old"]),
+        (1, 70, ["note: the newest proven (restore-tested) backup is 2 days old"]),
         (
             13,
             13,
             [
                 "warning: the newest backup is 13 hours old",
-                "note: the newest proven backup is 13 hours old",
+                "note: the newest proven (restore-tested) backup is 13 hours old",
             ],
         ),
-        (1, 15 * 24, ["warning: the newest proven backup is 15 days old"]),
-        (1, None, ["warning: the repository does not have a proven backup"]),
-        (None, None, ["warning: the repository does not have a proven backup"]),
+        (1, 15 * 24, ["warning: the newest proven (restore-tested) backup is 15 days old"]),
+        (1, None, ["warning: the repository does not have a proven (restore-tested) backup"]),
+        (None, None, ["warning: the repository does not have a proven (restore-tested) backup"]),
     ],
 )
 def test_old_backups_cause_warnings(newest, proven, expected):

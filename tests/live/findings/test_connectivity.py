@@ -100,7 +100,7 @@ def test_a_status_that_needs_the_root_role() -> None:
     report = build_report(*(replace(silent(name), error=denied, metrics=metrics) for name in "abc"))
     assert get_kinds(report.findings) == {"authentication"}
     finding = get_finding(report, "authentication")
-    assert "status needs the root role on this etcd version (3.6.8)" in finding.what
+    assert "reading the status requires the root role on this etcd version (3.6.8)" in finding.what
     assert "--user root" in finding.hint
     assert (report.healthy, report.health) == (False, "unknown")
 
@@ -183,7 +183,7 @@ def test_a_member_that_was_added_again_has_a_new_id() -> None:
     probes = [answering(name, *listed) for name in "ab"]
     readded = answering("c", *listed, status=build_status("c", member_id=7))
     finding = get_finding(build_report(*probes, readded), "member-id")
-    assert "new ID 7" in finding.what
+    assert "new ID (7)" in finding.what
     assert finding.severity == "warning"
 
 
@@ -191,7 +191,10 @@ def test_a_database_without_its_wal_is_rescued_before_it_is_replaced() -> None:
     reason = "/var/lib/etcd contains a database without its WAL"
     refused = replace(silent("c"), peer=PeerProbe(waiting=True, refusal_reason=reason))
     hint = get_finding(build_report(answering("a"), answering("b"), refused), "refused-start").hint
-    assert hint.startswith("Its database may be the only copy: `imagegen snapshot rescue ")
+    assert hint.startswith(
+        "The member's database may be the only copy of the data, so save it first: "
+        "`imagegen snapshot rescue "
+    )
 
 
 def test_the_log_of_etcd_is_named_for_a_member_that_is_down() -> None:

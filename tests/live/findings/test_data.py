@@ -49,7 +49,7 @@ def test_replace_a_member_that_differs_from_the_majority() -> None:
     report = hashed(build_report(), {"a": 1, "b": 2, "c": 1})
     finding = get_finding(report, "data-differs")
     assert finding.where == "b"
-    assert "differs from that of a and c" in finding.what
+    assert "differs from the data on a and c" in finding.what
     save, replace_member = "snapshot save SPEC FILE --from b", "member replace SPEC b --id "
     assert finding.hint.index(save) < finding.hint.index(replace_member)
     assert Evidence.DIFFERENT in finding.hint

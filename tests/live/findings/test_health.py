@@ -211,7 +211,7 @@ def test_permissions_during_an_alarm(version: str, is_unchecked: bool, alarm: st
     denied = classify_refusal("permission denied", url="", code=7, user="client", right="")
     probes[0] = replace(probes[0], authentication_error=denied)
     finding = get_finding(build_report(*probes), kind)
-    assert ("Authentication is enabled, so" in finding.what) is is_unchecked
+    assert ("Authentication is enabled, but" in finding.what) is is_unchecked
     assert ("root role" in finding.hint) is (alarm == "NOSPACE")
 
 

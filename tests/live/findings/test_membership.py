@@ -79,7 +79,7 @@ def test_a_member_can_only_boot_from_a_seed_that_exists() -> None:
     probes = [answering(name, *map(build_entry, "abc"), new) for name in "abc"]
     report = build_report(*probes, cluster=build_cluster(spec=SPEC_WITH_D))
     assert "imagegen member add SPEC d" in get_finding(report, "not-started").hint
-    hints = {get_ids()["c"]: "boot its machine", NEW_ID: "imagegen member replace SPEC c ("}
+    hints = {get_ids()["c"]: "boot the machine", NEW_ID: "imagegen member replace SPEC c ("}
     for member_id, hint in hints.items():
         entry = build_entry("c", member_id=member_id, name="", client_urls=())
         listed = build_entry("a"), build_entry("b"), entry

@@ -79,6 +79,6 @@ def test_without_metrics_the_quota_is_that_of_the_spec() -> None:
     spec = "cluster: made\netcd: {quota: 1MiB}\nmembers: [{name: a, address: 192.0.2.11}]\n"
     probe = answering("a", status=build_status("a", db_size=900_000))
     assert (
-        "86% of its quota of 1.0 MiB"
+        "86% of the 1.0 MiB quota"
         in get_finding(build_report(probe, cluster=build_cluster(spec=spec)), "database").what
     )

@@ -53,7 +53,7 @@ def test_a_compaction_can_be_newer_than_all_keys(read):
 def test_a_zeroed_page_is_damage(read, page):
     data = bytearray(make_database(HISTORY))
     data[page * PAGE_SIZE : (page + 1) * PAGE_SIZE] = bytes(PAGE_SIZE)
-    with pytest.raises(ValueError, match=r"damaged|does not begin"):
+    with pytest.raises(ValueError, match=r"damaged|header is invalid"):
         read(bytes(data))
 
 

@@ -43,7 +43,7 @@ def check(config: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("owner", "reason"),
     [
-        ((OTHER, CLUSTER), "contains data of b"),
+        ((OTHER, CLUSTER), "belongs to b"),
         ((OWN, 0xC2), "of cluster c2"),
         ((EARLIER, CLUSTER), "from before it was replaced"),
         ((EARLIER, 0xC2), "an unknown member"),
@@ -67,7 +67,7 @@ def test_a_copy_of_a_running_machine_does_not_start(config, monkeypatch):
 def test_a_member_that_had_data_does_not_start_empty(config):
     check(config)
     Path(config["finished"]).touch()
-    with pytest.raises(RefusedError, match="this member had data"):
+    with pytest.raises(RefusedError, match="used to contain data"):
         check(config)
 
 
@@ -110,5 +110,5 @@ def test_a_new_cluster_starts_only_from_the_right_snapshot(config, tmp_path, con
 def test_an_unreadable_wal_file_does_not_hide_the_owner(config):
     write_data(config, "wal/0.wal", encode_wal(OTHER, CLUSTER))
     write_data(config, "wal/1.wal", bytes(64))
-    with pytest.raises(StrangeDataError, match="contains data of b"):
+    with pytest.raises(StrangeDataError, match="belongs to b"):
         check(config)

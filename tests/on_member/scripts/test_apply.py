@@ -153,7 +153,7 @@ def test_a_script_does_not_run_on_an_adopted_machine_with_the_same_name(cluster)
         ' "member": "b",',
         ' "member": "b", "token": "of-the-new-one",',
     )
-    check_refused(cluster, "b", "apply", "the machine of an old member")
+    check_refused(cluster, "b", "apply", "an old member's machine")
 
 
 # --- certificates ---------------------------------------------------------------------
@@ -212,7 +212,7 @@ def test_a_certificate_from_another_store_is_refused(simulated, tmp_path):
     other = SimulatedCluster(tmp_path / "other", simulated.path.read_text(), now=simulated.now)
     other.imagegen("certs", "renew", "cluster.yaml")
     shutil.copytree(other.output / "renew", simulated.output / "renew")
-    check_refused(simulated, "b", "renew", "its CA is not in")
+    check_refused(simulated, "b", "renew", "from a CA not in")
 
 
 def test_a_revoked_client_is_rejected_and_an_older_crl_cannot_undo_that(simulated):
@@ -249,7 +249,7 @@ def test_etcd_does_not_restart_without_its_key_for_tokens(simulated):
     simulated.imagegen("build", "cluster.yaml", "--force")
     simulated.imagegen("apply", "cluster.yaml")
     simulated.get_script("b", "apply").with_name(TOKEN_KEY).unlink()
-    check_refused(simulated, "b", "apply", "is missing next to this script")
+    check_refused(simulated, "b", "apply", "is not in this script's directory")
 
 
 def test_older_settings_do_not_return_once_etcd_has_run_with_newer_ones(simulated):

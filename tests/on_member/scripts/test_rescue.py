@@ -104,7 +104,7 @@ def test_a_separate_wal_directory_is_used(member, tmp_path):
     assert member.rescue()[0] == with_keys(3)
 
 
-@pytest.mark.parametrize("fault", ["no WAL", "etcd does not start"])
+@pytest.mark.parametrize("fault", ["no WAL", "etcd failed to start"])
 def test_the_database_alone_comes_with_a_warning(member, fault, monkeypatch):
     if fault == "no WAL":
         shutil.rmtree(member.data / "member/wal")
@@ -112,7 +112,7 @@ def test_the_database_alone_comes_with_a_warning(member, fault, monkeypatch):
     database, output = member.rescue()
     assert database == with_keys(1)
     assert fault in output
-    assert "may lack the last writes. Keep this disk" in output
+    assert "may lack recent writes. Keep this disk" in output
     assert output.endswith("with revision 2\n")
 
 
@@ -175,7 +175,7 @@ def test_records_after_a_hole_in_the_wal_get_a_warning(member):
 
 
 def test_the_data_from_before_a_restore(member):
-    with pytest.raises(FailedError, match="from before a restore"):
+    with pytest.raises(FailedError, match="any pre-restore data"):
         member.rescue(before_restore=True)
     shutil.copytree(member.data / "member", member.data / "before-1f/member")
     (member.data / "member/wal/1.wal").unlink()

@@ -68,9 +68,9 @@ def test_a_member_returns_until_the_cluster_has_the_new_version(cluster):
     cluster.run_scripts("upgrade", "back", order="b")
     assert cluster["b"].server.version == OLD
     cluster.run_scripts("upgrade")
-    check_refused(cluster, "the cluster's version is 3.6.0", "back")
+    check_refused(cluster, "the cluster version is 3.6.0", "back")
     cluster.stop("b")
-    check_refused(cluster, "the cluster's version is 3.6.0", "back")
+    check_refused(cluster, "the cluster version is 3.6.0", "back")
 
 
 @pytest.mark.parametrize("other", ["a", "c"])
@@ -94,7 +94,7 @@ def mark_as_removed(cluster: SimulatedCluster) -> None:
         (raise_alarm, "etcd has raised an alarm"),
         (mark_as_removed, "would reject c"),
         (lambda cluster: write_scripts(cluster, "3.7.3"), "one minor version at a time"),
-        (lambda cluster: write_scripts(cluster, "3.4.44"), "the cluster's version is 3.5"),
+        (lambda cluster: write_scripts(cluster, "3.4.44"), "the cluster version is 3.5"),
     ],
     ids=["alarm", "marked", "two minors", "older"],
 )
@@ -108,7 +108,7 @@ def test_the_old_release_returns_if_the_new_one_does_not_start(cluster):
     server.fails_with = frozenset({NEW})
     done = cluster.run_script("b", "upgrade")
     assert done.returncode == 1
-    assert f"{OLD} is running again" in done.stderr
+    assert f"Rolled back to {OLD}" in done.stderr
     assert (server.running, server.version) == (True, OLD)
 
 
@@ -171,6 +171,6 @@ def test_the_others_are_checked_again_after_the_restart_for_a_snapshot(cluster, 
 
     monkeypatch.setattr(SimulatedMachine, "start", take_a_snapshot_and_lose_a_member)
     done = cluster.run_script("b", "upgrade")
-    assert "has taken a snapshot" in done.stdout
+    assert "took a snapshot" in done.stdout
     assert "c is unhealthy" in done.stderr
     assert not cluster.etcd.lost_quorum

@@ -88,7 +88,7 @@ def prove(install, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[
 def test_a_proof_needs_the_revision_of_the_backup(prove):
     assert [prove(revision) for revision in (10, 12)] == [7, 7]
     for revision in (9, 13):
-        with pytest.raises(BackupError, match=f"has revision {revision}"):
+        with pytest.raises(BackupError, match=f"is at revision {revision}"):
             prove(revision)
 
 

@@ -157,7 +157,7 @@ def test_conflicting_values_are_only_a_warning(setting):
     """Version 0.1.0 accepted them, and used the value of the variable."""
     variable, conflicting, value = CONFLICTS[setting]
     text = f"{PLAIN}etcd:\n  {setting}\n  settings: {{{variable}: '%s'}}\n"
-    problem, *_ = (line for line in find_problems(text % conflicting) if " replaces " in line)
+    problem, *_ = (line for line in find_problems(text % conflicting) if " overrides " in line)
     assert problem.startswith("warning: ")
     key = setting.partition(":")[0]
     for part in (f": etcd.settings.{variable}: ", conflicting, f" etcd.{key} ", "line 7", value):

@@ -22,11 +22,11 @@ def add_apt_source(settings: str) -> str:
 FAULTS = {
     "source without components": Fault(
         add_apt_source("suite: trixie"),
-        ("install.apt.sources[0]: ", "`components`", "any source"),
+        ("install.apt.sources[0]: ", "`components`", "entire source"),
     ),
     "path with components": Fault(
         add_apt_source("suite: ./, components: [main]"),
-        ("install.apt.sources[0].components: ", "any source"),
+        ("install.apt.sources[0].components: ", "entire source"),
     ),
     "port that does not exist": Fault(
         PLAIN + "install: {apt: {proxy: 'http://10.0.0.9:99999'}}\n",
@@ -157,7 +157,7 @@ install:
   extra_packages: [chrony]
   bundle: [{{file: etcd-v3.5.33-linux-amd64.tar.gz, sha256: {SHA}}}]
 """,
-        ("install.extra_packages: ", "mode bundle", "`bundle`"),
+        ("install.extra_packages: ", "mode: bundle", "`bundle`"),
     ),
     "pinned version that the distribution does not have": Fault(
         PLAIN + 'distribution: debian-12\ninstall: {packages: ["etcd-server=3.5.16-4"]}\n',
@@ -181,7 +181,7 @@ install:
     ),
     "a release in mode package": Fault(
         PLAIN + f'install: {{release: {{version: "3.5.33", sha256: {{amd64: {SHA}}}}}}}\n',
-        ("install.release: ", "mode package"),
+        ("install.release: ", "in package mode"),
     ),
 }
 

@@ -62,7 +62,7 @@ FAULTS = {
     ),
     "single member": Fault(
         "cluster: c\nmembers: [{name: a, address: 10.0.0.1}]\n",
-        ("members: a single member ",),
+        ("members: a single-member ",),
         Severity.WARNING,
     ),
     "duplicate name": Fault(

@@ -84,7 +84,7 @@ FAULTS = {
         ),
         ("network.routes[0].via", "10.9.0.2"),
     ),
-    "link-local address": Fault(
+    "it is link-local": Fault(
         PLAIN.replace("10.0.0.1}", '"fe80::11"}'), ("members[0].address", "link-local")
     ),
     "broadcast address": Fault(
@@ -252,7 +252,7 @@ GOOD = {
     "VLAN with netplan": "prefix: 24, vlan: 12, renderer: netplan",
     "VLAN with version 2": "prefix: 24, vlan: 12, version: 2",
     "VLAN with ifupdown": "prefix: 24, vlan: 12, renderer: ifupdown",
-    "DNS servers in addition to DHCP": "dhcp: true, renderer: netplan",
+    "static DNS servers on a NIC that uses DHCP": "dhcp: true, renderer: netplan",
 }
 
 

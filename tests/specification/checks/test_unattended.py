@@ -25,7 +25,7 @@ def list_seed_errors(settings: str) -> list[str]:
 )
 def test_the_unit_for_renewal_has_to_see_its_directory(path, is_hidden):
     errors = list_seed_errors(f"renewal: {{url: 'file://{path}'}}")
-    assert ["cannot see" in error for error in errors] == [True] * is_hidden
+    assert ["cannot access" in error for error in errors] == [True] * is_hidden
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_the_unit_for_renewal_has_to_see_its_directory(path, is_hidden):
         (f"{{name: a, common_name: root, {GRANTS}}}", "another `common_name`"),
         (f"{{name: root, {GRANTS}}}", "another `common_name`"),
         (f"{{name: a, common_name: client, {GRANTS}}}", "another `common_name`"),
-        (f"{{name: a, access: root}}, {{name: b, common_name: a, {GRANTS}}}", "its user a"),
+        (f"{{name: a, access: root}}, {{name: b, common_name: a, {GRANTS}}}", "the etcd user a"),
         ("{name: a, common_name: root, for: patroni}", "another `common_name`"),
         (f"{{name: a, access: root, {GRANTS}}}", "remove `access: root`"),
         (f"{{name: a, for: kube-apiserver, {GRANTS}}}", "remove `for: kube-apiserver`"),

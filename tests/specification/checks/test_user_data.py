@@ -44,7 +44,7 @@ FAULTS = {
     ),
     "missing module for a setting": Fault(
         PLAIN + "ntp: {pools: [a.test]}\nextra_user_data: {cloud_config_modules: [runcmd]}\n",
-        ("extra_user_data.cloud_config_modules: ", "the setting ntp"),
+        ("extra_user_data.cloud_config_modules: ", "the `ntp` setting"),
         Severity.WARNING,
     ),
     "network in extra_user_data": Fault(
@@ -67,15 +67,15 @@ FAULTS = {
     ),
     "merging without mappings": Fault(
         PLAIN + "extra_user_data: {merge_how: 'list(append)+str()'}\n",
-        ("extra_user_data.merge_how: ", "mappings"),
+        ("extra_user_data.merge_how: ", "`dict` merge rule"),
     ),
     "file with a mapping as content": Fault(
         PLAIN + "extra_user_data: {write_files: [{path: /a, content: {a: 1}}]}\n",
-        ("extra_user_data.write_files[0].content: ", "text"),
+        ("extra_user_data.write_files[0].content: ", "must be a string"),
     ),
     "file of a user that does not exist yet": Fault(
         PLAIN + "extra_user_data: {write_files: [{path: /a, owner: 'root:etcd', defer: true}]}\n",
-        ("extra_user_data.write_files[0].owner: ", "user etcd"),
+        ("extra_user_data.write_files[0].owner: ", "the etcd user"),
     ),
     "file with a decimal mode": Fault(
         PLAIN + "extra_user_data: {write_files: [{path: /a, permissions: 600}]}\n",

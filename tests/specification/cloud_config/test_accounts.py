@@ -42,7 +42,7 @@ DEBIAN = f"{PLAIN}distribution: debian-13\n"
 @pytest.mark.parametrize(("settings", "user"), CASES)
 def test_a_group_with_the_name_of_a_later_user_blocks_seeds(settings: str, user: str) -> None:
     problems = list_problems(DEBIAN + settings)
-    assert [(p.blocks_seeds, f"user {user} " in p.what) for p in problems] == [(True, True)] * bool(
+    assert [(p.blocks_seeds, f"user {user}," in p.what) for p in problems] == [(True, True)] * bool(
         user
     )
 
