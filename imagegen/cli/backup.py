@@ -61,7 +61,9 @@ def now(
     from imagegen.day2.data.backup_request import request_backup
 
     if not ssh:
-        raise typer.BadParameter(f"pass --ssh, or run `{BACKUP_PROGRAM} now` as root on a member")
+        raise typer.BadParameter(
+            f"--ssh is required. Alternatively, run `{BACKUP_PROGRAM} now` as root on a member"
+        )
     loaded, options = load_spec_and_options(spec, None, pki=pki)
     with open_rollout(loaded, options, yes=True, as_json=False) as rollout:
         request_backup(rollout, start_over=start_over)

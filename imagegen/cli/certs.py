@@ -34,7 +34,7 @@ def list_(
         typer.Option(
             "-o",
             "--output",
-            help="Show whether each certificate is in the build output in this directory.",
+            help="Build output directory. The list shows which certificates it contains.",
             readable=False,
         ),
     ] = None,
@@ -378,7 +378,7 @@ def _print_revocation(plan: "RevocationPlan") -> None:
         print_message(f"{verb} {entry.of}: serial {entry.serial:x}")
     if plan.own:
         print_message(
-            "the `client` certificate is reissued, because imagegen itself uses it to connect"
+            "the `client` certificate will be reissued, because imagegen itself uses it to connect"
         )
     for member in plan.cluster.members:
         print_message(f"write {plan.directory / member.name / SCRIPT}")

@@ -31,7 +31,7 @@ COMMANDS: dict[str, Command | Group] = {
         "Reboot the members' machines, one after another.", "cluster.yaml --ssh --if-required"
     ),
     "reclaim": Command("Compact and defragment the members' databases.", "cluster.yaml"),
-    "docs": Command("List, print and search the pages of the manual.", "recovery"),
+    "docs": Command("Read or search the manual, or list its pages.", "recovery"),
     "schema": Command(
         "Print the JSON Schema for specs or for --json output.", "> cluster.schema.json"
     ),
@@ -113,18 +113,18 @@ COMMANDS: dict[str, Command | Group] = {
         },
     ),
     "snapshot": Group(
-        "Save, restore and rescue snapshots of a cluster's data.",
+        "Save and restore snapshots, or rescue data from a member's disk.",
         {
             "save": Command(
                 "Save a snapshot of the cluster's data to a file.", "cluster.yaml demo.db"
             ),
             "restore": Command(
-                "Replace the data on the running machines with a snapshot.",
+                "Restore a snapshot onto the running machines, replacing their data.",
                 "cluster.yaml demo.db --ssh",
                 module="snapshot_restore",
             ),
             "rescue": Command(
-                "Recover the data from an unresponsive member's disk.",
+                "Recover a member's data from disk when etcd is down.",
                 "cluster.yaml demo.db --from demo-3 --ssh",
             ),
         },

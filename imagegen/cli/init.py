@@ -35,8 +35,8 @@ QUESTIONS = {
 SUGGESTED_NAME = "etcd"
 #: Printed if the user has not said which program will use the cluster.
 OTHER_PROGRAMS = (
-    "For Kubernetes or Patroni, delete the spec and run init again with `--for kubeadm` or "
-    "`--for patroni`. Most distributions ship an etcd that is too old for kubeadm."
+    "If this cluster is for Kubernetes or Patroni, delete the spec and run init again with `--for"
+    " kubeadm` or `--for patroni`. Most distributions ship an etcd that is too old for kubeadm."
 )
 
 
@@ -198,7 +198,10 @@ def _select_error(error: ImagegenError) -> Problem:
 
 
 def _confirm_even_number(members: int) -> bool:
-    print_message(f"{members} members tolerate no more failures than a cluster of {members - 1}.")
+    print_message(
+        f"A cluster of {members} members tolerates no more failures than a cluster of"
+        f" {members - 1}."
+    )
     return typer.confirm(f"Use {members} anyway?")
 
 

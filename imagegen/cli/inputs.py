@@ -162,6 +162,6 @@ def parse_duration(text: str) -> int:
     match = re.fullmatch(r"(\d{1,6})([smh])", text)
     if not match:
         raise typer.BadParameter(
-            f"{text!r} is not a duration such as 90s, 5m or 1h", param_hint="--wait"
+            f"{text!r} is not a valid duration (examples: 90s, 5m, 1h)", param_hint="--wait"
         )
     return int(match[1]) * {"s": 1, "m": 60, "h": 3600}[match[2]]

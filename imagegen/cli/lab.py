@@ -60,14 +60,15 @@ def up(
     image: Annotated[
         str | None,
         typer.Option(
-            help="Cloud image file (not modified), or debian-12 or debian-13 to build an image"
-            " from packages on first use. Default: the spec's distribution, or debian-13."
+            help="Image to boot: the path of a cloud image (not modified), or debian-12 or"
+            " debian-13 (built from packages on first use). Default: the spec's distribution, or"
+            " debian-13."
         ),
     ] = None,
     member: parameters.Members = None,
     memory: Annotated[int, typer.Option(help="Memory of each machine, in MiB.", min=256)] = 1024,
     bus: Annotated[
-        Literal["virtio", "scsi", "ide"], typer.Option(help="Bus on which the seed is attached.")
+        Literal["virtio", "scsi", "ide"], typer.Option(help="Bus type for the seed disk.")
     ] = "virtio",
     http: Annotated[
         bool, typer.Option("--http", help="Serve the seeds over HTTP instead of attaching them.")
@@ -82,7 +83,7 @@ def up(
     wait: Annotated[
         str,
         typer.Option(
-            metavar="DURATION", help="Wait up to this long for all members to become healthy."
+            metavar="DURATION", help="Maximum time to wait for all members to become healthy."
         ),
     ] = "30m",
     as_json: parameters.Json = False,

@@ -206,7 +206,7 @@ def format_key_delivery(build: Build) -> str:
         )
     if Secrets.EXTERNAL in build.secrets_by_target.values():
         keys = build.format_path(f"{get_member_folder(build.any_member)}/{KEYS}")
-        backup = ", and backup-* to /etc/imagegen" if build.spec.backup else ""
+        backup = " (backup-* files go in /etc/imagegen)" if build.spec.backup else ""
         lines.append(
             f"Or copy the files in {keys} to {build.spec.pki.directory} on the member{backup}."
         )

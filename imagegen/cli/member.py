@@ -264,9 +264,9 @@ def _suggest_cleanup(plan: "MembershipPlan", spec: Path) -> str:
         return f"You can delete its machine{condition}. Also remove the member from {spec}."
     entry = subject.names.get(subject.peer_url)
     return (
-        "imagegen has not changed its machine, which may still be running other services, such as"
-        " a control plane. Prevent etcd from starting there again: disable the service, or move"
-        " kubeadm's etcd.yaml out of /etc/kubernetes/manifests."
+        "imagegen has not changed the member's machine, which may still be running other"
+        " services, such as a control plane. Prevent etcd from starting there again: disable the"
+        " service, or move kubeadm's etcd.yaml out of /etc/kubernetes/manifests."
         + (f" Also remove {entry} from {spec}." if entry else "")
     )
 
@@ -291,7 +291,7 @@ def _print_plan(verb: str, plan: "MembershipPlan") -> None:
         return
     print_message(
         f"  running: {', '.join(running)}. Of the {len(remaining)} other voting members, {needed} "
-        f"must keep running; {spare} can fail."
+        f"must stay up to keep quorum; {spare} can fail."
     )
 
 
@@ -317,6 +317,6 @@ def _format_steps(plan: "MembershipPlan") -> Iterator[str]:
                 f"record member {number} in the store: {step.why}",
                 "write its seed",
             ],
-            StepKind.WAIT: ["wait for its machine to start etcd"],
-            StepKind.PROMOTE: ["promote it to a voting member once it has caught up"],
+            StepKind.WAIT: ["wait for etcd to start on the member's machine"],
+            StepKind.PROMOTE: ["promote the learner to a voting member once it has caught up"],
         }[step.act]

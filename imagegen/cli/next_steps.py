@@ -64,7 +64,7 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
 def _format_dead_end(build: Build) -> str:
     targets = ", ".join(target.name for target in build.secrets_by_target)
     return (
-        f"The files were written, but there is no known way to get a running cluster on {targets}. "
+        f"The files were written, but there is no known way to bring up a cluster on {targets}. "
         "Choose a different platform."
     )
 

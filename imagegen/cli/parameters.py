@@ -112,7 +112,8 @@ CaSigner = Annotated[
         metavar="PROGRAM",
         envvar="IMAGEGEN_CA_SIGNER",
         show_envvar=False,
-        help="Signing program for CAs imported without their key; or set IMAGEGEN_CA_SIGNER.",
+        help="Program that signs for a CA imported without its private key; or set"
+        " IMAGEGEN_CA_SIGNER.",
     ),
 ]
 

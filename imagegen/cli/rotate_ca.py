@@ -160,12 +160,13 @@ def _print_scripts(plan: "RotationPlan") -> None:
         print_message(f"  {plan.directory / name / SCRIPT}{remark}")
     if plan.with_keys:
         print_message(
-            "Copy the whole directory to each member: the script needs the private keys in it."
+            "Copy each member's entire directory to that member: the script needs the private"
+            " keys stored there."
         )
     if plan.leader is None and plan.step != 2:
         print_message(
-            "imagegen could not identify the leader. Find it with `imagegen status`, and run its"
-            " script last."
+            "imagegen could not identify the leader. Find it with `imagegen status`, and run the"
+            " leader's script last."
         )
 
 
@@ -184,7 +185,8 @@ def _print_next_steps(
     if plan.step is None:
         store = options.pki / plan.cluster.name
         print_message(
-            f"{plan.name}: replaced; older generations of {store} still contain the old CA"
+            f"{plan.name}: replaced, so the rotation is complete. Older generations of the store in"
+            f" {store} still contain the old CA."
         )
         if ssh and not plan.concerns_clients:
             print_message(f"Next: rebuild the seeds:\n  {REBUILD}")

@@ -118,7 +118,7 @@ Next, run this command again with --ssh, or follow these steps:
   1. Copy the script to {source}'s machine.
   2. Run it there: sudo sh {script.path.name}{" before-restore" if before_restore else ""}
      It prints the snapshot's path, and the term and index of the last Raft entry.
-  3. Copy the snapshot to {shlex.quote(str(file))} on this machine, and delete the original.""")
+  3. Copy the snapshot to {shlex.quote(str(file))} on this machine. Delete the member's copy.""")
 
 
 def _print_rescues(file: Path) -> None:

@@ -149,5 +149,8 @@ Next:
 
 def _print_client_steps(loaded: "LoadedSpec") -> None:
     if loaded.spec.authentication:
-        print_message("The snapshot has its own users and passwords. Compare them with the spec:")
+        print_message(
+            "The restored cluster will have the snapshot's users and passwords. Compare them with"
+            " the spec:"
+        )
         print_message("  imagegen auth plan SPEC")

@@ -40,7 +40,9 @@ def targets(
         print_message(f"{target.name}: {target.output}")
         print_message(f"  proof: {target.proof}")
         if target.dead_end:
-            print_message(f"  there is no known way to get a running cluster: {target.dead_end}")
+            print_message(
+                f"  there is no known way to start a cluster on this platform: {target.dead_end}"
+            )
         print_message(f"  use: {target.get_instructions()}")
         if target.data_disk_device:
             print_message(f"  data disk: {target.data_disk_device}")

@@ -43,7 +43,8 @@ def find_adopted_among(cluster: Cluster, names: Collection[str]) -> Iterator[Pro
             yield Problem(
                 where=name,
                 what="is an old (adopted) member, which imagegen does not build or modify",
-                hint="Move it to a new machine. `imagegen status SPEC` shows the next command",
+                hint="Move the member to a new machine. For the next step, run `imagegen status"
+                " SPEC`",
             )
 
 

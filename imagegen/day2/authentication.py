@@ -119,8 +119,8 @@ def plan_authentication(
     if not spec.authentication:
         message = "the spec does not enable authentication"
         hint = (
-            "to enable it, add `authentication: true`; to turn it off in etcd, run `imagegen auth"
-            " disable SPEC`"
+            "to enable it, add `authentication: true` to the spec. To disable it on the running"
+            " cluster, run `imagegen auth disable SPEC`"
         )
         raise ImagegenError(message, where=spec.cluster, hint=hint)
     store = Store(pki, spec.cluster)
@@ -308,7 +308,9 @@ def _check_operator(
     """Check that the user of this command keeps the role root."""
     roles = users[operator].roles if operator in users else state.users.get(operator, set())
     if ROOT not in roles:
-        message = "does not have the root role, so it could no longer run this command"
+        message = (
+            "would not have the root role after this change, so it could not run this command again"
+        )
         hint = f"add `access: root` to this client in the spec, or omit --user {operator}"
         yield Problem(where=f"user {operator}", what=message, hint=hint)
 
@@ -339,9 +341,9 @@ def _find_locked_out(
             line = owner if owner == user else owner + setting
             add = (
                 f"add `{{name: {line}}}` to `clients`. If you are sure that the client is retired,"
-                " run this instead: "
+                " revoke its certificate instead: "
             )
-            message = f"has a valid certificate, but {reason}, so it would be locked out"
+            message = f"would be locked out: its certificate is valid, but {reason}"
             retire = "if the client no longer uses this certificate, revoke it: "
             hint = (retire if owner in clients else add) + revoke
             yield Problem(where=f"client {owner}", what=message, hint=hint)
@@ -362,7 +364,10 @@ def _warn_of_unknown_clients(
     imports = expected.cluster.spec.pki.imports
     if not (_trusts_adopted_ca(expected) or (imports and imports.ca)):
         return
-    add = "Add each client that is still in use to `clients`, such as `{{name: NAME, common_name: "
+    add = (
+        "For each client that is still in use, add an entry to `clients`, such as"
+        " `{{name: NAME, common_name: "
+    )
     add += "{}, access: root}}`. Then run `imagegen build SPEC --force`"
     yield create_warning(
         "clients",
@@ -401,9 +406,9 @@ def apply_authentication(
                         "etcd accepted this change, but it did not take effect:"
                         f" {change.description}",
                         where=spec.cluster,
-                        hint="If this change sets a password, the user was created with "
-                        "--no-password: delete the user with `etcdctl user delete NAME`, then run "
-                        "this command again",
+                        hint="Password changes have no effect on users created with"
+                        " --no-password. In that case, delete the user with `etcdctl user delete"
+                        " NAME`, then run this command again",
                     )
                 etcd.call(change.call, change.request)
                 made.add(change.description)

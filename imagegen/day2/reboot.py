@@ -163,7 +163,7 @@ def _reboot(rollout: Rollout, name: str, say: Callable[[str], object]) -> None:
         raise _make_lost_error(name)
     say(_REBOOTING)
     deadline = clock.now() + BOOT_TIMEOUT
-    problem = "it is still running"
+    problem = "it has not shut down yet"
     while clock.now() < deadline:
         try:
             host.connect()

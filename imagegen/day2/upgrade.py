@@ -103,10 +103,11 @@ def split_upgrade(loaded: LoadedSpec, archives: Iterable[Path]) -> list[LoadedSp
         release = Version.parse(archive.version) if archive.version else None
         if release is None or (target and release >= target):
             raise ImagegenError(
-                "is not an archive of an etcd release older than"
+                "must be an etcd release archive for a version older than"
                 f" {target or 'the one in the spec'}",
                 where=str(path),
-                hint="Use --via only for releases between the running one and the one in the spec",
+                hint="Use --via only for intermediate releases, between the running version and"
+                " the spec's version",
             )
         file = BundledFile(file=str(path.absolute()), sha256=archive.sha256)
         files.setdefault(release, []).append(file)
@@ -184,7 +185,7 @@ def _check_downgrade(target: Version, report: StatusReport) -> Iterator[Problem]
     if downgrade and target.minor > downgrade.minor:
         yield Problem(
             where=f"etcd {target}",
-            what=f"the cluster is being downgraded to {downgrade.branch}",
+            what=f"cannot be installed while the cluster is being downgraded to {downgrade.branch}",
             hint=f"Use a {downgrade.branch} release in the spec. To cancel the downgrade "
             f"instead, run `{report.format_etcdctl('downgrade cancel')}`",
         )
@@ -327,7 +328,7 @@ def _check_next_release(
         options = " ".join(f"--via {archive}" for archive in archives)
         yield Problem(
             where=f"etcd {target}",
-            what=f"{missing[0]} must come first: {missing[0].why} ({missing[0].source})",
+            what=f"you must first upgrade to {missing[0]}: {missing[0].why} ({missing[0].source})",
             hint=f"Download {' and '.join(archives)}, then run `imagegen upgrade SPEC --ssh "
             f"{options}`. Without SSH, pin {missing[0].release} in the spec with `imagegen pin "
             "FILE` and upgrade to it first",

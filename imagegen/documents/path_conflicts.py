@@ -271,8 +271,8 @@ def _describe_duplicate(first: GuestPath, second: GuestPath) -> Problem:
     hint = "use a different path for each"
     if is_own:
         hint = (
-            "remove this entry, and either set etcd.settings, hosts or pki in the spec or edit a"
-            " template"
+            "remove this entry. To change the file, use etcd.settings, hosts or pki in the spec,"
+            " or edit a template"
         )
     files = f"{first.full_description}, and {second.full_description}"
     message = f"{second.path} is used for two files: {files}"

@@ -14,7 +14,7 @@ import yaml
 from imagegen.base.problems import ImagegenError
 
 #: The hint for templates whose result lacks something.
-COMPARE = "compare your template with the shipped one: imagegen templates export DIR"
+COMPARE = "compare your template with the built-in one: imagegen templates export DIR"
 
 
 def check_rendered(
@@ -48,7 +48,7 @@ def _find_faults(actual: Any, expected: Mapping[str, Any]) -> Iterator[str]:
             if not set(map(_freeze, value)) <= set(map(_freeze, actual[key])):
                 yield f"{key} lacks a required command"
         elif actual[key] != value:
-            yield f"{key} does not have the required value"
+            yield f"the rendered output has the wrong value for {key}"
 
 
 def _compare_files(actual: Any, expected_files: list[dict[str, str]]) -> Iterator[str]:

@@ -17,12 +17,12 @@ _FAULTS = {
     "firstboot.py": (_WITHOUT_ISOLATION, _AS_ROOT, "add ` -I` to its first line"),
     "backup.py": (
         r"imagegen_backup\.new|" + _WITHOUT_ISOLATION,
-        "lets other local users on a member use a symbolic link to overwrite any file as root",
+        "lets other local users on a member overwrite any file as root through a symlink attack",
         "remove this file from your templates",
     ),
     "renew.py": (
         r"imagegen_renewal\.new|" + _WITHOUT_ISOLATION,
-        "lets other local users on a member use a symbolic link to overwrite any file as root",
+        "lets other local users on a member overwrite any file as root through a symlink attack",
         "remove this file from your templates",
     ),
     "apply.sh.j2": _SCRIPT,
@@ -34,8 +34,8 @@ _FAULTS = {
     ),
     "imagegen-renewal.service.j2": (
         r"^After=.*\betcd\.service",
-        "cannot renew certificates that expired before the member started",
-        "remove etcd.service from the line After=",
+        "with this template, a member that starts with expired certificates never renews them",
+        "remove etcd.service from the After= line",
     ),
 }
 
@@ -52,8 +52,8 @@ def check_templates(templates: Templates) -> Iterator[Problem]:
     if names := [name for name in OLD_PROGRAMS if name in templates.replacements]:
         yield create_warning(
             ", ".join(names),
-            "imagegen's programs are no longer part of the templates. While these files exist,"
-            " members run the imagegen 0.2.0 programs, which no longer receive fixes",
+            "the programs that run on members are no longer templates. As long as you keep these"
+            " files, members run the versions from imagegen 0.2.0, which no longer receive fixes",
             "remove these files from your templates; use extra_user_data for your own steps",
         )
     yield from find_template_faults(templates)

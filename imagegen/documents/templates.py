@@ -182,7 +182,10 @@ def _create_environment(replacements: tuple[tuple[str, str], ...]) -> Environmen
 def _escape_unit_word(value: str) -> str:
     """Return a value as one word of a systemd unit, with percent signs escaped."""
     if not value or re.search(r"[\s\"'\\]", value):
-        raise ValueError(f"{value!r} cannot be written as one word in a systemd unit")
+        raise ValueError(
+            f"{value!r} cannot be used in a systemd unit: it is empty or contains whitespace,"
+            " quotes or backslashes"
+        )
     return value.replace("%", "%%")
 
 

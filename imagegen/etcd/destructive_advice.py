@@ -16,13 +16,13 @@ from enum import Enum, StrEnum
 class Evidence(StrEnum):
     """Observations that can justify a destructive step, as a hint lists them."""
 
-    DATA_WENT_BACK = "the cluster now returns older data than it did before"
+    DATA_WENT_BACK = "the cluster's data has reverted to an earlier state"
     NEVER_RAN = "the store has no record that this cluster has ever run"
     OTHERS_SERVE = "the other members have a quorum without this one"
     CORRUPT = "etcd raised a CORRUPT alarm for this member"
     SOME_CORRUPT = "etcd raised a CORRUPT alarm without naming a member"
     DIFFERENT = "this member's data differs from the majority's"
-    NO_MAJORITY = "there is no majority of members with the same data"
+    NO_MAJORITY = "no version of the data is shared by a majority of the members"
     OTHER_CLUSTER = "the data on this machine belongs to another cluster"
     EMPTY = "this member reports that it has lost its data"
     MOST_EMPTY = "too many members have lost their data: the others cannot form a quorum"
@@ -40,7 +40,10 @@ class Evidence(StrEnum):
     CHOSEN = "you selected this member"
     SAME_CA = "the cluster uses a CA from this store"
     GOOD_PAIR = "the store has a valid certificate and key for this member"
-    IN_PLACE = "this member is connected to the others or has a certificate from this store"
+    IN_PLACE = (
+        "this is the right machine, because it is connected to the other members or has a"
+        " certificate from this store"
+    )
     NOTHING_NEWER = "the other members have all of this member's data"
     ADOPTED = "this is an old member of an adopted cluster"
     SUCCEEDED = "a new member has joined in its place"
@@ -68,16 +71,16 @@ class Advice(Enum):
 
     #: Destroys everything that was written after the snapshot.
     RESTORE = (
-        "stop all clients, and save what was written since the loss: `imagegen snapshot save SPEC "
-        "since-loss.db`. Then stop etcd on all members, and start a new cluster from the last "
-        "snapshot taken before the loss: imagegen build SPEC --from-snapshot FILE --new-cluster "
-        "--force",
+        "stop all clients, and save what was written since the loss: `imagegen snapshot save SPEC"
+        " since-loss.db`. Then stop etcd on all members, and start a new cluster from the last"
+        " snapshot taken before the loss: `imagegen build SPEC --from-snapshot FILE --new-cluster"
+        " --force`",
         {_E.DATA_WENT_BACK},
     )
     #: Destroys data that only the other members had.
     INHERIT = (
         "if you cannot recover the lost disks, start a new cluster. First {survivors}. Then stop "
-        "etcd on all members and run imagegen build SPEC --from-snapshot FILE --new-cluster "
+        "etcd on all members and run: imagegen build SPEC --from-snapshot FILE --new-cluster "
         "--force",
         {_E.MOST_EMPTY},
     )
@@ -96,7 +99,7 @@ class Advice(Enum):
     #: Destroys the member's data. etcd may blame the wrong member, because it compares each one
     #: only with the leader (corrupt.go).
     REPLACE_CORRUPT = (
-        "compare the members' data first: `imagegen status SPEC --compare-data`. If {name} is the "
+        "compare the members' data: `imagegen status SPEC --compare-data`. If {name} is the "
         "one that differs, {save}run imagegen member replace SPEC {name} --id {id}",
         {_E.OTHERS_SERVE},
         {_E.CORRUPT, _E.SOME_CORRUPT},
@@ -147,8 +150,8 @@ class Advice(Enum):
         {_E.OTHERS_SERVE, _E.APART},
     )
     REPLACE_RUNNING = (
-        "to replace this member anyway and discard its data, {save}run this command again with "
-        "--id {id}",
+        "replacing this member discards its data. To replace it anyway, {save}run this command "
+        "again with --id {id}",
         {_E.OTHERS_SERVE, _E.CHOSEN},
     )
     #: A learner has only copies of what the voting members have.
@@ -226,8 +229,8 @@ def _suggest_saving(name: str, evidence: Collection[Evidence]) -> str:
 
 #: The revision would be the wrong rule: it also counts writes that were never acknowledged.
 CHOOSE_RESCUE = (
-    "Use the file whose last Raft entry has the highest term. In a tie, use the file with the"
-    " highest index"
+    "Use the saved snapshot whose last Raft entry has the highest term. If the terms are equal,"
+    " use the one with the highest index"
 )
 
 
@@ -236,7 +239,7 @@ def suggest_rescue_of_all(names: Collection[str]) -> str:
     if len(names) == 1:
         return f"save {min(names)}'s data from its disk: `{RESCUE.format(name=min(names))}`"
     return (
-        f"save each member's data ({', '.join(sorted(names))}) if its disk is readable: "
+        f"save the data of each member ({', '.join(sorted(names))}) whose disk is readable: "
         f"`{RESCUE.format(name='NAME')}`. {CHOOSE_RESCUE}"
     )
 
@@ -249,6 +252,6 @@ def suggest_move(names: Collection[str], members: Collection[str]) -> str:
     # `member replace` refuses while a second member has another address in the spec.
     move = give_advice(Advice.MOVE_ALL, {Evidence.MOVED}, survivors=suggest_rescue_of_all(members))
     return (
-        f"To move the members, {move}. Otherwise restore the old addresses in the spec: in a"
-        " running cluster, you can move only one member at a time"
+        f"To move the members, {move}. To keep the cluster running instead, put the old addresses"
+        " back in the spec, then move one member at a time"
     )

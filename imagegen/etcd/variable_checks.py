@@ -95,7 +95,9 @@ _STREAMS = ("default", "stdout", "stderr", "systemd/journal")
 def _check_integer(value: str, setting: VariableRule) -> Mismatch:
     if re.fullmatch(r"0|-?[1-9][0-9]{0,19}", value) and _is_within(int(value), setting):
         return None
-    hint = "write a plain decimal number; a leading zero makes etcd read it as octal"
+    hint = (
+        "write a decimal number in that range, without a leading zero (which etcd treats as octal)"
+    )
     return f"an integer {setting.limits}", hint
 
 
@@ -103,7 +105,7 @@ def _check_duration(value: str, setting: VariableRule) -> Mismatch:
     nanoseconds = parse_duration(value)
     if nanoseconds is not None and _is_within(nanoseconds, setting):
         return None
-    hint = "write numbers with units, such as 500ms, 10s or 1h30m"
+    hint = "include a unit, as in 500ms, 10s or 1h30m"
     return f"a duration {setting.limits}", hint
 
 

@@ -133,7 +133,7 @@ def _check_compaction(settings: Variables, _version: Version) -> Iterator[Findin
                 ("ETCD_AUTO_COMPACTION_RETENTION", "ETCD_AUTO_COMPACTION_MODE"),
                 f"revision mode needs a number of revisions, not {retention}: etcd would not"
                 " compact anything",
-                "set the retention to a number, or the mode to periodic",
+                "set the retention to a number without a unit, or set the mode to periodic",
             )
     elif is_number and int(retention) > MAX_HOURS:
         yield (

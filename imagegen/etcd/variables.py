@@ -354,9 +354,9 @@ SETTINGS: Mapping[str, VariableRule] = _parse_table()
 #: would not match its certificates or its cluster.
 MANAGED: Mapping[str, str] = {
     "ETCD_NAME": "the member's name",
-    "ETCD_DATA_DIR": "the data directory",
+    "ETCD_DATA_DIR": "etcd.data_directory",
     # The start check reads the log in the directory that the spec names.
-    "ETCD_WAL_DIR": "the directory of the write-ahead log",
+    "ETCD_WAL_DIR": "etcd.wal_directory",
     "ETCD_LISTEN_PEER_URLS": "the member's address and the peer port",
     "ETCD_LISTEN_CLIENT_URLS": "the member's address and the client port",
     "ETCD_INITIAL_ADVERTISE_PEER_URLS": "the member's address and the peer port",
@@ -406,7 +406,9 @@ REFUSED: Mapping[str, RefusedVariable] = {
         None, "etcd would then ignore all other variables", "move the file's settings here"
     ),
     "ETCD_UNSAFE_NO_FSYNC": RefusedVariable(
-        True, "a power failure would lose acknowledged writes", "use a faster disk"
+        True,
+        "a power failure would lose acknowledged writes",
+        "remove it; if writes are too slow, use a faster disk",
     ),
     "ETCD_FORCE_NEW_CLUSTER": RefusedVariable(
         True,
@@ -414,10 +416,10 @@ REFUSED: Mapping[str, RefusedVariable] = {
         "remove it; to recover a cluster, see etcd's disaster recovery guide",
     ),
     "ETCD_STRICT_RECONFIG_CHECK": RefusedVariable(
-        False, "a membership change could then cause quorum loss", "set it to true"
+        False, "without this check, a membership change could cause quorum loss", "set it to true"
     ),
     "ETCD_ENABLE_PPROF": RefusedVariable(
-        True, "every client could read the server's memory", "profile a test cluster instead"
+        True, "any client could read the server's memory", "profile a test cluster instead"
     ),
     "ETCD_AUTO_TLS": _NO_AUTO_TLS,
     "ETCD_PEER_AUTO_TLS": _NO_AUTO_TLS,

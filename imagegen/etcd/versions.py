@@ -100,7 +100,7 @@ def check_upgrade_step(running: Mapping[str, Version], new: Version) -> Iterator
             yield f"{name} runs etcd {version}, which corrupts data under load", "upgrade it first"
         if version.minor > new.minor:
             yield (
-                f"{name} runs etcd {version}; {new} is an older minor version",
+                f"etcd {new} would be a minor version downgrade: {name} runs {version}",
                 "keep the newer minor version: this cluster cannot run an older one",
             )
         minimum = BEFORE_LEAVING.get(version.minor, version)
@@ -111,7 +111,7 @@ def check_upgrade_step(running: Mapping[str, Version], new: Version) -> Iterator
             )
         elif new.minor > version.minor and version < minimum:
             yield (
-                f"{name} runs etcd {version}; upgrading to {new.branch} requires {minimum} or"
-                " newer",
+                f"{name} runs etcd {version}; it must run {minimum} or newer before you upgrade to"
+                f" {new.branch}",
                 f"upgrade every member to {minimum} or a later {version.branch} release first",
             )

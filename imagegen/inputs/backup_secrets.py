@@ -11,7 +11,7 @@ from imagegen.specification.model import Spec
 
 #: How to get each file, by its setting.
 _HINTS = {
-    "password_file": "create it, for example with `openssl rand -hex 32`",
+    "password_file": "write a password to this file, such as the output of `openssl rand -hex 32`",
     "environment_file": "write lines such as AWS_ACCESS_KEY_ID=...",
     "ca_file": "save the backup server's CA certificate in this file",
     "ssh_key_file": "create a key without a passphrase: ssh-keygen -t ed25519 -N '' -f FILE",
@@ -70,14 +70,15 @@ def check_environment(text: str) -> Iterator[Problem]:
     for line in _LINE.finditer(text):
         name, unquoted, other = line.groups()
         if other:
-            message = "has a line that systemd ignores because it is not NAME=VALUE"
+            number = text.count("\n", 0, line.start(3)) + 1
+            message = f"systemd ignores line {number}, because it is not NAME=VALUE"
             hint = "correct the line, or comment it out with #"
         elif name and re.search(r"[ \t]#", unquoted):
             message = f"systemd reads the text after # as part of the value of {name}"
             hint = "move the comment to a line of its own, or put the whole value in single quotes"
         elif name and re.search(r"\$[({A-Z]|`", unquoted):
             message = f"systemd does not expand $ or ` in the value of {name}"
-            hint = "write the literal value in single quotes"
+            hint = "write out the actual value, and put it in single quotes"
         else:
             continue
         yield Problem(

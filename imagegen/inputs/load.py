@@ -246,8 +246,8 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
             str(loaded.path),
             "no user has both an SSH key and root access; later maintenance scripts must run "
             "as root on the members",
-            "add ssh_authorized_keys, or a user with an SSH key and `sudo: true`, unless your "
-            "platform or image provides a key",
+            "unless your platform or image provides an SSH key, set ssh_authorized_keys or add a"
+            " user with a key and `sudo: true`",
             summary="no user can log in and become root: see ssh_authorized_keys in "
             "`imagegen docs spec`",
         )

@@ -44,7 +44,7 @@ def pin_file(path: Path) -> PinnedFile:
     match = archive or package
     if match is None:
         raise ImagegenError(
-            "is not named like an upstream archive or a Debian package",
+            "does not have the file name of an etcd release archive or a Debian package",
             where=str(path),
             hint="keep the original name, such as "
             f"etcd-v{EXAMPLE_RELEASE}-linux-amd64.tar.gz or etcd-server_3.5.16-4_amd64.deb",
@@ -87,9 +87,12 @@ def _check_archive(path: Path, architecture: str) -> None:
         cpu = "not a Linux program" if header else "missing"
         if len(header) == 20 and header.startswith(b"\x7fELF"):
             (number,) = struct.unpack_from("<H", header, 18)
-            cpu = MACHINES.get(number, f"machine {number}")
+            cpu = MACHINES.get(number, f"for another CPU (ELF machine type {number})")
         if cpu != architecture:
-            message = f"the file name indicates {architecture}, but {top}/{program} is {cpu}"
+            message = (
+                f"the file name indicates an etcd release for {architecture}, but {top}/{program}"
+                f" is {cpu}"
+            )
             hint = "use the original archive from the etcd project, with its original name"
             raise ImagegenError(message, where=str(path), hint=hint)
 
@@ -105,8 +108,10 @@ def format_install_section(files: Sequence[PinnedFile], *, bundle: bool) -> str:
     versions = {file.version for file in files}
     if len(versions) > 1:
         names = ", ".join(sorted(version or "packages" for version in versions))
-        message = f"the files belong to different releases: {names}"
-        raise ImagegenError(message, hint="pin the files of one release at a time")
+        message = f"cannot pin these together: {names}"
+        raise ImagegenError(
+            message, hint="pass either the archives of a single release, or only packages"
+        )
     [version] = versions
     if version is None or bundle:
         entries = ({"file": str(file.path), "sha256": file.sha256} for file in files)
@@ -133,7 +138,7 @@ def check_bundle(spec: Spec, directory: Path) -> Iterator[Problem]:
         if pinned.sha256 != file.sha256:
             message = f"has SHA-256 {pinned.sha256}, but the spec requires {file.sha256}"
             hint = (
-                "download the file again. If you trust this copy, run imagegen pin again and"
+                "download the file again. Or, if you trust this copy, run `imagegen pin` again and"
                 " update the spec"
             )
             yield Problem(where=f"{where}: {pinned.path}", what=message, hint=hint)

@@ -63,7 +63,7 @@ def warn_of_newer_rescue(file: Path) -> Iterator[Problem]:
     if (newest := next(iter(rescues), file)) != file:
         own, other = (f"term {rescues[p].term}, index {rescues[p].index}" for p in (file, newest))
         message = (
-            f"may lack acknowledged writes: its log ends at {own}, but the log of {newest} "
-            f"ends at {other}"
+            f"may be missing acknowledged writes: its last Raft entry is at {own}, but {newest}"
+            f" goes up to {other}"
         )
         yield create_warning(str(file), message, f"Restore {newest} instead")

@@ -215,7 +215,8 @@ class MemberDocuments:
             yield make_error(self.where, f"runcmd does not start {unit}")
         name = self.config["member"]
         if (hostname := self.document.get("hostname")) != name:
-            yield make_error(self.where, f"hostname is {hostname!r}, but the member name is {name}")
+            shown = "not set" if hostname is None else repr(hostname)
+            yield make_error(self.where, f"hostname is {shown}, but the member name is {name}")
 
     def _find_settings_problems(self) -> Iterator[Problem]:
         """Find settings that etcd rejects, or with which it accepts unauthenticated connections."""

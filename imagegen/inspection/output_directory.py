@@ -102,7 +102,9 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
     deleted = {name for entry in manifest["members"] for name in _list_deleted(entry, directory)}
     if deleted:
         message = f"cannot check {format_count(len(deleted), 'deleted seed file')}"
-        yield create_note(str(directory), message, "Build again if new machines need these files")
+        yield create_note(
+            str(directory), message, "If new machines need these files, run `imagegen build` again"
+        )
     files = {name: details for name, details in list_files(manifest).items() if name not in deleted}
     yield from _check_files(directory, files)
     members: dict[str, MemberDocuments] = {}
@@ -330,10 +332,9 @@ def _check_meta_data(
     instance_ids.setdefault(identifier, base.name)
     if member.config and not member.is_plain and member.config.get("instance_id") != identifier:
         yield make_error(base / "meta-data", "the instance-id differs from the one in user-data")
-    if meta.get("local-hostname") != base.name:
-        message = (
-            f"local-hostname is {meta.get('local-hostname')!r}, but the member name is {base.name}"
-        )
+    if (hostname := meta.get("local-hostname")) != base.name:
+        shown = "not set" if hostname is None else repr(hostname)
+        message = f"local-hostname is {shown}, but the member name is {base.name}"
         yield make_error(base / "meta-data", message)
 
 
@@ -352,7 +353,7 @@ def _check_network(
     else:
         yield create_warning(
             str(where),
-            f"{message}, which etcd needs to listen on",
+            f"{message}, on which etcd must listen",
             "first boot waits for this address, so make sure that a VPN or another service adds it",
         )
 
@@ -437,7 +438,7 @@ def _check_shared_keys(
                     str(directory / MEMBERS / name),  # the keys may be in any file
                     f"has the same private key as {owner}: stealing it from one member would"
                     " compromise both",
-                    "set pki.layout to separate or lab, so that each member has its own keys",
+                    "set pki.layout to `separate` or `lab`, so that each member has its own keys",
                 )
     for name, member in members.items():
         for public_key in member.list_ca_public_keys():

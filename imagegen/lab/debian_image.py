@@ -171,7 +171,7 @@ def _install_system(codename: str, system: Path, announce: Callable[[str], None]
     status, log = _run_mmdebstrap(command, os.environ | settings, announce)
     if status:
         output = "\n".join(log[-5:])
-        raise ImagegenError(f"mmdebstrap cannot create an image of {codename}: {output}")
+        raise ImagegenError(f"mmdebstrap failed to create the {codename} image: {output}")
 
 
 def _run_mmdebstrap(

@@ -128,7 +128,7 @@ def _lose_majority(lab: Lab, _: list[int]) -> Iterator[str]:
     yield f"cut power to {names} to break quorum"
     if _write(lab, seconds=5):
         raise ImagegenError("the cluster accepted a write without a quorum")
-    yield "the cluster does not accept writes, as expected"
+    yield "as expected, the cluster does not accept writes"
     quorum = lab.fetch_status()["facts"]["quorum"]
     if quorum["known"] == "good":
         raise ImagegenError("`imagegen status` did not detect the loss of quorum")
@@ -187,8 +187,8 @@ def _expire_certificates(lab: Lab, _: list[int]) -> Iterator[str]:
         machine.power_off()
         machine.power_on()
     yield (
-        "restarted all machines with the real date and their disks rolled back to before the"
-        " clock change"
+        "rolled the disks back to before the clock change, and restarted all machines with the"
+        " real date"
     )
 
 

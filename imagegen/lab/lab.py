@@ -113,7 +113,9 @@ class Lab:
             if machine.name == name:
                 return machine
         names = ", ".join(self.members)
-        raise ImagegenError(f"the lab has no machine {name!r}", hint=f"machines: {names}")
+        raise ImagegenError(
+            f"the lab does not have a machine named {name!r}", hint=f"machines: {names}"
+        )
 
     def build_imagegen_command(self, command: str, *rest: str) -> tuple[str, ...]:
         """Return the command line that runs an imagegen command for the lab's cluster."""
@@ -165,7 +167,7 @@ def remove_lab(directory: Path) -> None:
     A directory that does not belong to a lab is not changed.
     """
     if directory.exists() and not (directory / KEEPER).exists():
-        hint = "delete the directory, or choose another one with --directory"
+        hint = "choose another directory with --directory, or delete this one if you do not need it"
         raise ImagegenError("is not a lab directory", where=str(directory), hint=hint)
     with suppress(FileNotFoundError, ValueError, ProcessLookupError):
         if _is_running(directory):

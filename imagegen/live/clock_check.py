@@ -37,8 +37,8 @@ def find_early_signing(
             where=", ".join(behind),
             what=f"would reject new certificates as not yet valid: the time there is {earliest},"
             f" but it is {format_timestamp(now)} on this machine",
-            hint="Fix whichever clock is wrong, then run this command again. To sign with the "
-            f"members' time instead, add --now {earliest}",
+            hint="Fix whichever clock is wrong, then run this command again. To issue the"
+            f" certificates using the members' time instead, add --now {earliest}",
         )
 
 

@@ -323,7 +323,7 @@ class ClusterState:
         if member.is_learner or not member.client_urls or (probe and probe.peer.refusal_reason):
             return ""
         if member_id not in self.statuses:
-            return "it does not answer, so its data cannot be compared"
+            return "the member does not answer, so its data cannot be compared"
         others = self.serving - {member_id}
         is_different = any(self.data.have_same_data(member_id, other) is False for other in others)
         if member_id in self.serving and (member_id in self.majority or not is_different):
@@ -335,8 +335,8 @@ class ClusterState:
             else "it does not follow the same leader as the others"
         )
         return (
-            f"{reason}; it has revision {status.revision} at raft index {status.raft_index}, while "
-            f"the cluster has revision {lowest['revision']} at index {lowest['raft_index']}"
+            f"{reason} (this member: revision {status.revision}, raft index {status.raft_index};"
+            f" cluster: revision {lowest['revision']}, raft index {lowest['raft_index']})"
         )
 
     def explain_down(self, member: ListedMember) -> str:
@@ -345,7 +345,10 @@ class ClusterState:
         if not member.client_urls or probe is None:
             return "it has never started"
         if self.is_foreign(probe):
-            return f"a member of cluster {format_id(probe.cluster_id)} answers at its address"
+            return (
+                f"a member of another cluster ({format_id(probe.cluster_id)}) answers at its"
+                " address"
+            )
         return describe_error(probe.error) if probe.error else probe.quorum_read.why
 
     def get_name(self, member_id: int) -> str:
@@ -422,7 +425,7 @@ class ClusterState:
             return bad(", ".join(alarms))
         if alarms := self.alarms.get(0):
             return unknown(
-                f"{', '.join(alarms)} is active, but etcd does not report which member it affects"
+                f"etcd has raised {', '.join(alarms)} but does not report which member is affected"
             )
         return good("no active alarm")
 
@@ -504,7 +507,7 @@ def suggest_saving_survivors(view: ClusterState) -> str:
     step = f"save the data of {newest.name}: `{SAVE.format(name=newest.name)}`"
     if silent:
         step += (
-            f". The disk of {' or '.join(sorted(silent))} may have newer data. If that disk is"
+            f". There may be newer data on {' or '.join(sorted(silent))}. If that member's disk is"
             f" readable, run `{RESCUE.format(name='NAME')}` for that member and for {newest.name}."
             f" {CHOOSE_RESCUE}"
         )
@@ -515,7 +518,7 @@ def explain_survivors(view: ClusterState) -> str:
     """Return how to continue with the data of one member if there can be no quorum."""
     if step := suggest_saving_survivors(view):
         return f'{step}. Then continue with "One survivor" in `imagegen docs recovery`.'
-    return "continue with `imagegen docs restore`."
+    return "follow the steps in `imagegen docs restore`."
 
 
 def describe_error(error: Exception | None) -> str:

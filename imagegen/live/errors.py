@@ -85,7 +85,8 @@ _DENIAL_REASONS = {
     "permission denied": "permission denied for user {}",
     "user not found": "permission denied because user {} does not exist",
     "user name not found": "permission denied because user {} does not exist",
-    "user name is empty": "permission denied: imagegen's client certificate has no common name",
+    "user name is empty": "permission denied because imagegen's client certificate has no common "
+    "name",
     "invalid user ID or password": "user {} does not exist, or the password is incorrect",
 }
 
@@ -103,15 +104,16 @@ def classify_refusal(
         return RefusedError(message, where=url, code=code)
     reason = reason.format(user)
     hint = (
-        f"This request needs {right}. Grant it with `etcdctl user add` and `etcdctl user "
+        f"This request needs {right}. Set this up with `etcdctl user add` and `etcdctl user "
         "grant-role`, or use another user: --user NAME"
     )
     if unchecked_user:
         reason += f"; without quorum, etcd cannot check the password of {unchecked_user}"
         hint = (
-            f"This request needs {right}. Omit the password, so that --user {unchecked_user} uses "
-            "the client certificate with that common name. If the store has none, add the client "
-            "to the spec and run `imagegen build SPEC`."
+            f"This request needs {right}. Omit the password: --user {unchecked_user} then"
+            " authenticates with the client certificate whose common name is that user name. If"
+            " the store has no such certificate, add the client to the spec and run `imagegen"
+            " build SPEC`."
         )
     error = DeniedError(message, where=url, code=code)
     error.problems = (Problem(where=url, what=f"etcd rejected the request: {reason}", hint=hint),)

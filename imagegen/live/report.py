@@ -243,7 +243,9 @@ def accept_loss(known: ExpectedCluster, *, at: datetime) -> ExpectedCluster:
     name = known.cluster.name
     if known.data_loss is None:
         hint = "run imagegen status without --accept-loss"
-        raise ImagegenError("has no recorded data loss to accept", where=name, hint=hint)
+        raise ImagegenError(
+            "no data loss has been recorded, so there is nothing to accept", where=name, hint=hint
+        )
     store = Store(known.store_path.parent, name)
     with store.open_locked():
         store.record_event(replace(known.data_loss, at=at, accepted=True))

@@ -105,7 +105,7 @@ def _check_members(revoked: Caller, urls: Mapping[str, str], port: Role) -> Iter
 
     with ThreadPoolExecutor(max(len(urls), 1)) as pool:
         results = dict(zip(urls, pool.map(check, urls.values()), strict=True))
-    crl = "CRL for peers" if port is Role.PEER else "CRL"
+    crl = "peer CRL" if port is Role.PEER else "CRL"
     for member, is_accepted in results.items():
         if is_accepted:
             message = f"accepts revoked certificates: its {crl} is out of date"

@@ -191,7 +191,7 @@ def _create_format_error(image: bytes, source: str) -> SeedError:
         (detected for at, magic, *detected in _OTHER_FORMATS if image.startswith(magic, at)),
         ("" if image else "an empty file", ""),
     )
-    hint = "pass a seed: an ISO 9660 or FAT image, a folder of documents, or one document"
+    hint = "pass a seed: an ISO 9660 or FAT image, a folder of documents, or a single document"
     if command:
         hint = f"unpack or convert it first: {command.format(quote(source or 'FILE'))}"
     return SeedError(

@@ -40,6 +40,6 @@ def build_seed(
     if sum(map(len, files.values())) > SIZE_LIMIT // 2:
         raise SeedError(
             f"the cloud-init documents total more than {SIZE_LIMIT // 2} bytes",
-            hint="have the member download large files instead of embedding them",
+            hint="download large files at boot instead of embedding them",
         )
     return build_image({**(bundle or {}), **files}, when=when, label=label)

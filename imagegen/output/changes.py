@@ -36,18 +36,21 @@ class ChangeEffect(StrEnum):
     """How a change affects running members."""
 
     REPLACE = "requires replacing the member: etcd cannot change this after its first start"
-    FIRST_BOOT = "first boot runs again when the member boots with the new seed"
-    RESTART = "copy the file to the member and restart etcd; for settings, run imagegen apply SPEC"
+    FIRST_BOOT = "booting with the new seed runs first-boot setup, even on an existing member"
+    RESTART = (
+        "requires an etcd restart. For a file, copy it to the member first; for settings, run"
+        " imagegen apply SPEC"
+    )
     HANDSHAKE = "replace each file atomically, with `mv`; etcd reads it at the next TLS handshake"
-    APPLY = "run imagegen apply SPEC; etcd does not restart"
+    APPLY = "applied without restarting etcd when you run imagegen apply SPEC"
     CALLER = "no effect on members; copy the new files in client/ to your etcd clients"
     LET_IN = (
         "members still accept this client until you revoke its certificate: imagegen certs revoke"
         " SPEC --client NAME"
     )
     IGNORED = (
-        "no effect on running members: cloud-init applies this only on first boot. Change it by "
-        "hand, or increment `generation` to rerun first boot"
+        "no effect on running members: cloud-init applies this only on first boot. Make the"
+        " change on each member by hand, or increment `generation` to rerun first boot"
     )
     FIRST_START = (
         "no effect on members that already have data: etcd reads this only on its first start"

@@ -61,8 +61,8 @@ def render_client_files(
         if credential is None:
             raise ImagegenError(
                 f"there is no client certificate for {software}",
-                hint="provide one in pki.imports.client, or add to the spec: "
-                f"clients: [{{name: {owner}}}]",
+                hint=f"provide one in pki.imports.client, or add `clients: [{{name: {owner}}}]` to"
+                " the spec",
             )
         contents = (pki.ca.chain_pem, credential.certificate_pem, credential.key_pem)
         texts |= zip((f"{software}/{name}" for name in _FILES[software]), contents, strict=True)
@@ -109,14 +109,14 @@ def check_kubeadm_minimum(spec: Spec) -> Iterator[Problem]:
     if spec.etcd_release and not is_in_image:
         finding, condition = f"the members run {spec.etcd_release}", ""
     else:
-        finding = "the spec does not say which version the members run"
+        finding = "the spec does not specify the members' etcd version"
         condition = (
-            "if the members run a recent enough etcd, set etcd.version to their version, for "
-            f'example "{_KUBEADM_MINIMUM}". Otherwise '
+            "if the members already meet this requirement, set etcd.version to the version they "
+            f'run, for example "{_KUBEADM_MINIMUM}". Otherwise '
         )
     yield create_warning(
         f"{CLIENT}/{Software.KUBEADM}",
-        f"`kubeadm init` in Kubernetes 1.33.6, 1.34.2 and newer requires etcd "
+        "since Kubernetes 1.33.6 and 1.34.2, `kubeadm init` requires etcd "
         f"{_KUBEADM_MINIMUM} or later, but {finding}",
         f"{condition}install an upstream etcd release: run `curl -LO {EXAMPLE_URL}`, then "
         f"`imagegen pin {EXAMPLE_URL.rpartition('/')[2]}`, and add the printed section to the spec",

@@ -170,8 +170,8 @@ def _list_notes(
     if is_checked and record and not record.has_run and options.now > cluster.bootstrap_until:
         yield create_note(
             cluster.name,
-            f"the bootstrap deadline {format_timestamp(cluster.bootstrap_until)} has passed; "
-            "members with empty disks can only join a running cluster",
+            f"the bootstrap deadline ({format_timestamp(cluster.bootstrap_until)}) has passed;"
+            " members with empty disks can join a running cluster but cannot bootstrap one",
             "if the cluster never ran, set bootstrap_until to a later time. If it is running, "
             "run `imagegen status SPEC` so that the store records it as started",
         )

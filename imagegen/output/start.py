@@ -83,7 +83,7 @@ def _serves(session: Session, contents: Contents | None, software: Software) -> 
 def _warn_of_lower_revision(session: Session, revision: int, highest: int) -> Problem:
     return create_warning(
         session.spec.cluster,
-        f"the restore will move the revision back from {highest} to {revision}, so Kubernetes will"
+        f"the restore will roll back the revision from {highest} to {revision}, so Kubernetes will"
         " miss changes",
         "Restart all API servers, controllers and kubelets after the restore",
     )

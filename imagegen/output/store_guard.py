@@ -37,7 +37,7 @@ from imagegen.store.store import Store
 
 #: A hint that is safe in every case, because it does not delete anything.
 FIND_STORE_HINT = (
-    "point --pki DIR at the directory that contains the original store, or restore a backup with"
+    "point --pki at the directory that contains the original store, or restore a backup with"
     " `imagegen store restore FILE`. If this is a different cluster with the same name, choose"
     " another --output"
 )
@@ -78,7 +78,7 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
             "there is no store yet, and a build with --member cannot create one",
             where=str(store.path),
             hint="build the whole cluster once, then use that store for every member. If the "
-            "cluster was built elsewhere, point --pki DIR at the directory that contains its store",
+            "cluster was built elsewhere, pass --pki DIR, where DIR contains its store",
         )
 
 

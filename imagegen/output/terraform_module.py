@@ -93,16 +93,16 @@ def _warn_about_missing_members(where: str, names: Sequence[str]) -> Problem:
         where,
         f"this build omits members from the module: {', '.join(names)}. Terraform will destroy"
         " their machines if they exist",
-        "before the next `terraform apply`, build all members: repeat your first build with "
-        "--target terraform and --force, and without --member",
+        "before the next `terraform apply`, build all members: rerun your original build command"
+        " with --target terraform and --force, and without --member",
     )
 
 
 def _warn_about_former_members(where: str, names: Sequence[str]) -> Problem:
     return create_warning(
         where,
-        f"no longer in the spec: {', '.join(names)}. Terraform will destroy their machines once"
-        " they are removed from the module",
+        f"these members are no longer in the spec: {', '.join(names)}. Once they are removed from"
+        " the module, Terraform will destroy their machines",
         "before the next `terraform apply`, run `imagegen status` to confirm that these members"
         " are no longer in the cluster",
     )

@@ -91,8 +91,8 @@ def _suggest_reduction(resource: ProviderResource) -> str:
     # --limit counts the bytes before base64, which has four characters for three bytes.
     size = limit.bytes * 3 // 4 if resource.fields[_COMPRESSED] is bytes else limit.bytes
     return (
-        f"if you use this provider, build with --limit {size}. imagegen's programs are then"
-        " delivered with the private keys instead of in user-data"
+        f"if you use this provider, build with --limit {size}. This moves imagegen's programs out"
+        " of user-data and ships them with the private keys"
     )
 
 
@@ -101,9 +101,9 @@ def check_network(spec: Spec) -> Iterator[Problem]:
     if settings := list_network_settings(spec):
         yield create_warning(
             _WHERE,
-            "on clouds such as AWS, Hetzner and OpenStack, the provider does not deliver "
-            f"network-config, so these settings have no effect: {', '.join(settings)}",
-            "in the cloud, apply these settings through the platform or in the image. First boot "
+            "on clouds such as AWS, Hetzner and OpenStack, the Terraform provider does not"
+            f" deliver network-config, so these settings have no effect: {', '.join(settings)}",
+            "on these clouds, configure the settings on the platform or in the image. First boot "
             "waits until each member has exactly the addresses in the spec, so assign "
             "each.value.address to the machine. With libvirt or Proxmox VE, pass "
             "each.value.network_config and set the NIC's MAC address to each.value.mac",

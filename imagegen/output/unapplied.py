@@ -36,7 +36,7 @@ def note_unapplied(changes: Sequence[Change]) -> Iterator[Problem]:
     """Yield a note on the settings that `imagegen apply` would change."""
     hint = (
         "run `imagegen apply SPEC` to update these members, unless you have already run its"
-        " scripts on them. It also lists any files that you must delete"
+        " scripts on them. The command also lists any files that you must delete"
     )
     return _note(changes, ChangeEffect.RESTART, "may still use", hint)
 
@@ -44,8 +44,8 @@ def note_unapplied(changes: Sequence[Change]) -> Iterator[Problem]:
 def note_unchangeable(changes: Sequence[Change]) -> Iterator[Problem]:
     """Yield a note on changed settings that have no effect while the member exists."""
     hint = (
-        "these settings change only when a member is replaced. Replace each member, or revert the"
-        " values in the spec"
+        "the new values take effect only when a member is replaced. Replace each member, or"
+        " revert the values in the spec"
     )
     return _note(changes, ChangeEffect.REPLACE, "still use", hint)
 
@@ -68,8 +68,8 @@ def note_unknown_settings(members: Iterable[Received]) -> Iterator[Problem]:
     if names := [member.name for member in members if not member.knows_settings]:
         yield create_note(
             ", ".join(names),
-            "the settings of these members are unknown, because the store does not record their"
-            " seeds",
+            "the current settings are unknown, because the store has no record of the original"
+            " seed",
             "Run `imagegen apply SPEC`. Its scripts apply the spec's settings and report any"
             " settings that are not in the spec",
         )

@@ -131,14 +131,17 @@ def check_authority(
         ca_name = format_ca_name(issuer)
         if names := ", ".join(map(str, list_forbidden_names(optional, issuer))):
             message = (
-                f"{ca_name} is not allowed to sign for {names}, so certificates will omit these"
-                " names"
+                f"{ca_name} is not allowed to issue certificates for {names}, so imagegen will"
+                " omit these names"
             )
-            hint = "the cluster works without them; connect to the members' own addresses"
+            hint = (
+                "the cluster works without these names, but clients must connect to the members'"
+                " addresses instead"
+            )
             faults.append(make_warning(message, hint))
         names = ", ".join(map(str, list_forbidden_names(required, issuer)))
         if names and issuer != authority:
-            message = f"its issuer {ca_name} is not allowed to sign for {names}"
+            message = f"its issuer {ca_name} is not allowed to issue certificates for {names}"
             hint = "clients that trust only that issuer will reject the members"
             faults.append(make_warning(message, hint))
     return [replace(fault, where=where) for fault in faults]
@@ -153,7 +156,7 @@ def _check_usages(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem
             "members accept",
         )
     if missing := list_missing_usages(certificate, leaf.usages):
-        reason = "clients need it to connect to etcd"
+        reason = "clients need this usage to connect to etcd"
         if leaf.role is not Role.CLIENT:
             reason = (
                 "members and etcd's JSON gateway use it as both a server and a client certificate"
@@ -196,19 +199,19 @@ def _check_sans(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem]:
     as_names = {str(san) for san in required if not isinstance(san, str) and str(san) in sans}
     if as_names:
         yield make_error(
-            f"has {', '.join(sorted(as_names))} as a DNS name instead of an IP address",
+            f"lists {', '.join(sorted(as_names))} under DNS names instead of IP addresses",
             "reissue it with `IP:` instead of `DNS:` in subjectAltName; clients that connect by"
             " IP address ignore DNS names",
         )
     if absent := sorted(text for text in map(str, required) if text not in as_names):
         present = ", ".join(map(str, sans)) or "none (etcd ignores the common name)"
-        hint = f"reissue the certificate with these names added; it currently has {present}"
-        yield make_error(f"lacks {', '.join(absent)} in its subject alternative names", hint)
+        hint = f"reissue the certificate with the missing names added. Current names: {present}"
+        yield make_error(f"is missing {', '.join(absent)} from its subject alternative names", hint)
     if optional := [str(san) for san in missing if san not in leaf.required_sans]:
         yield make_warning(
-            f"lacks {', '.join(optional)} in its subject alternative names",
-            "the cluster works without them, but clients cannot use these names to connect to the"
-            " member",
+            f"is missing {', '.join(optional)} from its subject alternative names",
+            "the cluster still works, but clients cannot connect to the member by a name that the"
+            " certificate lacks",
         )
 
 
@@ -226,7 +229,10 @@ def find_differences(
     yield from (fault.what for fault in _check_usages(certificate, leaf))
     extended = pem.get_extension(certificate, x509.ExtendedKeyUsage) or ()
     if surplus := format_usages(usage for usage in extended if usage not in leaf.usages):
-        yield (f"has {surplus} in its extended key usage, but a {leaf.role} certificate must not")
+        yield (
+            f"has {surplus} in its extended key usage, which is not allowed for a {leaf.role}"
+            " certificate"
+        )
     if (name := pem.get_common_name(certificate)) != leaf.common_name:
         yield f"has the common name {name!r} instead of {leaf.common_name!r}"
     sans = pem.get_sans(certificate)

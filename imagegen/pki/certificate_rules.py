@@ -118,8 +118,8 @@ def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:
             trees = (*(limits.permitted_subtrees or ()), *(limits.excluded_subtrees or ()))
             if not all(isinstance(tree, _CONSTRAINTS) for tree in trees):
                 yield make_error(
-                    "has critical name constraints of a type that etcd does not support (neither"
-                    " DNS name nor IP address)",
+                    "has critical name constraints of a type that etcd does not support (it"
+                    " supports only DNS, IP, email and URI constraints)",
                     "use a CA without such constraints: etcd rejects every certificate that this "
                     "CA signs",
                 )
@@ -204,7 +204,8 @@ def check_signature_algorithm(certificate: x509.Certificate) -> Iterator[Problem
     oid, digest = certificate.signature_algorithm_oid, certificate.signature_hash_algorithm
     if oid not in _SIGNATURES or isinstance(digest, hashes.SHA1 | hashes.MD5):
         name = digest.name.upper() if digest else oid.dotted_string
-        yield make_error(f"is signed with {name}, which etcd rejects", "reissue it with SHA-256")
+        hint = "reissue it with SHA-256, from a CA with an RSA or ECDSA key"
+        yield make_error(f"is signed with {name}, which etcd rejects", hint)
 
 
 def list_missing_usages(

@@ -179,7 +179,8 @@ def _explain_missing_issuer(
         )
     if any(authority.subject == last.issuer for authority in authorities):
         return make_error(
-            f"was not signed by the CA that you provided, but by another CA also named {name}", hint
+            f"was signed by a different CA that has the same name ({name}) as the CA you provided",
+            hint,
         )
     subject = "" if len(chain) == 1 else f"was issued by {format_ca_name(last)}, which "
     first = format_ca_name(authorities[0])  # there is always a trusted CA
@@ -210,7 +211,7 @@ def check_issuers(
             ),
         ]
         if missing := list_missing_usages(authority, usages):
-            message = f"lacks {missing} in its extended key usage"
+            message = f"has an extended key usage that does not include {missing}"
             hint = (
                 f"use a CA whose extended key usage includes {missing}, or a CA without that "
                 "extension"

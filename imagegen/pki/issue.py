@@ -131,7 +131,7 @@ class _Issuer:
             one_ca = self.stored.has_one_ca
             self.report(
                 "pki.layout",
-                f"layout {self.settings.layout} requires {'two CAs' if one_ca else 'one CA'}, "
+                f"`layout: {self.settings.layout}` requires {'two CAs' if one_ca else 'one CA'}, "
                 f"but the store has {'one' if one_ca else 'two'}",
                 "revert pki.layout, or create a new PKI with different --pki and --output"
                 " directories",
@@ -247,7 +247,8 @@ class _Issuer:
         certificate = pem.parse_certificates(imported.certificate_pem)[0]
         if certificate.serial_number in self.revoked:
             hint = (
-                "import a different certificate, or remove the setting so that imagegen signs one"
+                "import a different certificate, or remove this one from pki.imports so that"
+                " imagegen issues a new one"
             )
             self.report(str(slot.leaf), "the certificate in pki.imports is revoked", hint)
 
@@ -355,8 +356,8 @@ class _Issuer:
             if common_name is None:
                 self.report(
                     "pki.imports",
-                    "etcd cannot distinguish members from clients by common name, so the peer port"
-                    " accepts every client certificate",
+                    "the members do not share a common name (CN) that distinguishes them from"
+                    " clients, so the peer port accepts every client certificate",
                     "reissue the members' certificates so that they share a common name that no"
                     " client uses, or set layout: separate",
                     Severity.WARNING,

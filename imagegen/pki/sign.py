@@ -61,7 +61,7 @@ class Signer:
 
             return open_key(external, self.certificate.public_key(), self._passphrase)
         if text is None:
-            message = f"cannot sign with {name}: its private key is missing"
+            message = f"cannot sign: the private key of {name} is missing"
             hint = f"copy {file} to the store, or provide it with pki.imports"
             raise ImagegenError(message, where="pki", hint=hint)
         try:

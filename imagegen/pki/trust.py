@@ -67,9 +67,9 @@ def warn_of_trusted_issuers(
                 authority.name,
                 f"the members also trust {format_ca_name(issuer)}, so etcd accepts every "
                 "certificate signed by that CA",
-                "Unless a client needs that CA, keep only the intermediate CA in the imported "
-                "certificate file. Then run `imagegen certs renew SPEC` and the scripts it writes, "
-                "which restart etcd. Clients still get the whole chain",
+                "Unless a client needs that CA, keep only the intermediate CA in the imported"
+                " certificate file. Then run `imagegen certs renew SPEC` and run the scripts it"
+                " writes (they restart etcd). Clients will still get the whole chain",
             )
 
 

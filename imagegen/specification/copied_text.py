@@ -126,7 +126,8 @@ def find_lookalike(text: str, line: int = 0) -> TextFault | None:
         if (replacement := _replace(character)) != character:
             name = unicodedata.name(character, "an invisible character").lower()
             message = f"contains U+{ord(character):04X} ({name}), which YAML reads as text"
-            hint = f"replace it with {replacement.strip() or 'a normal space'}"
+            plain = f"a plain `{replacement}`" if replacement.strip() else "a normal space"
+            hint = f"replace it with {plain}"
             return TextFault(line, column, message, hint if replacement else "delete it")
     return None
 

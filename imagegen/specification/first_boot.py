@@ -37,6 +37,6 @@ GUARDED_HINT = "set first_boot to guarded"
 #: The hint about missing features without the first-boot program; see docs/concepts.md.
 PLAIN_LIMITS = (
     "with `plain`, members do not retry a failed installation or report progress. Private keys"
-    " must be in user-data. If a member loses its data, only etcd's own check keeps it from"
-    " starting"
+    " must be in user-data. If a member loses its data, only etcd's own check prevents it from"
+    " starting with an empty disk"
 )

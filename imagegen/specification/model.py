@@ -139,7 +139,9 @@ class MemberSpec:
         kinds.MAC, "MAC address that identifies the member's first NIC."
     )
     interface: str | None = declare_setting(
-        kinds.INTERFACE_NAME, "Interface name. If `mac` is also set, the NIC is given this name."
+        kinds.INTERFACE_NAME,
+        "Interface name of the member's first NIC. If `mac` is also set, that NIC is renamed"
+        " to this name.",
     )
     nics: tuple[Nic, ...] = declare_setting(ListOf(Section(Nic)), "Additional NICs.")
     network_config: Mapping[str, Any] = declare_setting(
@@ -190,8 +192,8 @@ class NetworkSpec:
     )
     version: int | None = declare_setting(
         Integer(1, 2),
-        "Version of cloud-init's network-config. Version 2 is for images with netplan. Default: "
-        "whichever version supports more of the member's settings.",
+        "Version of cloud-init's network-config. Version 2 is for images that use netplan."
+        " Default: the version that best supports the member's settings.",
     )
 
 
@@ -224,7 +226,7 @@ class MetricsSpec:
     )
     tls: bool | None = declare_setting(
         Boolean(),
-        "true: HTTPS with a required client certificate; false: HTTP without authentication."
+        "true: HTTPS, client certificate required; false: HTTP without authentication."
         " Default: true for `at: member`, false for `at: loopback`.",
     )
 
@@ -243,7 +245,7 @@ class EtcdSpec:
         kinds.ABSOLUTE_PATH, "Data directory. Default: /var/lib/etcd, or on the `data_disk`."
     )
     wal_directory: str | None = declare_setting(
-        kinds.ABSOLUTE_PATH, "WAL directory, if it is not in the data directory."
+        kinds.ABSOLUTE_PATH, "Separate directory for the WAL. Default: inside the data directory."
     )
     client_port: int = declare_setting(Integer(1, 65535), "Port for clients.", default=2379)
     peer_port: int = declare_setting(Integer(1, 65535), "Port for other members.", default=2380)
@@ -260,11 +262,11 @@ class EtcdSpec:
     )
     election_timeout_ms: int | None = declare_setting(
         kinds.ELECTION,
-        "Election timeout in ms. Use at least 5 times the heartbeat interval and 10 times the "
-        "round-trip time.",
+        "Election timeout in ms. Use at least 5 times the heartbeat interval and at least 10"
+        " times the round-trip time.",
     )
     quota: int | None = declare_setting(
-        kinds.SIZE, "Maximum size of the database. etcd warns above 8GiB."
+        kinds.SIZE, "Maximum size of the database. etcd logs a warning if this is set above 8GiB."
     )
     auto_compaction: str | None = declare_setting(
         kinds.RETENTION,
@@ -494,7 +496,8 @@ class Install:
     )
     seed_label: str | None = declare_setting(
         kinds.SEED_LABEL,
-        "Volume label of the seeds, if the golden image requires one (`seed_label` in Packer).",
+        "Volume label of the seeds, if the golden image expects a custom label (`seed_label` in"
+        " Packer).",
     )
     minimum_version: Version | None = declare_setting(
         kinds.ETCD_VERSION, "Abort first boot if the installed etcd is older than this version."
@@ -564,9 +567,9 @@ class DataDisk:
 
     device: str = declare_required(
         kinds.DEVICE,
-        "Path of the disk. Use a persistent name: /dev/disk/by-id/... "
-        "If the name differs between members, end it with `*`. The pattern must match only one "
-        "disk.",
+        "Path of the disk. Use a persistent name: /dev/disk/by-id/... If the name differs between"
+        " members, replace the ending that differs with `*`. The pattern must match only one"
+        " disk.",
     )
     label: str = declare_setting(
         Text(
@@ -697,11 +700,12 @@ class Import:
         Section(ImportedCa), "CA that signs peer certificates (for `layout: separate`)."
     )
     ca_certificate: str | None = declare_setting(
-        kinds.LOCAL_FILE, "PEM file of the CA that signed the existing certificates."
+        kinds.LOCAL_FILE, "Certificate (PEM file) of the CA that signed the imported certificates."
     )
     peer_ca_certificate: str | None = declare_setting(
         kinds.LOCAL_FILE,
-        "PEM file of the CA that signed the existing peer certificates (for `layout: separate`).",
+        "Certificate (PEM file) of the CA that signed the imported peer certificates (for"
+        " `layout: separate`).",
     )
     members: Mapping[str, ImportedMember] = declare_setting(
         MappingOf(kinds.HOST_LABEL, Section(ImportedMember)),
@@ -811,12 +815,13 @@ class Client:
     days: int | None = declare_setting(kinds.DAYS, "Lifetime of the certificate, in days.")
     for_: str | None = declare_setting(
         OneOf(tuple(ACCESS_PRESETS)),
-        "Permission preset for a program. patroni: a password, and read-write access to keys"
-        " under /service/; kube-apiserver: the root role. Setting `grants` overrides the patroni"
-        " preset's key permissions.",
+        "Permission preset for a program. `patroni` gets a password and read-write access to keys"
+        " under /service/. `kube-apiserver` gets the root role. Setting `grants` overrides the"
+        " patroni preset's key permissions.",
     )
     access: str | None = declare_setting(
-        OneOf(("root",)), "root: the client may read and change everything, including users."
+        OneOf(("root",)),
+        "Set to `root` to let the client read and change everything, including users.",
     )
     grants: tuple[Grant, ...] = declare_setting(
         ListOf(Section(Grant)),
@@ -881,8 +886,8 @@ class BackupSpec:
             hint="use an address such as s3:https://s3.example.org/etcd-backups, or an absolute"
             " path",
         ),
-        "Repository location, in restic's syntax. The first member creates it if it does not "
-        "exist.",
+        "Repository location, in restic's syntax. If the repository does not exist, the first"
+        " member in the spec creates it.",
     )
     password_file: str = declare_required(
         kinds.LOCAL_FILE, "File with the repository's password, relative to the spec."
@@ -972,8 +977,8 @@ class Spec:
             at_most=MOST_MEMBERS,
             hint="etcd recommends at most 7 members; write a separate spec for each cluster",
         ),
-        f"Members of the cluster, at most {MOST_MEMBERS}; etcd recommends at most 7. Each needs a "
-        "`name` and an `address`.",
+        f"Members of the cluster. The limit is {MOST_MEMBERS}, but etcd recommends no more than 7."
+        " Each member needs a `name` and an `address`.",
     )
     distribution: str | None = declare_setting(
         OneOf(SUPPORTED, CODENAMES, TOO_OLD_FOR_ANY),

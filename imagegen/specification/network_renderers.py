@@ -47,7 +47,7 @@ class NetworkFeature(StrEnum):
     BOND = "the bond"
     BRIDGE = "the bridge"
     ROUTES = "static routes"
-    METRICS = "the metrics of routes"
+    METRICS = "route metrics"
     GATEWAY = "the gateway"
     FAR_GATEWAY = "the gateway outside the NIC's subnet"
     GATEWAY_6 = "the IPv6 gateway"

@@ -293,7 +293,7 @@ def find_destination_fault(text: str) -> DestinationFault | None:
     address = network.network_address
     # 0.0.0.0/8 and ::/8 are reserved. Shorter prefixes, such as the 0.0.0.0/1 of VPNs, work.
     if address.is_unspecified and network.prefixlen >= 8:
-        what = f"{text} is not a default route: its prefix length is not 0"
+        what = f"{text} is not a default route: a default route ends in /0"
         return DestinationFault(what, str(ALL_ADDRESSES[network.version]), is_useless=True)
     prefix = 24 if network.version == 4 else 64
     if "/" not in text and ip_network((address, prefix), strict=False).network_address == address:

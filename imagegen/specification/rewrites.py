@@ -98,8 +98,8 @@ def _split_prefix(root: yaml.Node, key: str, text: str) -> str:
         return ""
     if key in ("peer_address", "client_address"):
         return (
-            f"{hint}; if it is on another NIC, add {interface} to that NIC's `addresses` under"
-            " `nics`"
+            f"{hint}; if this address is on another NIC, add {interface} to that NIC's `addresses`"
+            " under `nics`"
         )
     current = _get_text(root, "network", "prefix")
     if current == str(prefix) or _get_text(root, "network", "dhcp").lower() == "true":

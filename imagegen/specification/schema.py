@@ -132,7 +132,7 @@ class SpecReader:
             hint = "put large sets of files in a package or in the image, not in the spec"
             if len(set(map(id, self.draft.places.values()))) < MOST_NODES / 2:
                 message += ", because its aliases repeat them"
-                hint = "write out the values instead of using aliases"
+                hint = "use fewer aliases: each one counts as a full copy of its values"
             self.report_error(path, message, hint)
             raise ProblemsError(self.problems)
         self._characters += len(node.value) if isinstance(node, yaml.ScalarNode) else 0
@@ -555,13 +555,16 @@ def _explain_pem(kind: SettingType[Any], path: Path) -> tuple[str, str]:
     name = "-".join(str(part) for part in path[1:] if part not in ("imports", "members", "files"))
     if isinstance(kind, Section) and "certificate" in kind.settings:
         written = f"`{path[-1]}: {{certificate: {name}.pem, key: {name}-key.pem}}`"
-        return message, f"save the certificate and its key as files next to the spec: {written}"
+        return (
+            message,
+            f"save the certificate and its key as files next to the spec, and write {written}",
+        )
     if not isinstance(kind, ParsedSetting) or "files" in path:
         return message, "save the text as a file next to the spec, and refer to it in pki.imports"
     mode = ", with mode 0600" if "key" in str(path[-1]) else ""
     return message, (
-        f"save the text as a file next to the spec{mode}, and write `{path[-1]}: {name}.pem`; "
-        "if the text is base64-encoded, decode it first"
+        f"decode the text if it is base64, save it as a file next to the spec{mode}, and write"
+        f" `{path[-1]}: {name}.pem`"
     )
 
 

@@ -218,8 +218,8 @@ ELECTION = Integer(5, 50_000, unit="milliseconds")
 HOST_LABEL = Text(
     description="a host name",
     pattern=LABEL,
-    hint="use lower-case letters, digits and '-': at most 63 characters, without '-' at either "
-    "end (RFC 1123)",
+    hint="use up to 63 lower-case letters, digits and hyphens; do not start or end with a hyphen"
+    " (RFC 1123)",
     suggest=_suggest_label,
 )
 CLIENT_NAME = Text(
@@ -253,7 +253,7 @@ MEMBER_ADDRESS = ParsedSetting(
     suggest=_find_address,
 )
 INTERFACE = ParsedSetting(
-    description="an address with its prefix length",
+    description="an address in CIDR notation",
     pattern=r"[^/]+/[0-9]+",
     parse=_parse_interface,
     hint="use an address such as 10.240.0.11/24",
@@ -274,8 +274,8 @@ MAC = Text(
 SEED_LABEL = Text(
     description="a volume label",
     pattern="[a-z][a-z0-9-]{0,10}",
-    hint="use up to 11 lower-case letters, digits and '-'; the label must also be valid on a FAT "
-    "volume",
+    hint="use up to 11 lower-case letters, digits and '-', starting with a letter (FAT labels are"
+    " limited to 11 characters)",
 )
 INTERFACE_NAME = Text(
     description="an interface name",
@@ -349,7 +349,7 @@ ETCD_VERSION = ParsedSetting(
     description="a supported etcd version",
     pattern=r"3\.[0-9]+(\.[0-9]+)?",
     parse=parse_release,
-    hint='write it in quotes, such as "3.5" or "3.5.16"',
+    hint='use a quoted version number, such as "3.5" or "3.5.16"',
     suggest=find_version,
 )
 PACKAGE = Text(

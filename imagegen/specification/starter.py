@@ -76,7 +76,7 @@ def _plan_network(
         first = parse_address(first_address)
         last = first + members - 1
     except ValueError:
-        fault = f"is not a valid IP address, or leaves no room for {members} members"
+        fault = f"is not a valid IP address, or is too high for {members} consecutive addresses"
         raise ImagegenError(
             f"--first-address: {first_address!r}"
             f" {fault if members > 1 else 'is not a valid IP address'}",

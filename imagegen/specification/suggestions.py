@@ -38,13 +38,13 @@ _OTHER_NAMES: Mapping[str, str] = {
 #: How many keys of a mapping are searched for the cause of each problem; a file may have thousands.
 SEARCHED_KEYS = 200
 
-_ADD_COLON = "write a colon and a space after"
+_ADD_COLON = "add a colon and a space after"
 _TABS = "indent with spaces, not with tabs"
 _STAR = "put quotes around values that begin with * or &"
 #: How error messages of libyaml begin, and the usual solution.
 _YAML_HINTS = {
-    "mapping values are not allowed": f"{_ADD_COLON} the key above, or put quotes around values "
-    "that contain ': '",
+    "mapping values are not allowed": f"{_ADD_COLON} the key on an earlier line, or put quotes "
+    "around values that contain ': '",
     "found a tab": _TABS,
     "found character": "put quotes around values that begin with %, @ or `",
     "could not find expected ':'": f"{_ADD_COLON} the name",
@@ -52,7 +52,7 @@ _YAML_HINTS = {
     "did not find expected alphabetic": _STAR,
     "found unexpected end of stream": "add the missing closing quote",
     "did not find expected ',' or": "add the missing bracket or comma",
-    "did not find expected": "compare the indentation with the lines above",
+    "did not find expected": "check that the indentation is consistent with the lines above",
     "but found another document": "remove the `---` line: a spec must be a single YAML document",
 }
 
@@ -93,7 +93,7 @@ def explain_duplicate(
     # A second item without its dash continues the first one, and repeats several of its keys.
     if is_item and (len(names) - len(set(names)) > 1 or key.value == names[0]):
         if mapping.flow_style:  # type: ignore[attr-defined]  # a mapping
-            return "put each item in braces on its own line, starting with `- `"
+            return "put each item in its own braces, on a separate line that starts with `- `"
         # Each item probably begins with the same key as the first one.
         starts = [name for name in keys[1:] if name.value == names[0]]
         if not starts or key in starts:

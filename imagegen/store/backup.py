@@ -257,7 +257,7 @@ def _explain_difference(existing: Store) -> Problem:
     # Commands ignore a directory whose name starts with a dot.
     aside = existing.path.with_name(f".{existing.path.name}.old")
     move = shlex.join(["mv", str(existing.path), str(aside)])
-    hint = f"To use the backup, move this store aside, then restore again: {move}"
+    hint = f"To use the backup, move this store aside with `{move}`, then restore again"
     return Problem(where=str(existing.path), what=message, hint=hint)
 
 

@@ -173,7 +173,9 @@ def read_record(path: Path, cluster: str) -> ClusterRecord:
         raise make_damage_error(path, f"is unreadable: {error}") from None
     if record.cluster != cluster:
         message = f"belongs to cluster {record.cluster}, not to {cluster}"
-        hint = "Rename the directory to match `cluster` in the spec"
+        hint = (
+            "Use the cluster's original name for the store directory and for `cluster` in the spec"
+        )
         raise WrongClusterError(message, where=str(path), hint=hint)
     return record
 

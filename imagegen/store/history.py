@@ -181,8 +181,7 @@ def restore_generation(
             current_contents = generation.read_generation(folders[previous_number], store.cluster)
         if current_contents == (record, pki):
             message = (
-                f"generation {number} is identical to generation {previous_number}, which is "
-                "already in use"
+                f"generation {number} is identical to the current generation ({previous_number})"
             )
             raise _make_refusal(store, message)
         if not dry_run:

@@ -95,7 +95,7 @@ def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
         problems.append(Problem(where="members", what="; ".join(moves), hint=hint))
     if removed:
         members = ", ".join(f"{name} ({recorded[name]})" for name in removed)
-        message = f"in the store's member list, but not in the spec: {members}"
+        message = f"the spec is missing members that the store lists: {members}"
         problems.append(Problem(where="members", what=message, hint=explain_removed(removed)))
     if renamed:
         names = (f"{old} is called {new} in the spec" for old, new in renamed.items())
@@ -131,7 +131,7 @@ def explain_renamed(renamed: Mapping[str, str]) -> str:
     """Return what to do about members with a new name in the spec; ``renamed`` has old and new."""
     new_name = next(iter(renamed.values()))
     return (
-        f"Restore the old name in the spec ({', '.join(renamed)}): a member cannot be renamed. If "
+        f"Members cannot be renamed, so change the spec back to {', '.join(renamed)}. If "
         f"{new_name} is a new member at the same address, run: imagegen member add SPEC {new_name}"
     )
 

@@ -42,7 +42,7 @@ def check_member_programs(
         yield create_warning(
             ", ".join(outdated),
             f"may still be running programs installed by imagegen {min(outdated.values())}, which"
-            f" have known bugs: {', and '.join(faults)}. The store has no record of an update, and"
+            f" have known bugs: {'; '.join(faults)}. The store has no record of an update, and"
             " imagegen cannot check which version the members have",
             "Update them: imagegen apply SPEC --ssh. Without --ssh, run the members' scripts.",
         )

@@ -44,18 +44,18 @@ def check_not_renamed(
     for record in find_other_names(spec, store):
         if not is_separate(record):
             raise ImagegenError(
-                f"no store found, but the store next to it, for cluster {record.cluster}, has"
-                " members with the same addresses",
+                "no store found, but a sibling directory has the store of cluster"
+                f" {record.cluster}, which shares member addresses with this spec",
                 where=str(store.path),
-                hint=f"{explain_old_name(record.cluster)}. If {spec.cluster} is a separate cluster"
-                f" or {record.cluster} has never booted, keep the store of {spec.cluster} in a"
-                " different directory with --pki DIR",
+                hint=f"{explain_old_name(record.cluster)}. If {spec.cluster} is a separate"
+                f" cluster, or if {record.cluster} has never booted, keep the store of"
+                f" {spec.cluster} in a different directory with --pki DIR",
             )
 
 
 def explain_old_name(old_name: str) -> str:
     """Return what to do about a cluster that has a new name in its spec."""
     return (
-        f"Restore `cluster: {old_name}` in the spec, and keep the members' disks: a cluster cannot "
-        "be renamed"
+        f"A cluster cannot be renamed. Change the spec back to `cluster: {old_name}`, and keep the"
+        " members' disks"
     )

@@ -291,14 +291,14 @@ def _copy_to_free_name(source: Path, target: Path) -> Path:
 def _explain_other_place(expected: Path, actual: Path) -> Problem:
     if os.path.lexists(expected):
         message = (
-            f"differs from the backup, so it was not changed; the backup's copy is at {actual}"
+            f"differs from the backup and was not overwritten; the backup's copy is at {actual}"
         )
         paths = shlex.join(map(str, (actual, expected)))
         hint = f"Compare them with `diff {paths}`. To use the backup's copy, run `mv -i {paths}`"
     else:
         message = (
-            f"was restored as {actual}, because its original path has a hidden (dot) name, is"
-            " inside a store, or is outside the destination"
+            f"was restored as {actual}, because its original path contains a dotfile or dot"
+            " directory, is inside a store, or is outside the destination"
         )
         mkdir = shlex.join(["mkdir", "-p", str(expected.parent)])
         move = shlex.join(["mv", str(actual), str(expected)])

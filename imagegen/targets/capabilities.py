@@ -55,12 +55,18 @@ def check_capabilities(spec: Spec, payloads: Mapping[Target, Payload]) -> Iterat
 
 def _check_steps(spec: Spec, target: Target) -> Iterator[Problem]:
     """Report if the target's steps do not lead to a running cluster with this spec."""
-    where, no_way = f"target {target.name}", "there is no known way to get a running cluster"
+    where, no_way = (
+        f"target {target.name}",
+        "there is no known way to start this cluster on this platform",
+    )
     if target.dead_end:
         hint = "choose another platform: `imagegen targets` lists them"
         yield create_warning(where, f"{no_way}: {target.dead_end}", hint)
     elif spec.install.bundled_files and not (target.makes_seed or target.attaches_disks):
-        message = f"{no_way}: the bundle is on a disk, which the printed instructions do not attach"
+        message = (
+            f"{no_way}: the bundled files need an extra disk, and this target's instructions have"
+            " no step to attach it"
+        )
         yield create_warning(where, message, "set install.mode to release or package")
     has_other_addresses = any(member.nics or member.address.version == 6 for member in spec.members)
     if has_other_addresses and "ADDRESS" in target.instructions:
@@ -93,7 +99,7 @@ def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Pro
     if makers and (suggestion := suggest_virtio_device(disk)):
         yield create_warning(
             "data_disk.device",
-            f"{', '.join(makers)}: the data disk is a virtio disk, so {disk.device} would not"
+            f"on {', '.join(makers)}, the data disk is a virtio disk, so {disk.device} would not"
             " exist and first boot would stall waiting for it",
             f"set it to {suggestion}, or to /dev/vdb. The name after virtio- is limited to "
             "20 characters",

@@ -138,8 +138,8 @@ TARGETS = (
         " azure-vm-utils]]",
         source="https://learn.microsoft.com/en-us/azure/virtual-machines/custom-data;"
         " https://github.com/Azure/WALinuxAgent/issues/1971",
-        unverified="booting on this platform; whether every process in the guest can still read"
-        " custom data from the metadata service",
+        unverified="booting on this platform, and whether the metadata service exposes custom"
+        " data to every process in the guest",
         # The path is the same for SCSI and NVMe disks.
         data_disk_device="/dev/disk/azure/data/by-lun/0",
         data_disk_names=("sd", "nvme"),
@@ -181,8 +181,8 @@ TARGETS = (
         instructions="when you run doctl compute droplet create, set --user-data-file to"
         " members/NAME/digitalocean/user-data. This works only if the droplet gets the member's"
         " address",
-        dead_end="DigitalOcean assigns a droplet's address at creation, when it is too late to"
-        " change the user-data",
+        dead_end="a droplet's address is not known until the droplet is created, and by then its"
+        " user-data cannot be changed",
         source="https://docs.digitalocean.com/reference/api/digitalocean/#operation/droplets_create",
         data_disk_device="/dev/disk/by-id/scsi-0DO_Volume_*",
         data_disk_names=("sd",),
@@ -256,9 +256,9 @@ TARGETS = (
         " subnet[[, and add a blank data disk]]. Alternatively, use target config-drive and"
         " attach its ISO as a CD. That target has no size limit and delivers the network settings",
         source="https://www.nutanix.dev/api_references/prism-central-v3/",
-        unverified="booting on this platform; the size limit and what counts towards it. Both APIs"
-        " document 128,000 characters, but the hypervisor reportedly enforces 32 KB"
-        " (cluster-api-provider-nutanix#408)",
+        unverified="booting on this platform; the size limit and what counts towards it. The v3"
+        " and v4 APIs document a limit of 128,000 characters, but the hypervisor reportedly"
+        " enforces 32 KB (cluster-api-provider-nutanix#408)",
         files=_format_nutanix_cloud_init,
         data_disk_device="/dev/sdb",
         data_disk_names=("sd",),

@@ -147,7 +147,7 @@ TARGETS = (
         source="https://docs.cloud-init.io/en/latest/reference/datasources/configdrive.html",
         package=package,
         proof=Proof.BOOTED,
-        seed_removal="detach each config-drive.iso, and delete the platform's copy",
+        seed_removal="detach each config-drive.iso, and delete it from the platform",
         unverified="booting on a real platform (tested only with QEMU)",
     ),
 )

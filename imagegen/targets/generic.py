@@ -48,7 +48,7 @@ def package_generic(documents: NodeDocuments, options: PayloadOptions) -> Payloa
 TARGETS = (
     Target(
         name="generic",
-        output="members/NAME/generic/, user-data in the encoding set by --encoding",
+        output="members/NAME/generic/, with user-data in the --encoding format",
         encoding="set by --encoding",
         readers=Exposure.GUEST,
         instructions="pass the file in members/NAME/generic to the platform as user-data, and give"

@@ -201,9 +201,9 @@ TARGETS = (
         encoding="ISO 9660",
         makes_seed=True,
         instructions="export IMAGE (the path of a cloud image) and run:"
-        " `members/NAME/libvirt/upload.sh` `members/NAME/libvirt/virt-install.sh`. If the pool"
-        " and the network are named default, you can define members/NAME/libvirt/domain.xml with"
-        " virsh instead of running virt-install.sh",
+        " `members/NAME/libvirt/upload.sh` `members/NAME/libvirt/virt-install.sh`. If the storage"
+        " pool and the network both have the name 'default', you can define"
+        " members/NAME/libvirt/domain.xml with virsh instead of running virt-install.sh",
         source="https://libvirt.org/formatdomain.html;"
         " https://github.com/virt-manager/virt-manager/blob/main/man/virt-install.rst",
         unverified="booting from domain.xml (checked only with libvirt's schema and parser)",

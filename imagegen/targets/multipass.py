@@ -38,7 +38,9 @@ def render_netplan(documents: NodeDocuments) -> str:
 
 def _check_spec(spec: Spec) -> Iterator[Problem]:
     if spec.data_disk:
-        message = "Multipass cannot attach a data disk, and first boot would wait for it"
+        message = (
+            "Multipass cannot attach a data disk, so first boot would stall waiting for the disk"
+        )
         yield create_warning("data_disk", message, "remove data_disk to use this target")
 
 

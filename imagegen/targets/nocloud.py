@@ -124,7 +124,7 @@ TARGETS = (
     ),
     Target(
         name="nocloud-dir",
-        output="nocloud-dir/NAME/, plain documents to serve over HTTP or write to an ISO",
+        output="nocloud-dir/NAME/, cloud-init files to serve over HTTP or write to an ISO",
         encoding="plain",
         readers=Exposure.NETWORK,
         instructions="write each folder in OUT/CLUSTER/nocloud-dir to an ISO labelled cidata."

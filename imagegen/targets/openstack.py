@@ -132,7 +132,8 @@ TARGETS = (
         proof=Proof.BOOTED,
         has_vendor_data=True,
         unverified="booting on an OpenStack cloud (tested only with a simulated metadata"
-        " service); running create-server against a real cloud (only its options were checked,"
-        " using the OpenStack client); whether Cinder can create a volume from an ISO image",
+        " service); running create-server against a real cloud (only the script's options were"
+        " checked, with the OpenStack client); whether Cinder can create a volume from an ISO"
+        " image",
     ),
 )

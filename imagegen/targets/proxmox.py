@@ -184,8 +184,9 @@ TARGETS = (
         encoding="plain",
         limit=SizeLimit(bytes=1024 * 1024, counted_data="a snippet"),
         instructions="set NODE to a Proxmox VE node (7.2 or later), and copy the files to it:"
-        ' `scp -r members/NAME "root@$NODE:"`. On the node, export IMAGE and STORAGE. Then run the'
-        " script as root, with an unused VM ID for each member: `VMID=... NAME/proxmox/create.sh`",
+        ' `scp -r members/NAME "root@$NODE:"`. On the node, export the variables IMAGE and'
+        " STORAGE. Then run the script as root, with an unused VM ID for each member:"
+        " `VMID=... NAME/proxmox/create.sh`",
         source="https://github.com/proxmox/qemu-server/blob/master/src/PVE/QemuServer/Cloudinit.pm;"
         " https://pve.proxmox.com/pve-docs/qm.1.html",
         unverified="booting on a Proxmox VE node",

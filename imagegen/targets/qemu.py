@@ -154,7 +154,7 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
 TARGETS = (
     Target(
         name="qemu",
-        output="members/NAME/qemu/: seed.iso, and run.sh, which starts the member with QEMU",
+        output="members/NAME/qemu/: seed.iso and run.sh (starts the member with QEMU)",
         encoding="ISO 9660",
         makes_seed=True,
         instructions="export IMAGE (the path of a cloud image) and run each script in its own"

@@ -190,11 +190,11 @@ class Target:
     def get_removal(self, secrets: Secrets) -> str:
         """Return how to remove the private keys from the platform; empty if it never has them."""
         if secrets == Secrets.EMBED:
-            detach = "detach each seed, and delete the platform's copy"
+            detach = "detach each seed, and delete it from the platform"
             stays = "the platform keeps user-data, including the keys, until the machine is deleted"
             return self.seed_removal or (detach if self.makes_seed else stays)
         if secrets == Secrets.SPLIT and self.attaches_disks:
-            return self.keys_removal or "detach each keys.iso, and delete the platform's copy"
+            return self.keys_removal or "detach each keys.iso, and delete it from the platform"
         return ""
 
     def get_instructions(self, *, has_data_disk: bool = False) -> str:

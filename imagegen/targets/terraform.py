@@ -53,7 +53,7 @@ resource "terraform_data" "instance_id" {
 }
 # In the machine's resource, and in each resource that holds its seed:
 lifecycle {
-  # The image, and every argument that you set from the module. These are for aws_instance.
+  # List the image and every argument that you set from the module, as here for aws_instance.
   # hcloud_server: [user_data, image]. openstack_compute_instance_v2: [user_data, image_id].
   ignore_changes       = [user_data_base64, ami]
   replace_triggered_by = [terraform_data.instance_id[each.key].id]

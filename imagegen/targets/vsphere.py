@@ -161,17 +161,17 @@ TARGETS = (
         encoding="gzip+base64",
         limit=SizeLimit(bytes=64 * 1024, counted_data="a guestinfo value"),
         readers=Exposure.GUEST,
-        instructions="export GOVC_URL. While the machines are powered off, run each script with VM"
-        " set to the machine's inventory path: `VM=NAME members/NAME/vsphere/set-guestinfo.sh`."
-        " Or use another tool to set guestinfo.metadata (base64) and guestinfo.userdata"
-        " (gzip+base64) from the files in members/NAME/vsphere"
-        "[[. Give each machine a blank data disk]]",
+        instructions="export GOVC_URL. While the machines are powered off, run each member's"
+        " script. The variable VM is the machine's name or inventory path: `VM=NAME"
+        " members/NAME/vsphere/set-guestinfo.sh`. Or use another tool to set guestinfo.metadata"
+        " (base64) and guestinfo.userdata (gzip+base64) from the files in members/NAME/vsphere[[."
+        " Give each machine a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/vmware.html;"
         " https://github.com/vmware/open-vm-tools/issues/288;"
         " https://github.com/vmware-tanzu/vm-operator/issues/148",
         unverified="booting on vCenter or ESXi (tested only with govc and its simulator, vcsim);"
-        " whether a value can exceed 64 KiB; whether deleted values stay deleted after a power"
-        " cycle",
+        " whether a guestinfo value can exceed 64 KiB; whether deleted values stay deleted after"
+        " a power cycle",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         proof=Proof.BOOTED,

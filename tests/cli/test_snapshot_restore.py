@@ -148,7 +148,7 @@ def test_the_revision_rises_with_each_restore_even_if_nobody_answers(cluster):
     assert "No members are responding" in cluster.imagegen(*RESTORE, "--yes")
     assert cluster.record.restored_snapshot.bump_revision >= first + DEFAULT_BUMP - 2
     output = cluster.imagegen(*RESTORE, "--dry-run", "--bump-revision", "0")
-    assert "move the revision back" in output
+    assert "roll back the revision" in output
 
 
 def test_a_revision_is_not_raised_with_etcd_3_4(cluster):
@@ -236,7 +236,7 @@ def test_a_restore_that_has_changed_no_member_can_be_abandoned(cluster):
     cluster.imagegen(*RESTORE, "--yes")
     [error] = list_errors(cluster)
     assert error["what"].startswith(
-        "a restore of saved.db is unfinished: the restore script has not run on a, b, c"
+        "the restore from saved.db is incomplete: the restore script has not run on a, b, c"
     )
     assert f"{old_id:x}" in cluster.imagegen("snapshot", "save", "cluster.yaml", "old.db")
     [abandon] = re.findall(r"`imagegen (store use \d+) SPEC`", error["hint"])

@@ -49,9 +49,7 @@ def test_client_files_and_scripts_are_rendered(exported: Path, tmp_path: Path) -
     )  # fmt: skip
     loaded = load_spec(EXAMPLES / "smallest.yaml", now=NOW)
     warnings = build_cluster(loaded, options).warnings
-    assert any("no longer part of the templates" in p.what for p in warnings) is (
-        exported in WITH_PROGRAMS
-    )
+    assert any("no longer templates" in p.what for p in warnings) is (exported in WITH_PROGRAMS)
     assert len(apply_settings(loaded, options).members) == 3
     cluster, _ = built("release")
     assert render_upgrade_script(cluster, cluster.members[0], Templates(exported)).data

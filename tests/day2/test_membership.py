@@ -391,7 +391,7 @@ def test_started_member_that_is_not_in_the_record() -> None:
     [
         ("", "3.7.0", ""),
         ('etcd: {version: "3.5"}', "3.5.16", ""),
-        ("distribution: debian-12", "3.5.16", "an older minor"),
+        ("distribution: debian-12", "3.5.16", "a minor version downgrade"),
         ('etcd: {version: "3.6.1"}', "3.5.16", "3.5.32"),
         ('etcd: {version: "3.6.1"}', "3.5.35", "Set etcd.version to 3.5.35"),
         ('etcd: {version: "3.6.1"}', "3.6.16", ""),
@@ -637,9 +637,9 @@ def test_several_moved_members_do_not_name_each_other(place: SimulatedCluster) -
     ("changes", "reason"),
     [
         ({}, ""),
-        ({"running": False}, "it does not answer"),
-        ({"is_stuck": True}, "it does not answer"),
-        ({"missing": 2}, "its data differs; it has revision 9 at raft index"),
+        ({"running": False}, "the member does not answer"),
+        ({"is_stuck": True}, "the member does not answer"),
+        ({"missing": 2}, "its data differs (this member: revision 9, raft index"),
         ({"connected": False}, "it does not follow the same leader as the others"),
         ({"running": False, "refusal": "its data directory is empty"}, ""),
     ],

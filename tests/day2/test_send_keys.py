@@ -73,7 +73,7 @@ def test_each_machine_gets_its_own_keys_once_it_is_up(rollout):
 @pytest.mark.parametrize(
     ("path", "reason"),
     [
-        ("/etc/imagegen/member.json", "booted from the seed 'c-2-"),
+        ("/etc/imagegen/member.json", "booted from a seed with instance-id 'c-2-"),
         ("/etc/etcd/peer.pem", "does not match the member's key"),
     ],
 )

@@ -135,7 +135,7 @@ def test_script_checks_the_current_members():
     ("install", "down", "reason"),
     [
         (install_section("3.5.36"), "b", "b: does not answer"),
-        (install_section("3.7.3"), "", "must come first"),
+        (install_section("3.7.3"), "", "you must first upgrade to"),
         (install_section("3.4.44"), "", "the cluster version is already 3.5"),
         ("install: {mode: preinstalled}\n", "", "cannot install a different etcd"),
     ],

@@ -117,5 +117,5 @@ def test_the_build_output_is_valid(tmp_path: Path, secrets: str) -> None:
     _load(tmp_path, SPEC)
     run = Run("build", "cluster.yaml", "--secrets", secrets, cwd=tmp_path)
     assert run.status == 0, run.err
-    assert ("backup-* to /etc/imagegen" in run.out) == (secrets == "external")
+    assert ("backup-* files go in /etc/imagegen" in run.out) == (secrets == "external")
     assert Run("check", "out", cwd=tmp_path).status == 0

@@ -156,7 +156,7 @@ def test_export_is_the_shipped_set_and_overwrites_nothing(tmp_path):
 def test_invalid_words_for_a_unit_are_errors(tmp_path, value):
     """Reject a value that systemd would split or misread."""
     (tmp_path / "hosts.j2").write_text("{{ value | unit }}")
-    with pytest.raises(ImagegenError, match="one word"):
+    with pytest.raises(ImagegenError, match="cannot be used in a systemd unit"):
         Templates(tmp_path).render("hosts.j2", value=value)
 
 

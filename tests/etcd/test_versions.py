@@ -24,7 +24,7 @@ from imagegen.etcd.versions import (
         ("3.4.23", "3.6.11", "more than one minor"),
         ("3.5.31", "3.6.11", "3.5.32"),
         ("3.6.10", "3.7.1", "3.6.11"),
-        ("3.5.16", "3.4.45", "older minor"),
+        ("3.5.16", "3.4.45", "minor version downgrade"),
         ("3.4.23", "3.5.2", "corrupts data"),
         ("3.5.1", "3.5.16", "3.5.1, which corrupts"),
     ],

@@ -80,7 +80,7 @@ def test_exchanged_disks(two: tuple[Member, Member]) -> None:
         assert member.state == "refused"
         reason = member.result["reason"]
         assert f"belongs to {owner.name} (member {owner.member_id:x} of" in reason
-        assert f"not of {member.name} (member {member.member_id:x} of" in reason
+        assert f"not to {member.name} (member {member.member_id:x} of" in reason
         assert reason in member.console
     assert first.gate.exists()
     exchange(first, second)
@@ -94,8 +94,8 @@ def test_data_from_before_a_replacement(two: tuple[Member, Member]) -> None:
     member, _ = two
     member.configure(member_id="f00", earlier_ids=[f"{member.member_id:x}"])
     assert member.start_check() == REFUSED
-    assert "own data from before it was replaced" in member.result["reason"]
-    assert f"save a copy of {member.data}, empty it" in member.result["hint"]
+    assert "old data from before this member was replaced" in member.result["reason"]
+    assert f"Back up {member.data}, empty it" in member.result["hint"]
 
 
 def test_data_of_another_cluster(two: tuple[Member, Member], tmp_path: Path) -> None:

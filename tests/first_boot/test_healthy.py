@@ -117,5 +117,8 @@ def test_etcd_runs_as_another_member(loopback: Loopback) -> None:
     first.unit(ActiveState="active")
     first.configure(http_url=second.client_url)
     assert first.run().wait(60) == FAILED
-    assert f"runs as member {second.member_id:x}, not {first.member_id:x}" in first.result["reason"]
+    assert (
+        f"etcd's member ID is {second.member_id:x}, not {first.member_id:x}"
+        in first.result["reason"]
+    )
     assert not first.finished.exists()

@@ -102,7 +102,7 @@ FAULTS = {
     "no etcdctl": "etcd-v3.5.33-linux-amd64/etcdctl",
     "another version": "etcd-v3.5.34-linux-amd64/etcd",
     "no package": "Debian package",
-    "no such name": "is not named like",
+    "no such name": "does not have the file name of",
     "missing": "cannot read",
 }
 

@@ -173,7 +173,7 @@ FAULTS = {
     "missing meta-data": Fault(
         lambda t: t.path("b/meta-data").unlink(),
         "meta-data: cannot be read: No such file",
-        also=("local-hostname is None", "the instance-id differs"),
+        also=("local-hostname is not set", "the instance-id differs"),
         sealed=False,
     ),
     "missing seed": Fault(
@@ -469,7 +469,7 @@ FAULTS = {
     ),
     "CA of the same name": Fault(
         lambda t: t.replace("/etc/etcd/peer-ca.pem", issue_other_pki().peer_ca.certificate_pem),
-        "peer.pem: .* another CA", also=("the peer CA differs",),
+        "peer.pem: .* a different CA", also=("the peer CA differs",),
     ),
     "member of another store": Fault(
         use_other_ca, "b/user-data: the client CA differs",
@@ -510,7 +510,7 @@ FAULTS = {
     ),
     "MAC without quotes": Fault(
         edit("a/network-config", "'52:54:00:00:00:01'", "52:54:00:00:00:01"),
-        "the MAC address",
+        "this MAC address as a number",
     ),
     "network of an unknown version": Fault(
         edit("a/network-config", "version: 1", "version: 3"), "the version must be 1 or 2"
@@ -693,7 +693,7 @@ def test_files_in_the_data_directory_are_accepted(more: str, tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ("hostname: ", "fqdn: ", "hostname is None, but the member name is a"),
+        ("hostname: ", "fqdn: ", "hostname is not set, but the member name is a"),
         ("ETCD_NAME=a\n", "ETCD_NAME=b\n", "member is b, but a in the manifest"),
         ("10.0.0.3:2380\n", "10.0.0.4:2380\n", "cluster_id is .* in the manifest"),
         ("ConditionPathExists=", "#", "is missing the line ConditionPathExists="),

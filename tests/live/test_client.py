@@ -274,7 +274,7 @@ def test_a_password_without_quorum(tmp_path: Path) -> None:
         with caller.connect(first.client_url) as etcd:
             assert etcd.fetch_status().member_id == first.member_id
             assert not etcd.fetch_status().leader
-            with pytest.raises(DeniedError, match="permission denied for user client") as denied:
+            with pytest.raises(DeniedError, match="user client does not exist") as denied:
                 list(etcd.stream_snapshot())
         assert "cannot check the password of app" in str(denied.value)
         assert "user add" not in str(denied.value)
@@ -306,7 +306,7 @@ def _check_users(cluster: LoopbackCluster) -> None:
                 except RefusedError as error:  # there is no member 1
                     failed.append(error.message)
         assert all("member not found" in text for text in failed)
-        assert all(f"permission denied for user {caller.user}" in text for text in denied)
+        assert all("permission denied" in text and f"user {caller.user}" in text for text in denied)
         assert ["the root role" in text for text in denied] in ([], [False, True, True])
         return not denied
 

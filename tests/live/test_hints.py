@@ -174,7 +174,7 @@ class Operator:
             if procedure := PROCEDURE.search(hint):
                 assert f"## {procedure[1]}\n" in (ROOT / "docs/recovery.md").read_text()
                 if procedure[1] == "One survivor":
-                    hint = hint[hint.index("save the data") :] + ONE_SURVIVOR
+                    hint = hint[hint.index("save ") :] + ONE_SURVIVOR
             succeeded, output, count = self.do(hint)
             commands += count
             if count and succeeded:
@@ -261,7 +261,8 @@ def find_hints(output: str) -> list[str]:
 
 
 def restores_spec(hint: str) -> bool:
-    return bool(re.search(r"(Restore|Add) .+ (in|to) the spec", hint.partition("imagegen ")[0]))
+    wordings = r"(?i)(restore|add) .+ (in|to) the spec|change the (names in the )?spec back"
+    return bool(re.search(wordings, hint.partition("imagegen ")[0]))
 
 
 def find_steps(hint: str) -> list[re.Match[str]]:

@@ -368,7 +368,7 @@ def test_all_disks_are_new(any_cluster):
     accept_loss(any_cluster.report().known, at=NOW)
     save_observation(any_cluster.report(), any_cluster.root)
     assert any_cluster.report().healthy
-    with pytest.raises(ImagegenError, match="no recorded data loss"):
+    with pytest.raises(ImagegenError, match="no data loss"):
         accept_loss(any_cluster.report().known, at=NOW)
 
 
@@ -403,7 +403,7 @@ def test_invalid_server_certificates(any_cluster):
         "expired on": any_cluster.issue(short, now=NOW - timedelta(days=900)),
         "not valid before": any_cluster.issue(now=NOW + timedelta(days=10)),
         "but by another CA also named": other_pki,
-        f"lacks {third.address} in its subject alternative names": replace(
+        f"lacks {third.address} from its subject alternative names": replace(
             any_cluster.pki,
             members={third.name: any_cluster.issue(other_address).members["icc-etcd-1"]},
         ),
@@ -750,14 +750,14 @@ def test_waiting_ends_after_the_given_time(cluster):
 @pytest.mark.parametrize("wrong", ["5", "5 m", "m", "1d", "-1s", ""])
 def test_durations(wrong):
     assert [parse_duration(text) for text in ("90s", "5m", "1h")] == [90, 300, 3600]
-    with pytest.raises(typer.BadParameter, match="90s, 5m or 1h"):
+    with pytest.raises(typer.BadParameter, match="90s, 5m, 1h"):
         parse_duration(wrong)
 
 
 def test_a_wrong_duration_is_a_usage_error(cluster):
     done = cluster.run_status("--wait", "")
     assert done.returncode == 2
-    assert "90s, 5m or 1h" in done.stderr
+    assert "90s, 5m, 1h" in done.stderr
 
 
 def test_a_spec_without_a_store(tmp_path):

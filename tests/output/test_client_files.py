@@ -115,8 +115,8 @@ def test_kubeadm_reads_the_version_over_http(folder):
     [
         ("etcd: {version: '3.6.16'}\ninstall: {mode: preinstalled}", None),
         ("install: {mode: preinstalled, minimum_version: '3.6'}", None),
-        ("install: {mode: preinstalled}", "does not say which version"),
-        ("distribution: debian-13\ninstall: {mode: preinstalled}", "does not say which version"),
+        ("install: {mode: preinstalled}", "does not specify"),
+        ("distribution: debian-13\ninstall: {mode: preinstalled}", "does not specify"),
         ("etcd: {version: '3.5.16'}\ninstall: {mode: preinstalled}", "members run 3.5.16"),
         ("distribution: debian-13", "members run 3.5.16"),
     ],
@@ -127,7 +127,7 @@ def test_etcd_versions_that_kubeadm_rejects(folder, settings, reason):
     stderr = build(folder, "--for", "kubeadm").err
     assert ("kubeadm init" in stderr) is (reason is not None)
     assert reason is None or reason in stderr
-    assert reason is None or "1.33.6, 1.34.2 and newer requires etcd 3.5.24" in stderr
+    assert reason is None or "1.33.6 and 1.34.2, `kubeadm init` requires etcd 3.5.24" in stderr
 
 
 UNUSABLE = {

@@ -36,7 +36,7 @@ def test_check_credential_reports_each_fault():
     [message] = find_problems(credentials.server, ca=pki.peer_ca.certificate_pem)
     assert "CN=etcd peer CA,O=icc-etcd" in message
     [message, *_] = find_problems(pki.members["etcd-2"].server)
-    assert "lacks 10.240.0.11" in message
+    assert "is missing 10.240.0.11" in message
     [message] = find_problems(replace(credentials.server, key_pem=credentials.peer.key_pem))
     assert "private key" in message
     assert "serverAuth" in find_problems(pki.client)[0]

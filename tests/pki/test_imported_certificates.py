@@ -162,11 +162,11 @@ WRONG_LEAVES: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "no SAN at all": (
         {"sans": ()},
-        "lacks 10.240.0.11, 10.240.0.12, 10.240.0.13",
+        "is missing 10.240.0.11, 10.240.0.12, 10.240.0.13",
     ),
     "one member's SAN missing": (
         {"sans": (*ADDRESSES[:2], "localhost")},
-        "lacks 10.240.0.13",
+        "is missing 10.240.0.13",
     ),
     "expired": ({"days": -1}, "expired on 2026-11-30"),
     "weak": ({"key": rsa_key(1024)}, "1024 bits"),
@@ -205,7 +205,7 @@ def test_an_address_as_a_dns_name(make, tmp_path):
     names = x509.SubjectAlternativeName(map(x509.DNSName, ADDRESSES))
     make.member(sans=(), more=(names,))
     [error] = errors(read(SHARED, tmp_path)[1])
-    assert "has 10.240.0.11, 10.240.0.12, 10.240.0.13 as a DNS name" in error
+    assert "lists 10.240.0.11, 10.240.0.12, 10.240.0.13 under DNS names" in error
 
 
 def test_cipher_suites_must_support_imported_keys(make, tmp_path):
@@ -234,7 +234,7 @@ def test_missing_optional_names_cause_a_warning(make, tmp_path):
 def test_a_wildcard_covers_a_name(make, tmp_path):
     spec = SHARED.replace("10.240.0.11}", "10.240.0.11, dns_names: [one.etcd.example.org]}")
     make.member()
-    assert "lacks one.etcd.example.org" in errors(read(spec, tmp_path)[1])[0]
+    assert "is missing one.etcd.example.org" in errors(read(spec, tmp_path)[1])[0]
     make.member(sans=(*ADDRESSES, "*.etcd.example.org"))
     assert errors(read(spec, tmp_path)[1]) == []
 
@@ -508,7 +508,7 @@ def test_the_problems_of_all_members_are_reported_together(make, tmp_path):
     assert len(messages) == 4
     for name in ("admin", "s1", "s2", "s3"):
         assert any(f"({name}.pem)" in message for message in messages)
-    assert any("(s3.pem): lacks 10.240.0.13 in" in message for message in messages)
+    assert any("(s3.pem): is missing 10.240.0.13 from" in message for message in messages)
 
 
 def test_a_shared_key_must_be_allowed(make, tmp_path):
@@ -809,7 +809,7 @@ def test_several_addresses_in_one_name_are_not_accepted(cfssl, tmp_path):
     """The lab's script does this, because it quotes a variable."""
     cfssl.leaf("kubernetes", RSA_KEY, [" ".join(LAB_ADDRESSES), "localhost"])
     messages = errors(read(LAB_SHARED, tmp_path, now=datetime.now(UTC))[1])
-    assert any("lacks 10.240.0.11, 10.240.0.12" in message for message in messages)
+    assert any("is missing 10.240.0.11, 10.240.0.12" in message for message in messages)
 
 
 def test_a_profile_without_client_auth_is_not_sufficient(cfssl, tmp_path):

@@ -348,5 +348,5 @@ def test_without_a_ca_key_clients_must_be_imported():
     issued = issue(create_cluster("lab", clients=""), imported=without_client)
     assert issued.pki.client is None
     assert "neither a client certificate" in issued.warnings[0].what
-    with pytest.raises(ImagegenError, match="its private key is missing"):
+    with pytest.raises(ImagegenError, match="cannot sign: the private key of"):
         issue(create_cluster("lab"), imported=without_client)

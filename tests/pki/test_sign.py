@@ -135,7 +135,7 @@ def test_the_passphrase_encrypts_ca_keys_and_is_only_needed_to_sign():
 def test_a_missing_or_wrong_ca_key_is_reported():
     cluster, grown = create_cluster(), create_cluster(extra="10.0.0.9")
     stored = issue(cluster).pki
-    with pytest.raises(ImagegenError, match="client-ca: its private key is missing"):
+    with pytest.raises(ImagegenError, match="the private key of client-ca is missing"):
         issue(grown, replace(stored, ca=replace(stored.ca, key_pem=None)), reissue=True)
     foreign = replace(stored.ca, key_pem=stored.peer_ca.key_pem)
     with pytest.raises(ImagegenError, match="does not belong to"):
@@ -175,7 +175,7 @@ def test_a_crl_is_not_older_than_its_ca():
 
 def test_a_crl_needs_the_key_of_the_ca():
     ca = replace(issue_once("lab", "ed25519")[1].ca, key_pem=None)
-    with pytest.raises(ImagegenError, match="ca: its private key is missing"):
+    with pytest.raises(ImagegenError, match="the private key of ca is missing"):
         sign_crl(ca, {}, name="c:client-crl", now=NOW)
 
 

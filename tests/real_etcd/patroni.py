@@ -101,7 +101,8 @@ class PatroniNode(ExitStack):
 
     def stop(self) -> None:
         """Stop Patroni as systemd does, and wait until it has stopped PostgreSQL."""
-        self._terminate()
+        if self._find_processes():
+            self._terminate()
         self.close()
 
     def restart(self) -> None:

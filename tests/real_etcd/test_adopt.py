@@ -367,7 +367,9 @@ def bring_back(move: Move, old: Member, url: str) -> None:
     eventually(lambda: "unstarted" not in move.etcdctl(url, "member list").stdout, "it joins")
     move.run(f"until {move.fill_in(promote, name, address, url)}; do sleep 1; done")
     refusal = move.run(f"imagegen member add cluster.yaml {name} --dry-run", status=1)
-    assert "the old member has rejoined" in refusal or "is not in the spec" in refusal
+    assert (
+        "the old (adopted) member or its replacement" in refusal or "is not in the spec" in refusal
+    )
     output = move.run(f"{status} --wait 5m")
     assert re.search(f"these old members .*{name}", output), output
     assert not re.search("^(error|warning)(?!.versions|.advisor)", output, re.MULTILINE), output
@@ -416,7 +418,7 @@ def test_the_ca_key_is_lost(move):
         assert '"The CA key is lost"' in move.run(without_key, status=1)
         for command in create:
             move.run(command)
-        assert move.run(adopt, status=1).count("rejects a newly issued certificate") == 6
+        assert move.run(adopt, status=1).count("rejects a test certificate") == 6
         shutil.copy(move.folder / "both-cas.pem", move.folder / "ca.pem")  # for the clients
         for machine in move.old:
             shutil.copy(move.folder / "both-cas.pem", machine.folder / SSL.lstrip("/") / "ca.pem")
@@ -452,11 +454,11 @@ def test_refusals(move):
     second.kill()
     refuse("does not have a quorum")
     move.restart(second, second.client_url, ETCD_PEER_CERT_ALLOWED_CN="member-cp-1")
-    refuse("rejects a newly issued certificate")
+    refuse("rejects a test certificate")
     move.restart(second, second.client_url, ETCD_PEER_CERT_ALLOWED_CN="")
     shown = move.run(f"{BY_HAND} --dry-run")
     assert not [*move.folder.glob("cluster.yaml"), *move.folder.glob("pki")]
-    move.adopt(BY_HAND)
+    move.run(BY_HAND)
     assert (move.folder / "cluster.yaml").read_text() in shown
     assert "already exists" in move.run(BY_HAND, status=1)
     assert "already has this cluster" in move.run(

@@ -83,13 +83,13 @@ def test_adopt_names_each_difference(move, kind):
     if kind == "second port":
         first.settings["ETCD_LISTEN_CLIENT_URLS"] += f",http://{OLD_ADDRESSES[0]}:4001"
     move.form()
+    member_id = move.get_id("cp-1")  # with authentication, etcd 3.6 lists members only for users
     enable_authentication(move)
     before = list_served(move, *admin)
     assert {"both", "DNS name"} <= before
 
     output = " ".join(move.adopt(adopt).split())
     assert move.spec["members"][0]["extra_addresses"] == [NEW_ADDRESSES[0]]
-    member_id = move.get_id("cp-1")
     move.change(f"imagegen member replace cluster.yaml cp-1 --id {member_id} --wait 5m {LOGIN}")
 
     assert before - list_served(move, *admin) == lost

@@ -98,7 +98,7 @@ def test_a_life_with_authentication(cluster: NamespaceCluster, tmp_path: Path) -
     admin = {"CERT": "admin.pem", "KEY": "admin-key.pem"}
     cluster.etcdctl("user", "delete", "client", **admin)
     output = run(cluster, "member", "remove", spec, "c", refused=True)
-    assert "permission denied for user client, which does not exist" in output
+    assert "permission denied because user client does not exist" in output
     assert ", c, " in cluster.etcdctl("member", "list", **admin)
 
 
@@ -256,7 +256,7 @@ def test_tokens_last_until_the_members_get_new_keys(tmp_path: Path) -> None:
         done = cluster.try_imagegen(
             "certs", "renew", "cluster.yaml", "--new-keys", "--member", "a", "--dry-run"
         )
-        assert "jwt-key.pem: is kept" in done.stderr
+        assert "jwt-key.pem: is not being replaced" in done.stderr
         run(cluster, "certs", "renew", "cluster.yaml", "--new-keys")
         run(cluster, "certs", "renew", "cluster.yaml", "--before", "0")  # as after an interruption
         for one in cluster.members:

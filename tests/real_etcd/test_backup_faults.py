@@ -164,7 +164,7 @@ def test_a_repository_is_created_only_once(storage: Storage) -> None:
     assert metrics["reason"] == "gone"
     assert "proven_timestamp_seconds" not in metrics
     assert not (storage.path / "config").exists()
-    command = read_log(first).rpartition("run: imagegen ")[2].splitlines()[0]
+    command = read_log(first).rpartition("to accept the loss: imagegen ")[2].splitlines()[0]
     storage.ssh.imagegen(
         *command.replace("SPEC", "cluster.yaml").split(), cwd=storage.folder, yes=False
     )

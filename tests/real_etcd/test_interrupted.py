@@ -28,9 +28,10 @@ def rollouts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rollouts]:
 
 
 def read_status(rollouts: Rollouts) -> list[dict[str, str]]:
+    """Return the problems, except a slow disk, which depends on the load of the host."""
     done = rollouts.cluster.try_imagegen("status", "cluster.yaml", "--json", "--wait", "5m")
     assert done.returncode == 0, done.stdout + done.stderr
-    return json.loads(done.stdout)["problems"]
+    return [item for item in json.loads(done.stdout)["problems"] if item["kind"] != "slow-disk"]
 
 
 @pytest.mark.parametrize(

@@ -248,8 +248,8 @@ def test_under_alarms(etcd, tmp_path):
         facts = json.loads(done.stdout)
         assert facts["facts"]["quorum"]["known"] == "good"
         assert facts["facts"]["alarms"]["why"] in (
-            "NOSPACE by a; CORRUPT by c",
-            "CORRUPT by c; NOSPACE by a",
+            "NOSPACE raised by a; CORRUPT raised by c",
+            "CORRUPT raised by c; NOSPACE raised by a",
         )
         [corrupt] = (p for p in facts["problems"] if p["kind"] == "alarm-corrupt")
         assert corrupt["hint"].startswith("etcdctl alarm disarm ")  # their data is the same

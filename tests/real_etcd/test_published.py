@@ -138,7 +138,7 @@ def test_status_warns_until_members_and_clients_have_a_renewed_ca(etcd, minutes,
             assert cluster.run_script(member.name, "renew").returncode == 0
         problems = check_status()
         assert not problems.keys() & {"client-ca", "peer-ca"}
-        assert "not distributed" in problems["client reader"]
+        assert "not been distributed" in problems["client reader"]
         if minutes < 60:
             assert cluster.accepts("reader")
             eventually(lambda: datetime.now(UTC) > end, "the expiry", seconds=minutes * 60)
@@ -353,7 +353,7 @@ def test_a_withheld_crl_for_peers_shows_in_status_and_metrics(etcd, layout, tmp_
             assert fetch(member) == {}
         withheld = read_number()
         status = cluster.try_imagegen("status", "cluster.yaml")
-        assert (status.stdout + status.stderr).count("its CRL for peers is out of date") == 3
+        assert (status.stdout + status.stderr).count("its peer CRL is out of date") == 3
         publish(cluster)
         for member in cluster.members:
             assert fetch(member) == {}

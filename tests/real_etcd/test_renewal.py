@@ -393,7 +393,7 @@ def test_a_stolen_seed_can_be_made_useless(etcd, layout, tmp_path):
             revoke = ("certs", "revoke", "cluster.yaml", "--member", first.name)
             output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1
-            assert "still uses their keys" in output.stderr
+            assert "so none can be revoked" in output.stderr
             cluster.imagegen("certs", "renew", "cluster.yaml", "--member", first.name, "--new-keys")
             output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1

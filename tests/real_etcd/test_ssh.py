@@ -135,7 +135,7 @@ def test_an_interrupted_restart_continues(rollouts: Rollouts) -> None:
             output = process.communicate(timeout=600)[0]
         assert f"already started on {second.partition(':')[0]} will keep running" in output
         output = rollouts.run(*command)
-    assert output.count("in the interrupted run") == 2
+    assert output.count(": the interrupted run") == 2
     assert len(re.findall(r"^warning: small-\d: .*ETCD_MAX_WALS", output, re.MULTILINE)) == 3
 
 

@@ -102,7 +102,7 @@ def test_member_by_member_and_back(etcd, releases, tmp_path):
         else:
             assert "cannot start" in upgrades.apply(first, "back", status=1)
             assert upgrades.versions() == [new] * 3
-            assert f"at {new_minor};" in upgrades.refuse_plan(before(etcd))
+            assert f"is already {new_minor}," in upgrades.refuse_plan(before(etcd))
             second.stop()
             third.stop()  # also without a quorum
             assert "cannot start" in upgrades.apply(first, "back", status=1)

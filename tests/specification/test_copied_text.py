@@ -45,10 +45,10 @@ FAULTS = {
         PLAIN.replace("- {name: b", "\u2013 {name: b"), ("c.yaml:4:3: ", "U+2013 (en dash)")
     ),
     "quote of a word processor": Fault(
-        PLAIN.replace("cluster: c", 'cluster: "c\u201d'), ("c.yaml:1:12: ", 'replace it with "')
+        PLAIN.replace("cluster: c", 'cluster: "c\u201d'), ("c.yaml:1:12: ", 'a plain `"`')
     ),
     "full-width colon": Fault(
-        PLAIN.replace("cluster: c", "cluster\uff1ac"), ("c.yaml:1:8: ", "replace it with :")
+        PLAIN.replace("cluster: c", "cluster\uff1ac"), ("c.yaml:1:8: ", "a plain `: `")
     ),
     "web page": Fault("<!DOCTYPE html>\n<html>a: b</html>\n", ("HTML", "download the raw file")),
     "inventory": Fault("[etcd]\na ansible_host=10.0.0.1\n", ("INI", "imagegen init")),

@@ -77,7 +77,7 @@ def test_files_of_root_are_named_with_the_remedy(path, project):
     run_shell(project, f"chown -R root {path}")
     for command in ("store backup b.tgz", "certs renew cluster.yaml", "build cluster.yaml"):
         error = project.refuse(command)
-        assert "belongs to user root" in error
+        assert "is owned by root" in error
     project.follow_hint(error, "chown")
     project.succeed("certs renew cluster.yaml")
 
@@ -87,7 +87,7 @@ def test_files_of_root_are_named_with_the_remedy(path, project):
 def test_other_files_of_root_are_named_with_the_remedy(path, project):
     run_shell(project, f"chown -R root {path}")
     error = project.refuse("build cluster.yaml --force --new-cluster --offline")
-    assert "belongs to user root" in error
+    assert "is owned by root" in error
     project.follow_hint(error, "chown")
     project.succeed("build cluster.yaml --force --new-cluster --offline")
 
@@ -105,6 +105,6 @@ def test_a_colleague_can_read_but_not_lock_the_owner_out(project):
     colleague = replace(project, user=COLLEAGUE)
     colleague.succeed("store backup b.tgz")
     error = colleague.refuse("certs renew cluster.yaml")
-    assert "belongs to user nobody" in error
+    assert "is owned by nobody" in error
     assert f"chown -R {COLLEAGUE} pki/c" in error
     project.succeed("certs renew cluster.yaml")

@@ -79,7 +79,7 @@ def test_undo_a_mistaken_new_cluster(store):
     after = read_files(store.path / "generations")
     assert before.items() < after.items()
     assert store.current_generation == 3
-    with pytest.raises(ImagegenError, match="generation 3"):
+    with pytest.raises(ImagegenError, match="identical to the current generation"):
         restore_generation(store, 1, now=LATER)
     assert read_files(store.path / "generations") == after
 

@@ -61,7 +61,7 @@ def test_every_difference_is_reported_with_a_hint():
     with pytest.raises(ProblemsError) as caught:
         determine_identity(changed, record, now=NOW)
     [problem] = caught.value.problems
-    for difference in ("a has moved", "not in the spec: b (", "other differs"):
+    for difference in ("a has moved", "the store lists: b (", "other differs"):
         assert difference in problem.what
     assert problem.hint.startswith("If no machine has booted yet (")
     # A cluster that has run must not be replaced.
@@ -92,7 +92,7 @@ def test_a_renamed_member_gets_its_old_name_back():
         determine_identity(make_spec(TWO.replace("name: b", "name: d")), record, now=NOW)
     [problem] = caught.value.problems
     assert "b is called d in the spec" in problem.what
-    assert "Restore the old name in the spec (b)" in problem.hint
+    assert "change the spec back to b" in problem.hint
     assert "member remove" not in problem.hint
 
 

@@ -41,7 +41,7 @@ def test_the_first_change_takes_over_the_options_and_the_settings(version, tmp_p
     folders = {path.name for path in (older.output / "members/a").iterdir()}
     run(older, "certs", "renew")
     shutil.rmtree(older.output)
-    assert "members are unknown" not in run(older, "apply")
+    assert "settings are unknown" not in run(older, "apply")
     assert read_script(older)["lines"]["ETCD_MAX_WALS"] == ""
     run(older, "build")
     assert {path.name for path in (older.output / "members/a").iterdir()} == folders
@@ -52,7 +52,7 @@ def test_the_first_change_takes_over_the_options_and_the_settings(version, tmp_p
 def test_without_the_output_the_settings_are_not_known(version, tmp_path):
     older = put_in_place(version, "lab", tmp_path)
     shutil.rmtree(older.output)
-    assert "the settings of these members are unknown" in run(older, "apply")
+    assert "the current settings are unknown" in run(older, "apply")
     assert "ETCD_NAME" in read_script(older)["known_settings"]
     assert not re.search("not known|old values", run(older, "apply"))
 
@@ -60,7 +60,7 @@ def test_without_the_output_the_settings_are_not_known(version, tmp_path):
 def test_the_output_is_taken_over_when_it_is_found_later(tmp_path):
     older = put_in_place("0.3.0", "lab", tmp_path)
     run(older, "certs", "renew", "-o", "elsewhere")
-    assert "members are unknown" not in run(older, "apply")
+    assert "settings are unknown" not in run(older, "apply")
 
 
 def test_a_setting_that_was_applied_after_the_last_build_is_removed(tmp_path):

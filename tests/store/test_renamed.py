@@ -35,7 +35,7 @@ def test_commands_name_the_old_cluster(renamed: Path, command: tuple[str, ...]) 
     before = tree(renamed)
     result = Run(*command, cwd=renamed)
     assert result.status == 1
-    assert "Restore `cluster: old` in the spec" in result.err
+    assert "Change the spec back to `cluster: old`" in result.err
     assert "imagegen build" not in result.err
     assert tree(renamed) == before
 

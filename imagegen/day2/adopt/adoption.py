@@ -181,7 +181,9 @@ def _check_store_is_new(spec: Spec, record: ClusterRecord, store: Store) -> None
         return
     if stored.record.cluster_id != record.cluster_id:
         hint = "Choose another cluster name, or another directory with --pki DIR"
-        raise ImagegenError("is the store of another cluster", where=str(store.path), hint=hint)
+        raise ImagegenError(
+            "this store belongs to another cluster", where=str(store.path), hint=hint
+        )
     if stored.record.built_members or stored.record.current_members != record.current_members:
         hint = (
             "To continue the migration, run `imagegen status SPEC` with the spec that `adopt` wrote"
@@ -282,7 +284,7 @@ def _choose_quota(survey: Survey, settings: dict[str, str]) -> tuple[int, list[P
     message = (
         f"{format_quota(quota)} is a guess, because imagegen cannot read the members' /metrics"
     )
-    hint = "If the old members set ETCD_QUOTA_BACKEND_BYTES, set etcd.quota to that value"
+    hint = "If ETCD_QUOTA_BACKEND_BYTES is set on the old members, set etcd.quota to the same value"
     return quota, [create_warning("etcd.quota", message, hint)]
 
 

@@ -37,16 +37,17 @@ from imagegen.specification.model import Import, ImportedCa, PkiSpec, Spec
 _REJECTED_HINTS = {
     Role.SERVER: "Add the CA that matches --ca-key to the member's ETCD_TRUSTED_CA_FILE, remove "
     "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME if it is set, and restart the member. Also check its clock",
-    Role.PEER: "If peers have their own CA, pass it with --peer-ca and --peer-ca-key. Otherwise "
-    "add the CA that matches --ca-key to the member's ETCD_PEER_TRUSTED_CA_FILE, remove "
-    "ETCD_PEER_CERT_ALLOWED_CN and ETCD_PEER_CERT_ALLOWED_HOSTNAME, and restart the member",
+    Role.PEER: "If peer certificates use a separate CA, pass it with --peer-ca and --peer-ca-key."
+    " Otherwise add the CA that matches --ca-key to the member's ETCD_PEER_TRUSTED_CA_FILE,"
+    " remove ETCD_PEER_CERT_ALLOWED_CN and ETCD_PEER_CERT_ALLOWED_HOSTNAME, and restart the"
+    " member",
 }
 #: What to do if new members and clients would reject the certificate of a port.
 _UNTRUSTED_HINTS = {
-    Role.SERVER: "Pass a --ca file that contains all CAs that signed the server certificates. The"
+    Role.SERVER: "Include the CA of every member's server certificate in the --ca file. The"
     " member's certificate must also be valid for the host in this URL",
     Role.PEER: "If peers have their own CA, pass it with --peer-ca and --peer-ca-key. The "
-    "certificate must contain the member's IP address",
+    "member's peer certificate must also contain the member's IP address",
 }
 
 
@@ -161,7 +162,10 @@ def _check_port(caller: Caller, name: str, role: Role, url: str) -> Problem | No
             " peer ports"
         )
         return create_warning(f"{name} {url}", message, hint)
-    message = "rejects a newly issued certificate, so it would reject new members"
+    message = (
+        "rejects a test certificate signed by the CA you provided, so it would also reject new"
+        " members"
+    )
     return Problem(where=f"{name} {url}", what=message, hint=_REJECTED_HINTS[role])
 
 

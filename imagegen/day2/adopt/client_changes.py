@@ -57,8 +57,8 @@ def find_client_changes(
 def _check_v2_api(old: OldService) -> Iterator[Problem]:
     names = old.name_members(lambda port: port.serves_v2)
     hint = (
-        "Switch all clients to the v3 API, and copy the keys that they need from v2 to v3. Then"
-        f" restart one member at a time with ETCD_ENABLE_V2=false. {_SEE_V2}"
+        "Switch all clients to the v3 API, and copy their keys from v2 to v3. Then set"
+        f" ETCD_ENABLE_V2=false and restart the members one at a time. {_SEE_V2}"
     )
     if keys := sorted({key for port in old.ports for key in port.v2_keys}):
         message = (
@@ -93,7 +93,7 @@ def _check_logins(old: OldService) -> Iterator[Problem]:
         yield create_warning(
             names,
             "on new members, the JSON gateway will reject certificates that have a common name."
-            " It currently accepts them",
+            " The old members accept such certificates",
             "Before you migrate, give Patroni and other gateway clients a certificate without "
             f"a common name. {_SEE_PASSWORDS}",
         )
@@ -128,12 +128,12 @@ def _check_server_certificates(
             if lost := sorted(names_before - kept - addresses - UNSPECIFIED):
                 message = (
                     "its server certificate has SANs that cannot be carried over to the spec:"
-                    f" {lost}"
+                    f" {', '.join(map(repr, lost))}"
                 )
                 yield create_warning(
                     port.member.name,
                     message,
-                    "Point its clients at a different host name or address",
+                    "If any clients use these SANs, point them at another host name or address",
                 )
 
 
@@ -172,7 +172,7 @@ def _serves(member: Member, url: str) -> bool:
 
 def _list_unknown(old: OldService) -> Iterator[Problem]:
     questions: dict[str, Callable[[ClientPort], object]] = {
-        "which host names its server certificate covers": lambda port: port.certificate,
+        "which host names are in this member's server certificate": lambda port: port.certificate,
         "whether clients need a certificate": lambda port: port.accepts_anonymous,
         "which clients the JSON gateway serves": lambda port: port.serves_gateway,
         "whether the v2 API is served": lambda port: port.serves_v2,
@@ -192,7 +192,7 @@ def _list_unknown(old: OldService) -> Iterator[Problem]:
         )
     yield create_note(
         "clients",
-        "imagegen cannot tell whether any client certificates come from CAs missing from --ca, or"
-        " which proxies, DNS records and firewall rules the clients depend on",
+        "imagegen cannot check that --ca includes every client's CA. It also cannot tell which"
+        " proxies, DNS records and firewall rules the clients depend on",
         "The --ca file must contain every CA in the members' ETCD_TRUSTED_CA_FILE",
     )

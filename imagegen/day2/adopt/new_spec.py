@@ -56,7 +56,7 @@ etcd:
 _WITH_CONFIG = "The version and the settings of the running cluster."
 _WITHOUT_CONFIG = "The running cluster's version and quota. Add its other settings by hand."
 _CLIENTS = """
-# etcd's authentication is enabled, so `--user` needs this client's certificate.
+# etcd authentication is enabled. imagegen uses this client's certificate when you pass `--user`.
 clients:
   - name: {name}
     common_name: {user}

@@ -18,9 +18,10 @@ from imagegen.live.messages import ListedMember
 OLDEST_VERSION = Version(3, 4)
 
 ADD_TLS = (
-    "First enable TLS on a second pair of ports, and move the peers to it with `etcdctl member "
-    "update`. Advertise the new client URLs only after every client has a certificate, because "
-    'Patroni switches to them automatically. See "Plain HTTP" in `imagegen docs adopt`'
+    "First enable TLS on a second pair of ports, and switch the members to the new peer port with "
+    "`etcdctl member update`. Advertise the new client URLs only after every client has a "
+    "certificate, because clients such as Patroni switch to them automatically. "
+    'See "Plain HTTP" in `imagegen docs adopt`'
 )
 ADD_CA = (
     "Pass the key with {option}. If it is lost, create a new CA, add it to the trusted CA files of "
@@ -54,7 +55,8 @@ def find_obstacles(survey: Survey, etcdctl: Sequence[str]) -> Iterator[Problem]:
         if is_unfit or not member.name or names.count(member.name) > 1:
             yield Problem(
                 where=format_id(member.member_id),
-                what=f"new members cannot identify this member by the name {member.name!r}",
+                what=f"its name {member.name!r} cannot be used in the new members'"
+                " ETCD_INITIAL_CLUSTER",
                 hint="Restart it with an ETCD_NAME that is unique, and has no comma or `=`",
             )
     if survey.version < OLDEST_VERSION or is_corrupting(survey.version):
@@ -97,12 +99,12 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
         yield explain_plain_http(member.name, plain_urls[0])
     elif other_urls:
         keep = _format_command(etcdctl, "update", member, f"--peer-urls={url}")
-        hint = f"Keep only one, which new members must be able to reach, for example with `{keep}`"
+        hint = f"Keep a single URL that new members can reach. For example, run `{keep}`"
         yield Problem(where=member.name, what="has several peer URLs", hint=hint)
     elif _is_local(host, urlsplit(choose_client_url(member)).hostname or ""):
         yield Problem(
             where=member.name,
-            what=f"other machines cannot use its peer URL {url}",
+            what=f"its peer URL {url} is not reachable from other machines",
             hint=f"Restart it with {new_url} in ETCD_LISTEN_PEER_URLS, and with a peer certificate "
             f"for that address. Then run `{update}`",
         )
@@ -110,8 +112,9 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
         yield Problem(
             where=member.name,
             what=f"its peer URL {url} has a host name, but new members use only IP addresses",
-            hint="Overwrite its peer certificate with one that also lists the IP address; etcd "
-            f'does not need a restart. Then run `{update}`. See "Host names in peer URLs" in '
+            hint="Overwrite the member's peer certificate with one that also lists its IP "
+            f"address; etcd does not need a restart. Then run `{update}`. "
+            'See "Host names in peer URLs" in '
             "`imagegen docs adopt`",
         )
 
@@ -122,8 +125,9 @@ def _check_client_url(member: ListedMember) -> Iterator[Problem]:
     if _is_local(host, peer_host):
         yield Problem(
             where=member.name,
-            what=f"other machines cannot use its client URL {url}",
-            hint="Restart it with its routable address in ETCD_ADVERTISE_CLIENT_URLS",
+            what=f"its client URL {url} is not reachable from other machines",
+            hint="Put the member's routable address in ETCD_ADVERTISE_CLIENT_URLS, then restart"
+            " the member",
         )
 
 

@@ -178,14 +178,17 @@ def select_settings(
 def _suggest(name: str) -> str:
     if name == "ETCD_CONFIG_FILE":
         return (
-            "Pass the file that it names with --config instead: etcd reads its settings only from"
-            " there"
+            "Set --config to the file that this variable points to: etcd reads its settings only"
+            " from that file"
         )
     if name == _ENVIRONMENT_FILE:
         return "Pass the environment file with --config instead, or add its settings to the spec"
     if name in REFUSED:
         return "New members cannot use this setting. Check that no client depends on it"
-    return "If new members need it, see etcd.settings in `imagegen docs spec`"
+    return (
+        "If new members need this setting, check the rules for etcd.settings in `imagegen docs"
+        " spec`"
+    )
 
 
 def _is_replaced(name: str, value: str) -> bool:

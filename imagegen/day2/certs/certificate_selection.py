@@ -130,10 +130,10 @@ def _select_by_owner(
         if not old:
             yield Problem(
                 where=f"member {name}",
-                what="cannot revoke any of its certificates, because it still uses their keys",
+                what="still uses the keys of all its certificates, so none can be revoked",
                 hint=_suggest_new_keys(cluster, name)
-                + ". If its machine is gone, remove the member instead, then revoke: see"
-                " `imagegen member --help`",
+                + ". If its machine is gone, remove the member instead, then revoke its"
+                " certificates. See `imagegen member --help`",
             )
 
 

@@ -59,7 +59,7 @@ class Handover:
         rebuild = f"Run `imagegen build SPEC --force`, then distribute {file}"
         if built and built in earlier:
             message = (
-                f"was renewed, but not distributed: the old certificate in {file}"
+                f"the renewed certificate has not been distributed: the old one in {file}"
                 f" {self._describe_expiry(built)}"
             )
             yield Problem(where=where, what=message, hint=rebuild, severity=self._rate(built))
@@ -92,7 +92,10 @@ class Handover:
         unknown = "this offline check cannot tell whether the members have"
         for authority in self.pki.authorities:
             if old := self._find_next_expiry(list_earlier_authorities(self.store, authority)):
-                message = f"was renewed, and {unknown} it. The old one {self._describe_expiry(old)}"
+                message = (
+                    f"was renewed, but {unknown} the new certificate. The old one"
+                    f" {self._describe_expiry(old)}"
+                )
                 yield create_warning(authority.name, message, hint)
         earlier = [
             old
@@ -106,7 +109,10 @@ class Handover:
             )
         ]
         if old := self._find_next_expiry(earlier):
-            message = f"were renewed, and {unknown} them. An old one {self._describe_expiry(old)}"
+            message = (
+                f"were renewed, but {unknown} the new ones. One of the old certificates"
+                f" {self._describe_expiry(old)}"
+            )
             yield create_note("members' certificates", message, hint)
 
     def _find_next_expiry(

@@ -273,8 +273,8 @@ def _renew_token_key(
         return pki, [], []
     if len(members) < len(cluster.members):
         message = (
-            "is not being replaced, because all members share it and you selected only some."
-            " Anyone with this key can sign tokens for any user"
+            "is not being replaced, because all members share it and you did not select all of"
+            " them. Anyone with this key can sign tokens for any user"
         )
         hint = "If a member's keys were stolen, run: imagegen certs renew SPEC --new-keys"
         return pki, [], [create_warning(TOKEN_KEY, message, hint)]

@@ -189,11 +189,11 @@ def _replace_own_certificate(
         return None
     if loaded.imported and loaded.imported.client:
         raise ImagegenError(
-            "cannot revoke this certificate: imagegen connects with it, and cannot replace it"
-            " because it comes from pki.imports",
+            "cannot revoke this certificate: imagegen uses it to connect to etcd, and cannot"
+            " reissue it because it comes from pki.imports",
             where=f"client {DEFAULT_CLIENT}",
-            hint="Set a new certificate in pki.imports and run `imagegen build SPEC --force`. Then"
-            " revoke the old one with --certificate FILE",
+            hint="Point pki.imports.client at a new certificate and run `imagegen build SPEC"
+            " --force`. Then revoke the old one with --certificate FILE",
         )
     leaf, key = plan_client_leaves(cluster)[0], KEY_MAKERS[cluster.spec.pki.algorithm]()
     now = options.now.replace(microsecond=0)
@@ -263,12 +263,14 @@ def _list_shared_secrets(spec: Spec) -> Iterator[Problem]:
             f"run `imagegen certs revoke SPEC --client {client}`, then rebuild and apply the"
             " change to the members"
         )
-        yield warn("backup.client", f"the key of client {client}, which can write to etcd", remedy)
+        yield warn(
+            "backup.client", f"the key of client {client}, which gives write access to etcd", remedy
+        )
     if spec.backup:
         remedy = (
-            "use a new repository with a new password and new credentials, and revoke the old "
-            "credentials. Changing only the password does not change restic's master key. The "
-            "steps are in `imagegen docs certificates`"
+            "switch to a new repository with a new password and new credentials, and revoke the"
+            " old credentials. Changing the password is not enough, because restic's master key"
+            " stays the same. The steps are in `imagegen docs certificates`"
         )
         yield warn("backup", "the repository's password and credentials", remedy)
 

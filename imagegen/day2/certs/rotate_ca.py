@@ -247,7 +247,7 @@ def _start_rotation(cluster: Cluster, pki: Pki, name: str, options: Options) -> 
         passphrase=options.passphrase,
     )
     if (expiry := old_certificate.not_valid_after_utc) < options.now:
-        message = f"expired on {expiry:%Y-%m-%d}, so members reject connections from one another"
+        message = f"expired on {expiry:%Y-%m-%d}, so all certificates that it signed are rejected"
         hint = "Renew it first: run `imagegen certs renew SPEC`"
         raise ImagegenError(message, where=name, hint=hint)
     # Read the key now, so that a missing key or wrong passphrase does not stop the rotation later.

@@ -143,7 +143,7 @@ def choose_backup(
         wanted = backup_id or f"of {cluster}"
         raise ImagegenError(f"the repository has no backup {wanted}", hint=hint)
     if len({backup.cluster_id for backup in chosen}) > 1:
-        message = "the repository has backups of several clusters that have the same name"
+        message = "the repository has backups from several different clusters with this name"
         raise ImagegenError(message, hint=hint)
     return chosen[-1]
 

@@ -82,17 +82,19 @@ def check_old_cluster_stopped(
     notes = []
     if without_data:
         names = ", ".join(dict.fromkeys(without_data))
-        message = "has no data, and its first-boot setup is still waiting; etcd has not started"
-        hint = "Boot it with its new seed. With the old seed it keeps waiting for the old cluster"
+        message = "no data yet: first boot is still waiting and has not started etcd"
+        hint = (
+            "Boot each machine with its new seed. With the old seed, it will keep waiting for the"
+            " old cluster"
+        )
         notes.append(create_note(names, message, hint))
     unreachable = [name for name in dict.fromkeys(unreachable) if name not in without_data]
     if stored and unreachable:
         notes.append(
             create_note(
                 ", ".join(unreachable),
-                "no response on the ports of the old cluster; the member may be down, or "
-                "unreachable from here",
-                "If etcd is still running there, stop it, or it will keep running as part of the"
+                "no response on the old cluster's ports (down, or unreachable from this machine)",
+                "If etcd is still running there, stop it. Otherwise it will remain part of the"
                 " old cluster.",
             )
         )
@@ -105,8 +107,8 @@ def _warn_of_old_disks(names: Sequence[str]) -> Problem:
     """Return how to save what the old members have acknowledged since the snapshot."""
     message = "the old disks could not be checked, and may have writes that the new cluster lacks"
     hint = (
-        "Keep the disks, unless the snapshot was saved after the last write. Before you wipe or"
-        f" delete them, {suggest_rescue_of_all(names)}."
+        "Keep the disks unless the snapshot was saved after the last write. If you must wipe or"
+        f" delete them, first {suggest_rescue_of_all(names)}."
     )
     return create_warning(", ".join(names), message, hint)
 

@@ -52,7 +52,7 @@ WAL_SPACE = 200 << 20
 #: What a member's first-boot program knows of its cluster.
 _IDENTITY = ("cluster_id", "member_id", "others", "initial_cluster_state")
 _USAGE = (
-    "It replaces etcd's data with the snapshot (*.db) in the same directory as this script.",
+    "This script replaces etcd's data with the snapshot (*.db) in the script's directory.",
     "The old data stays in etcd's data directory, in a subdirectory named before-*.",
 )
 

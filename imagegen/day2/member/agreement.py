@@ -82,8 +82,8 @@ def _explain_unsettled(view: ClusterState, expected: ExpectedCluster) -> Imagege
         hint = suggest_move(expected.moved_names, expected.record.current_members)
     elif view.newest_member or any(get_cause(p.error) is Cause.SILENT for p in view.probes):
         hint = (
-            "Start the members that are down: they rejoin with their data. If their disks are "
-            f"lost, {explain_survivors(view)}"
+            "Start the members that are down: they will rejoin with their existing data. If their"
+            f" disks are lost, {explain_survivors(view)}"
         )
     state = "has no quorum" if quorum.is_bad else "cannot confirm a quorum"
     return ImagegenError(f"{state}: {quorum.why}", where=cluster, hint=hint)

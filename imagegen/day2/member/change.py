@@ -315,7 +315,12 @@ def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> Membersh
     view = wait_for_agreement(expected, request.executor.caller, joining)
     for old in find_returned_members(expected, view, request.options.now):
         hint = "To update the store and see the next step, run: imagegen status SPEC"
-        raise ImagegenError("is an old member again", where=old.name, hint=hint)
+        raise ImagegenError(
+            "was not built by imagegen, and is running at an address that the cluster used before"
+            " it was adopted",
+            where=old.name,
+            hint=hint,
+        )
     _check_builder_is_known(expected, view, subject)
     steps = plan_add(view, subject) if is_new else plan_replace(view, subject, request.lost)
     return MembershipPlan(subject=subject, view=view, steps=steps)
@@ -332,7 +337,8 @@ def _check_builder_is_known(
         is_silent = bool(member.client_urls) and member.member_id not in view.statuses
         if subject.peer_url in member.peer_urls and is_unrecorded and is_silent:
             raise ImagegenError(
-                "is not responding, so imagegen cannot tell whether the old member has rejoined",
+                "is not responding, so imagegen cannot tell whether it is the old (adopted)"
+                " member or its replacement",
                 where=member.name,
                 hint="Wait until it responds, then run: imagegen status SPEC",
             )

@@ -147,7 +147,7 @@ def _find_successor(
     member = member or cluster.find_successor(old)
     if member is None:
         raise ImagegenError(
-            "is an old member, but the spec does not have a replacement with the same name or"
+            "is an old member of the adopted cluster, but no member in the spec has its name or"
             " address",
             where=name,
             hint=f"To replace it at the same address, add a member at {old.peer_url} to the spec. "

@@ -28,14 +28,14 @@ def find_other_changes(
     """
     for member in view.members:
         if member not in subjects and (member.is_learner or not member.client_urls):
-            state = "is a learner" if member.is_learner else "has never started"
+            state = "is a learner" if member.is_learner else "was added but has never started"
             name = member.name or ", ".join(member.peer_urls)
             label = member.name or format_id(member.member_id)
             spec_name = next((names[url] for url in member.peer_urls if url in names), "")
             command = f"imagegen member add SPEC {spec_name}" if spec_name else "start its machine"
             undo_command = give_advice(Advice.TAKE_BACK, view.collect_evidence(member), name=label)
             member_id = format_id(member.member_id)
-            message = f"member {member_id} {state}, so another change is in progress"
+            message = f"another change is in progress: member {member_id} {state}"
             hint = f"Finish that change first: {command}. To undo it instead: {undo_command}"
             yield Problem(where=name, what=message, hint=hint)
 
@@ -71,7 +71,7 @@ def find_quorum_loss(view: ClusterState, removed: ListedMember) -> Iterator[Prob
         yield Problem(
             where=removed.name,
             what=f"without this member, a quorum would need {needed} of {voters}, but only"
-            f" {len(remaining) - len(down)} would be running; {'; '.join(reasons)}",
+            f" {len(remaining) - len(down)} would be running. Down: {'; '.join(reasons)}",
             hint="Removing this member would lose quorum permanently. Start the other members "
             "first.",
         )
@@ -89,7 +89,7 @@ def find_down_members(view: ClusterState) -> Iterator[Problem]:
         yield Problem(
             where=member.name or format_id(member.member_id),
             what=f"is down: {view.explain_down(member)}",
-            hint="Too many members are down for etcd to accept a new one. "
+            hint="etcd cannot add a member while this many are down. "
             "Start this member"
             + (f", or replace it: {command}" if command else "")
             + ". Then run this command again",
@@ -111,7 +111,10 @@ def find_foreign_member(view: ClusterState, name: str) -> Iterator[Problem]:
                 f"a member of cluster {format_id(probe.cluster_id)} is already using this member's"
                 " address"
             )
-            hint = f"Free the address {probe.client_url}, then run this command again"
+            hint = (
+                f"Stop or move the etcd that is listening at {probe.client_url}, then run this"
+                " command again"
+            )
             yield Problem(where=name, what=message, hint=hint)
 
 
@@ -121,14 +124,15 @@ def explain_conflict(
     """Describe a listed member that already has the name or peer URL of the member to add."""
     return Problem(
         where=name,
-        what=f"member {format_id(member.member_id)} already has this name or peer URL: "
-        f"{member.name or 'no name'}, at {', '.join(member.peer_urls)}",
+        what=f"member {format_id(member.member_id)} ({member.name or 'no name'}, at"
+        f" {', '.join(member.peer_urls)}) already has this name or peer URL",
         hint=give_advice(
             Advice.REMOVE_STRANGER,
             evidence,
             id=format_id(member.member_id),
-            otherwise=f"If {name} is a new name for this member, change it back in the spec:"
-            " members cannot be renamed. Otherwise give the new member a unique name and address",
+            otherwise=f"If you renamed the existing member to {name}, restore its old name in the"
+            " spec: members cannot be renamed. Otherwise give the new member a unique name and"
+            " address",
         ),
     )
 
@@ -138,8 +142,8 @@ def explain_not_lost(view: ClusterState, name: str, member: ListedMember) -> Pro
     member_id = format_id(member.member_id)
     finding = f"member {member_id} is still responding, so it does not count as lost"
     if member.member_id not in view.statuses:
-        finding = f"member {member_id} is not responding, but may still be running: "
-        finding += view.explain_down(member)
+        reason = view.explain_down(member)
+        finding = f"member {member_id} is not responding ({reason}), but may still be running"
         finding += {
             True: "; the other members are connected to it",
             False: "",
@@ -192,8 +196,8 @@ def find_version_problems(spec: Spec, view: ClusterState, store: Path) -> Iterat
     if not problems and release.minor > minor and versions.may_reject_old_log(release):
         name, version = next(iter(oldest.items()))
         message = (
-            f"{name} runs etcd {version}; a new member running {release} may fail to read that"
-            " version's Raft log"
+            f"{name} runs etcd {version}; a new member running {release} may fail to read the"
+            " older version's Raft log"
         )
         hint = f"Set etcd.version to {version} until the member has joined, then upgrade"
         problems.append((message, hint))
@@ -249,8 +253,8 @@ def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iter
     size = max(sizes, default=0)
     if quota <= size:
         reason = (
-            f"the database is already {format_size(size)}, so it would trigger an alarm that"
-            " blocks writes on all members"
+            f"the database is already {format_size(size)}, so this member would trigger an alarm"
+            " that blocks writes on all members"
         )
     elif quotas and not 0 < limit <= quota:
         theirs = format_size(limit) if limit > 0 else "unlimited"

@@ -119,9 +119,14 @@ def _read_config(host: SshHost, sources: Sources) -> dict[str, Any]:
         return config
     if not has_ended:
         raise NotUpError("cloud-init has not applied the member's seed yet", where=member.name)
-    seed = f"the seed {config['instance_id']!r}" if "instance_id" in config else "another seed"
+    seed = (
+        f"a seed with instance-id {config['instance_id']!r}"
+        if "instance_id" in config
+        else "another seed"
+    )
     raise ImagegenError(
-        f"the machine at {member.plan.address} booted from {seed}, not {member.instance_id}",
+        f"the machine at {member.plan.address} booted from {seed}; expected instance-id"
+        f" {member.instance_id}",
         where=member.name,
         hint="Nothing was sent. Check which machine has this address, and which user-data it"
         " booted with",
@@ -160,11 +165,11 @@ def _select_missing(
             continue
         if compute_digest(programs.get(path, b"")) != digest:
             raise ImagegenError(
-                f"the machine needs {path}, but its seed was built with a different spec or "
-                "imagegen version",
+                f"the machine needs {path}, but imagegen cannot recreate that file: the machine's"
+                " seed was built with a different spec or imagegen version",
                 where=sources.member.name,
-                hint=f"{_NEW_MACHINE}. Or copy the program-* files that were built with its seed"
-                f" to {folder} on the machine",
+                hint=f"{_NEW_MACHINE}. Or take the program-* files from the build that produced"
+                f" the machine's seed, and copy them to {folder} on the machine",
             )
         missing[f"{folder}/{guest.SEPARATE_PROGRAMS[path]}"] = programs[path]
     return missing | {

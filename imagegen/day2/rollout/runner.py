@@ -213,7 +213,7 @@ class Rollout:
         """Change a member, and record it once it is healthy. Return whether it has finished."""
         mark = once.read_mark(name) if once else ""
         if once and journal.run.has_changed(name, mark):
-            self.report(name, f"{once.name} already done in the interrupted run")
+            self.report(name, f"skipping the {once.name}: the interrupted run already did it")
             change = once.instead
         journal.begin_turn(name, mark)
         self._confirmed = None

@@ -96,7 +96,7 @@ class LockedError(SshError):
     """Another run is changing the member. ``owner`` is as from :func:`describe_owner`."""
 
     def __init__(self, name: str, owner: str) -> None:
-        hint = "Wait until that run has finished, then run this command again"
+        hint = "Wait for that imagegen process to finish, then run this command again"
         super().__init__(f"is locked by {owner}", where=name, hint=hint)
         self.owner = owner
 

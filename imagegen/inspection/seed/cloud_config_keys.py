@@ -137,7 +137,7 @@ def _check_value(
         hint = "remove the key if the VM image has an older cloud-init (Debian 12 has 22.4)"
         yield f"{key} requires cloud-init {since} or newer", hint, path
     elif is_entry and key == "packages" and isinstance(value, dict) and cloud_init == (22, 4):
-        message = "is a mapping, so cloud-init 22.4 does not install any packages"
+        message = "is a mapping, so cloud-init 22.4 would install none of the listed packages"
         hint = "use plain package names if the image has cloud-init 22.4, as Debian 12 does"
         yield f"{format_path(path)} {message}", hint, path
     elif is_entry and key in ("runcmd", "bootcmd") and not isinstance(value, str | list | None):

@@ -33,15 +33,16 @@ Rules = Mapping[type, Sequence[Any]]
 
 #: What happens to a member that loses imagegen's value of a key.
 _CONSEQUENCES = {
-    "bootcmd": "the first-boot setup cannot prepare its files or recover from a power cut",
-    "hostname": "the hostname is not set to the member's name",
-    "packages": "the packages for etcd are not installed",
-    "runcmd": "the first-boot setup does not run, so etcd does not start",
-    "ssh_authorized_keys": "you cannot log in with the spec's SSH keys",
-    "users": "the member's users are not created",
-    "write_files": "etcd's settings and certificates are not written, and etcd does not start",
+    "bootcmd": "the first-boot setup will not be able to prepare its files or recover from a"
+    " power cut",
+    "hostname": "the hostname will not be set to the member's name",
+    "packages": "the etcd packages will not be installed",
+    "runcmd": "the first-boot setup will not run, so etcd will not start",
+    "ssh_authorized_keys": "you will not be able to log in with the spec's SSH keys",
+    "users": "the member's users will not be created",
+    "write_files": "etcd's settings and certificates will not be written, so etcd will not start",
 }
-_OTHER_CONSEQUENCE = "the value from the spec is not applied to the member"
+_OTHER_CONSEQUENCE = "the value from the spec will not be applied to the member"
 #: Every user-data from imagegen writes at least one of these files.
 _IMAGEGEN_FILES = (guest.CONFIG, guest.ETCD_DROPIN, guest.ETCD_UNIT)
 
@@ -153,7 +154,7 @@ def find_replaced_keys(
     generated = next(filter(_is_from_imagegen, (before, part)), {})
     hint = "combine the parts, or set a Merge-Type header on this part"
     if generated:
-        hint = "move your own part to extra_user_data in the spec, and build again"
+        hint = "move your own cloud-config to extra_user_data in the spec, and rebuild"
     for key in (key for key in part if key in before):
         # An unknown key is not quoted, because it can be a part of a secret.
         name = key if key in KEYS else "this key"

@@ -148,7 +148,8 @@ def _expand_archive(archive: str | bytes) -> Iterator[UserDataPart]:
     except InvalidYamlError as error:
         if error.escapes:
             raise CloudInitStageError(
-                "a cloud-config archive has a value that is not valid YAML", hint="quote it"
+                "a cloud-config archive has a value that is not valid YAML",
+                hint="quote the value that starts with a YAML tag (!)",
             ) from None
         entries = None
     if not isinstance(entries, list | set):

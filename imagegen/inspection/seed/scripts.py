@@ -44,7 +44,7 @@ def explain_first_line(script: str) -> tuple[str, str] | None:
     if script.startswith("#!"):
         return "#! is not followed by the path of a program", "write a full path, as in #!/bin/sh"
     if script.startswith("\ufeff"):
-        return "a byte order mark comes before #!", "save it as UTF-8 without one"
+        return "the file starts with a byte order mark", "save it as UTF-8 without one"
     if script.lstrip().startswith("#!"):
         hint = "remove the spaces and empty lines before #!; in Terraform, use a <<-EOT heredoc"
         return "#! is not at the very start of the file", hint

@@ -48,7 +48,7 @@ _MISTAKES = (
     (
         rb"\A\xef\xbb\xbf",
         "a byte order mark comes before the header",
-        "save it as UTF-8 without one",
+        "save the file as UTF-8 without a BOM",
     ),
     (
         rb"(?im)^ *(user-?data): *\S{9}",
@@ -153,20 +153,20 @@ class UserDataReader:
             if self._is_for_this_machine(findings, part.headers) and part.kind == mime_parts.PATCH:
                 findings.add_unknown(
                     "not checked: a JSON patch of earlier parts",
-                    "write one cloud-config instead, or check it with --with-cloud-init",
+                    "use a single cloud-config instead, or pass --with-cloud-init to check the"
+                    " patch",
                 )
         return True
 
     def _report_unknown(self, findings: Findings, kind: str, content: bytes) -> None:
         if self.has_part_handler:
             findings.add_unknown(
-                "not checked: unknown MIME type, which a part handler earlier in this document"
-                " may support",
+                "not checked: the MIME type is unknown, but an earlier part handler may support it",
                 "make sure that the part handler supports this type",
             )
         elif kind in (mime_parts.UNTYPED, "text/plain"):
             cause, hint = _explain_ignored(content)
-            findings.add_error(f"{cause}: cloud-init ignores all of it", hint)
+            findings.add_error(f"{cause}: cloud-init ignores the entire content", hint)
         else:
             findings.add_error(
                 f"unknown MIME type {sanitize_text(kind)}: cloud-init ignores this part",
@@ -179,9 +179,9 @@ class UserDataReader:
         if not any(line.strip() and not line.lstrip().startswith(b"#") for line in lines):
             return False
         findings.add_unknown(
-            "not checked: cloud-init downloads the #include URLs, and ignores both user-data and "
-            "vendor-data if a download fails",
-            "copy their content into user-data if possible",
+            "not checked: the #include URLs are downloaded at boot. If a download fails,"
+            " cloud-init ignores both user-data and vendor-data",
+            "if possible, copy the included content directly into user-data",
         )
         return True
 

@@ -54,15 +54,18 @@ def check_required(
             message = f"{document} is missing; cloud-init does not recognize {similar[document]}"
             hint = f"rename it to {document}"
             if "/" in similar[document]:
-                hint = f"move it to the root directory of the seed, as {document}"
+                hint = f"move it to the root directory of the seed, and name it {document}"
             elif is_plain:
-                hint = f"name it {document}, and add Rock Ridge and Joliet: {_WITH_EXTENSIONS}"
+                hint = (
+                    f"rename the file to {document}, and rebuild the ISO with Rock Ridge and Joliet"
+                    f" extensions: {_WITH_EXTENSIONS}"
+                )
             add_finding = findings.add_error if document in REQUIRED else findings.add_warning
             add_finding(message, hint)
         elif document in REQUIRED:
             findings.add_error(
                 f"{document} is missing: cloud-init ignores a seed without it",
-                f"add {document} to the root directory, even if it is empty",
+                f"add {document} to the seed's root directory; an empty file is enough",
             )
 
 

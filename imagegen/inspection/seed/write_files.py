@@ -174,8 +174,8 @@ def _check_owner(owner: str, deferred: bool, warn: _Warn) -> None:
             f"{sanitize_text(unknown[0])} may not exist yet: cloud-init writes files before"
             " creating users and installing packages, and an unknown owner makes it skip the"
             " remaining files",
-            "use root and change the owner later; or, if `users` or `packages` creates that "
-            "user, set defer: true",
+            "if `users` or `packages` creates that user, set defer: true; otherwise make root the"
+            " owner, and change it later",
             SeedOutcome.UNKNOWN,
         )
 

@@ -73,7 +73,7 @@ def _check_certificates(context: FindingContext) -> Iterator[Finding]:
 
 def _report_remaining(context: FindingContext, remaining: list[MemberAdopted]) -> Iterator[Finding]:
     where, names = context.known.cluster.name, ", ".join(old.name for old in remaining)
-    message = f"these old members were not built by imagegen, and it does not modify them: {names}"
+    message = f"imagegen did not build these old members and does not modify them: {names}"
     yield note("old-members", where, message, _suggest_next_step(context, remaining))
     if context.known.stored.pki.crl_pem:
         message = "old members do not receive the CRL, so they still accept revoked certificates"
@@ -98,7 +98,7 @@ def _suggest_next_step(context: FindingContext, remaining: list[MemberAdopted]) 
         old = min(remaining, key=lambda old: (old in successors, old.member_id == view.leader))
         evidence = {Evidence.ADOPTED, Evidence.SUCCEEDED}
         removal = give_advice(Advice.REMOVE_OLD, evidence, name=quote(old.name))
-        return f"Give all clients the new endpoints, then remove an old member: {removal}"
+        return f"Point all clients at the new endpoints, then remove an old member: {removal}"
     add = "list the machine in the spec under a new name, and run `imagegen member add SPEC NAME`"
     if not successors or len(view.voters) == 1:
         return f"To move a member to a new machine, {add}. See `imagegen docs adopt`."

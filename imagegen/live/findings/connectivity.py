@@ -57,7 +57,7 @@ def _report_other_machine(context: FindingContext, probe: MemberProbe, owner: st
         hint = "Give each machine its original address, then restart etcd on both."
     else:
         hint = f"Check whether {owner}, or a machine built from its seed, has this address."
-    return error("wrong-machine", probe.name, message, f"{hint} Keep their disks.")
+    return error("wrong-machine", probe.name, message, f"{hint} Do not wipe any disks.")
 
 
 def _is_expected_elsewhere(context: FindingContext, probe: MemberProbe) -> bool:
@@ -137,8 +137,8 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
         )
         if cause is Cause.CLOSED:
             hint += (
-                f" If the machine at this address is not {probe.name}, correct the address: etcd "
-                "can listen only on its own machine's addresses."
+                f" Check that this address belongs to {probe.name}'s machine: etcd cannot listen"
+                " on an address that its machine does not have."
             )
         if cause is Cause.UNREACHABLE:
             hint = f"If the machine is running, {_suggest_firewall(probe)} {hint}"
@@ -168,8 +168,8 @@ def _suggest_giving_up(context: FindingContext, probe: MemberProbe, old: MemberA
     successor = context.known.cluster.find_successor(old)
     command = f"replace SPEC {successor.name}" if successor else f"remove SPEC {quote(old.name)}"
     return (
-        f" If that machine is lost, keep its disk and run `imagegen member {command}` "
-        f"({Evidence.OTHERS_SERVE}; {Evidence.GONE})"
+        " If you cannot bring that machine back, keep its disk and run `imagegen member"
+        f" {command}` ({Evidence.OTHERS_SERVE}; {Evidence.GONE})"
     )
 
 
@@ -216,17 +216,14 @@ def _check_permissions(context: FindingContext) -> Iterator[Finding]:
                 )
                 hint = (
                     "Run `imagegen status SPEC --user root`. Or use `imagegen upgrade SPEC` to"
-                    " install an etcd that does not require this role."
+                    " install an etcd version that does not require this role."
                 )
             yield error("authentication", where, message, hint)
             return
     for probe in context.view.probes:
         if probe.authentication_error:
             [problem] = probe.authentication_error.problems
-            hint = (
-                "Membership changes and snapshots need the permission that was denied."
-                f" {problem.hint}"
-            )
+            hint = f"Membership changes and snapshots will also be denied. {problem.hint}"
             yield note("authentication", where, problem.what, hint)
             return
 
@@ -242,8 +239,8 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
         replacement = f"If the data on that machine is not needed, stop etcd there and {advice}"
     if probe.cluster_id == ACCIDENTAL:
         message = (
-            f"has been running as a separate cluster ({foreign_id}) since its etcd package was "
-            "installed"
+            f"has been running its own cluster ({foreign_id}) ever since the etcd package was"
+            " installed"
         )
         return error("accidental-cluster", name, message, replacement)
     urls = {url for member in probe.known_members for url in member.peer_urls}
@@ -264,7 +261,7 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
         hint = replacement if record.is_adopted else hint  # the token is unknown
         return error("wrong-token", name, message, hint)
     peer_urls = ", ".join(sorted(urls)) or "peer URLs unknown"
-    message = f"a member of cluster {foreign_id} ({peer_urls}) answers at this address"
+    message = f"the etcd at this address belongs to a different cluster, {foreign_id} ({peer_urls})"
     hint = f"Correct {probe.client_url} in the spec, or the machine's address. {replacement}"
     return error("foreign-cluster", name, message, hint)
 
@@ -275,9 +272,9 @@ def _check_id(context: FindingContext, probe: MemberProbe, specified: Member) ->
         return
     member = next((m for m in context.view.members if m.member_id == member_id), None)
     if member and member.name == probe.name and specified.peer_url in member.peer_urls:
-        message = f"has a new ID ({format_id(member_id)}): it has been removed and re-added"
+        message = f"has a new ID ({format_id(member_id)}): it was removed and re-added"
         if recorded_id:
-            message += f" since the store recorded {format_id(recorded_id)}"
+            message += f" after the store recorded its old ID ({format_id(recorded_id)})"
         hint = "No action is needed: the store now records the new ID."
         yield warning("member-id", probe.name, message, hint)
         return

@@ -130,7 +130,10 @@ class FindingContext:
             if is_joining and member != replaced and member.member_id not in view.statuses:
                 name = self.member_names.get(member.member_id) or format_id(member.member_id)
                 undo = give_advice(Advice.TAKE_BACK, view.collect_evidence(member), name=name)
-                return f"undo the addition of {name}, which prevents other changes: {undo}. Next, "
+                return (
+                    f"start by removing {name}, whose unfinished join blocks other changes:"
+                    f" {undo}. Once it is gone: "
+                )
         return ""
 
     def format_etcdctl(self, arguments: str) -> str:

@@ -37,7 +37,7 @@ def describe_data(view: ClusterState) -> Fact:
     if view.hash_problem:
         return unknown(view.hash_problem.what)
     if len(view.serving) < 2:
-        return unknown("fewer than two members serve reads")
+        return unknown("fewer than two members are serving reads")
     if not view.data.is_same:
         return unknown("imagegen did not request hashes of the members' data")
     # etcd's hash of keys does not cover users, roles and leases.
@@ -65,7 +65,7 @@ def _explain_difference(view: ClusterState) -> tuple[str, str]:
     if view.data.is_complete:
         groups = "; ".join(join_names(view, group) for group in view.data.groups)
         message = (
-            "the members have different data, and no majority agrees. Members grouped by matching"
+            "the members' data differs, and no version has a majority. Groups with identical"
             f" data: {groups}"
         )
         evidence = {Evidence.NO_MAJORITY} if len(view.serving) == view.voter_count else ()

@@ -42,7 +42,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         )
         rescue = RESCUE.format(name=running[0].name if len(running) == 1 else "NAME")
         hint = (
-            f"Save their data, which may include writes that this cluster lacks: `{rescue}`. "
+            f"They may have writes that this cluster lacks, so save their data: `{rescue}`. "
             f"Then {SHUT_DOWN}."
         )
         yield warning("second-cluster", _join_names(running), message, hint)

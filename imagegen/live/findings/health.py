@@ -59,7 +59,10 @@ def _list_alarms(context: FindingContext) -> Iterator[Finding]:
                     "raise etcd.quota until it has finished."
                 )
                 if context.view.facts.authentication.is_bad:
-                    hint += " Run it with --user, as a user with the root role."
+                    hint += (
+                        " When you run the command, use --user to log in as a user with the root"
+                        " role."
+                    )
             elif alarm == "CORRUPT":
                 reason, hint = _explain_corruption(context, member_id, name)
             message = f"{alarm}: {reason}{_warn_of_missing_checks(context)}"
@@ -97,7 +100,7 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
         hint = "First fix the `data-differs` error, then disarm the alarm."
         return f"the members have different data, and {WRITES_REJECTED}", hint
     if describe_data(view).is_good and len(view.serving) == view.voter_count:
-        return f"the members have the same keys, but {WRITES_REJECTED}", disarm
+        return f"the members have the same key-value data, but {WRITES_REJECTED}", disarm
     members = [member for member in view.members if member_id in (0, member.member_id)]
     if member_id and not members and view.serving:
         return f"this member was removed, but {WRITES_REJECTED}", disarm
@@ -112,7 +115,7 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
     reason = "its data differs from the other members' data"
     if not member_id:
         reason = "the members have different data, and etcd does not report which member is corrupt"
-    hint = f"{hint}. After you have replaced the corrupt member: {disarm}"
+    hint = f"{hint}. After replacing the corrupt member, disarm the alarm: {disarm}"
     return f"{reason}; {WRITES_REJECTED}", hint
 
 
@@ -173,8 +176,8 @@ def _explain_awaited_voter(context: FindingContext, voter: ListedMember) -> str:
     step = suggest_first_start(context, name or "NAME", voter)
     step = step if name else f"add it to the spec, then {step}"
     return (
-        f"There will be no quorum until the new member at {', '.join(voter.peer_urls)} starts:"
-        f" {step}"
+        f"There will be no quorum until the new member at {', '.join(voter.peer_urls)} starts."
+        f" Next step: {step}"
     )
 
 
@@ -215,7 +218,7 @@ def _find_separate_members(context: FindingContext) -> Iterator[Finding]:
             hint = hint or "Stop all clients, then decide which data to keep."
             yield error("split", probe.name, message, hint)
         elif probe.quorum_read.is_bad:
-            message = f"is not serving reads, unlike other members: {probe.quorum_read.why}"
+            message = f"is not serving reads ({probe.quorum_read.why}), although other members are"
             hint = "On the member, check why it cannot reach the others: journalctl --unit=etcd"
             if any(probe.member_id in link for link in context.view.broken_links):
                 hint = "Fix the `link` error first."
@@ -240,8 +243,9 @@ def _report_data_loss(context: FindingContext) -> Iterator[Finding]:
     restore = give_advice(Advice.RESTORE, {Evidence.DATA_WENT_BACK})
     if loss := find_data_loss(context):
         message = (
-            f"has lost data: it had reached revision {loss.revision} and raft index "
-            f"{loss.raft_index}, but was found in an older state on {loss.at:%Y-%m-%d}"
+            f"has lost data: it had reached revision {loss.revision} and raft index"
+            f" {loss.raft_index}, but later reverted to an older state (detected on"
+            f" {loss.at:%Y-%m-%d})"
         )
         hint = f"{restore}. To continue without the lost data: imagegen status SPEC --accept-loss"
         yield error("data-lost", where, message, hint)

@@ -43,7 +43,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
             yield _report_missing_member(context, member, is_listed=member.name in names)
         elif not entry.client_urls and member.name not in explained:
             message = (
-                f"was added to the cluster with ID {format_id(entry.member_id)}, but has never"
+                f"was added to the cluster (member ID {format_id(entry.member_id)}), but has never"
                 " started"
             )
             hint = suggest_first_start(context, member.name, entry)
@@ -96,7 +96,7 @@ def suggest_first_start(context: FindingContext, name: str, entry: ListedMember)
 
 
 def _report_unexpected_member(context: FindingContext, entry: ListedMember) -> Finding:
-    name = entry.name or "a member that has never started"
+    name = entry.name or "unnamed, never started"
     urls = ", ".join(entry.peer_urls)
     message = f"has a member that is not in the spec: {name} ({format_id(entry.member_id)}, {urls})"
     evidence = {*context.view.collect_evidence(entry), Evidence.NOT_IN_SPEC}

@@ -86,8 +86,8 @@ def _check_delays(
     if seconds - fastest > SLOW:
         shortest = format_duration(fastest)
         message = (
-            f"takes {format_duration(seconds)} to respond, while the fastest member takes"
-            f" {shortest}"
+            f"takes {format_duration(seconds)} to respond, compared with {shortest} for the"
+            " fastest member"
         )
         hint = "Check whether the machine is overloaded or is being paused by the hypervisor."
         yield warning("slow", probe.name, message, hint)

@@ -20,10 +20,11 @@ def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
         f"{', '.join(run.finished)} {'was' if len(run.finished) == 1 else 'were'} restored, but "
     )
     message = (
-        f"a restore of {run.task.arguments[0]} is unfinished: {restored if run.finished else ''}"
-        f"the restore script has not run on {', '.join(run.remaining)}"
+        f"the restore from {run.task.arguments[0]} is incomplete:"
+        f" {restored if run.finished else ''}the restore script has not run on"
+        f" {', '.join(run.remaining)}"
     )
-    hint = f"Otherwise, unless the restore is still running, continue it: {run.task}"
+    hint = f"If the restore is no longer running, continue it with: {run.task}"
     if number := _find_unchanged_generation(context, run):
         return f"{message}. All members are still in the old cluster", (
             f"To abandon the restore and keep the current data, run `imagegen store use {number} "

@@ -53,7 +53,9 @@ def find_unknown_cas(expected: ExpectedCluster, view: ClusterState) -> Iterator[
     if not is_same_cluster and (
         other := next(find_other_names(expected.cluster.spec, store), None)
     ):
-        message += f"; the same directory has a store for {other.cluster} with the same members"
+        message += (
+            f"; the --pki directory also has a store for {other.cluster} with the same members"
+        )
         hint = explain_old_name(other.cluster)
     elif all(_is_newer(expected, role, chains[0]) for role, chains in unknown.items()):
         cause = "is out of date" if is_same_cluster else "may be out of date"

@@ -58,8 +58,8 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
     expected = int(config["member_id"], 16), int(config["cluster_id"], 16)
     if owner[1] == expected[1] and f"{owner[0]:x}" in config.get("earlier_ids", ()):
         raise StrangeDataError(
-            f"{path.parent} contains this member's own data from before it was replaced",
-            f"its old ID was removed: save a copy of {config['data_dir']}, empty it, and reboot",
+            f"{path.parent} contains old data from before this member was replaced",
+            f"the old member ID was removed. Back up {config['data_dir']}, empty it, and reboot",
         )
     if owner != expected:
         names = {int(member["member_id"], 16): member["name"] for member in config["others"]}
@@ -67,8 +67,8 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
             f"{path.parent} belongs to {names.get(owner[0], 'an unknown member')} "
             f"(member {owner[0]:x} of cluster {owner[1]:x}), not to {config['member']} "
             f"(member {expected[0]:x} of cluster {expected[1]:x})",
-            "attach this member's own disk, or boot with the other member's seed; keep this "
-            "disk: it may hold the only copy of that data",
+            "attach this member's own disk, or boot with the data owner's seed. Do not wipe this"
+            " disk: it may hold the only copy",
         )
     if progress.read().get("state") == "refused":
         # At an earlier start, this member was refused because of another member's data.

@@ -58,7 +58,7 @@ def get_alarm(connection: HTTPConnection, config: EtcdConfig) -> str:
     for actual in re.findall(r'^etcd_server_id{server_id="(\w+)"}', metrics.decode(), re.MULTILINE):
         if not is_same_id(actual, config["member_id"]):
             raise FailedError(
-                f"etcd runs as member {actual}, not {config['member_id']}",
+                f"etcd's member ID is {actual}, not {config['member_id']}",
                 f"check {config['data_dir']}: it contains another member's data",
             )
     # Send this request only once, at the end, because etcd 3.4 logs it each time.

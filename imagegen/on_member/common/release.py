@@ -68,7 +68,7 @@ def fetch_file(file: InstallFile, config: EtcdConfig, progress: Progress, folder
         path.unlink()
         raise FailedError(
             f"{path.name} has SHA-256 {digest} ({size} bytes), not {file['sha256']}",
-            "replace it with the right file",
+            "replace the file at its source",
         )
     return path
 

@@ -44,7 +44,7 @@ def restore(config: FirstBootConfig, progress: Progress) -> None:
     if not file.exists() or hash_file(file) != snapshot["sha256"]:
         raise FailedError(
             f"{file} does not have SHA-256 {snapshot['sha256']}",
-            "to get the right file, run: systemctl start imagegen-firstboot",
+            "to retry the restore, run: systemctl start imagegen-firstboot",
         )
     progress.report("starting", f"restoring {file}")
     unpack_snapshot(config, file)
@@ -59,7 +59,7 @@ def unpack_snapshot(config: RestoredMember, file: Path) -> None:
     if not tool:
         raise FailedError(
             "cannot restore the snapshot: neither etcdutl nor etcdctl is installed",
-            "use an image with one of them, or add its package to install.packages",
+            "use an image that has either tool, or add a package that has one to install.packages",
         )
     remove_leftover(restored)
     flags = {

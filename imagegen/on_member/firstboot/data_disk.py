@@ -42,7 +42,7 @@ def prepare_data_disk(config: FirstBootConfig, progress: Progress) -> None:
     elif [(s["type"], s["label"]) for s in signatures] != [(disk["filesystem"], label)]:
         content = ", ".join(f"{s['type']} {s['label'] or ''}".strip() for s in signatures)
         raise FailedError(
-            f"{device} must be blank or {disk['filesystem']} labelled {label}, but it contains "
+            f"{device}: expected a blank disk or {disk['filesystem']} labelled {label}, found "
             f"{content or 'data without a signature'}",
             f"attach the right disk, or erase this one: wipefs --all {device} && {' '.join(mkfs)}",
         )

@@ -28,7 +28,7 @@ def install(config: FirstBootConfig, progress: Progress) -> None:
     if not shutil.which("etcd"):
         raise FailedError(
             f"etcd is not installed{describe_image(config)}",
-            "use an image with etcd, or another install.mode",
+            "use an image with etcd, or change install.mode",
         )
     if (3, 5, 0) <= get_etcd_version() <= (3, 5, 2):
         raise FailedError(

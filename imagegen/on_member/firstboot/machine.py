@@ -65,7 +65,7 @@ def wait_for_addresses(config: FirstBootConfig, progress: Progress) -> None:
         progress.report(
             "waiting",
             f"no interface has {', '.join(missing)}; found: {present}",
-            "check the MAC addresses in network-config; in the cloud, assign that private IP",
+            "check the MACs in network-config; on a cloud VM, assign the missing private IP",
         )
         time.sleep(ASK_EVERY)
 

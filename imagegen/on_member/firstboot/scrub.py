@@ -21,7 +21,7 @@ def scrub(config: FirstBootConfig, progress: Progress) -> None:
     while not lock.exists() and not locate(config, "run/cloud-init/result.json").exists():
         progress.report("starting", "etcd is healthy; waiting for cloud-init to finish")
         time.sleep(2)
-    write_file(lock, "imagegen removed the private keys. To read a new seed, delete this file.\n")
+    write_file(lock, "imagegen removed the private keys. To use a new seed, delete this file.\n")
     for tree in ("var/lib/cloud", "run/cloud-init"):
         for folder, _, names in os.walk(locate(config, tree)):
             for path in (Path(folder, name) for name in names):

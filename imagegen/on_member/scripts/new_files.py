@@ -108,7 +108,7 @@ def check_new_certificate(file: NewFile, staged: dict[str, str], member: str) ->
     if not is_key_of(new, private_key):
         raise FailedError(
             f"the new certificate for {file.path} does not match {key}. Either this is the wrong "
-            "machine, or the key was replaced, for example by another copy of the store",
+            "machine, or the key was replaced, perhaps using another copy of the store",
             "if the key changed, create a new one: "
             f"imagegen certs renew SPEC --member {member} --new-keys",
         )
@@ -152,6 +152,6 @@ def check_new_crl(file: NewFile) -> None:
         options = " ".join(f"--serial {serial}" for serial in missing)
         raise FailedError(
             f"this script's CRL lacks certificates that {file.path} revokes",
-            "use the newest script. If this is the newest, the store is outdated. Add the"
-            f" revocations: imagegen certs revoke SPEC {options}",
+            "use the newest script. If this is the newest, add the revocations that the store"
+            f" lacks: imagegen certs revoke SPEC {options}",
         )

@@ -58,7 +58,7 @@ def rescue(config: ScriptConfig, _folder: Path, before_restore: bool) -> ScriptR
     announce(config, f"keys: {'not known' if contents.keys is None else contents.keys}")
     if position:
         announce(config, f"last entry: term {position['term']}, index {position['index']}")
-        announce(config, "when comparing rescues, the highest term wins; index breaks ties")
+        announce(config, "compare rescued snapshots by term, then index; the highest wins")
     announce(config, f"wrote {snapshot} with revision {contents.revision}")
     return {"state": "done", "snapshot": snapshot, "position": position}
 

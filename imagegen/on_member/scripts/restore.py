@@ -46,7 +46,7 @@ def restore_in_place(config: RestoreConfig, folder: Path, _: bool) -> ScriptResu
             if has_data(config):  # the old data is still in place
                 start_etcd(config)
             if "panic:" in str(failure):
-                raise FailedError(str(failure), "the file is damaged: use another one") from None
+                raise FailedError(str(failure), "the snapshot is damaged: use another") from None
             raise
         change_identity(config)
         keep_old_data(config)

@@ -58,7 +58,7 @@ def check_machine(config: ScriptConfig) -> None:
     if host != member:
         raise FailedError(
             f"this script is for {member}, but this machine's host name is {host}",
-            f"run it on {member}. If this machine is {member}, run: hostnamectl hostname {member}",
+            f"run it on {member}. If this is {member}, rename it: hostnamectl hostname {member}",
         )
     settings = Path(config["settings"])
     if not re.search(rf"^ETCD_NAME=[\"']?{member}[\"']?$", settings.read_text(), re.MULTILINE):

@@ -81,13 +81,13 @@ def report_unknown_settings(config: ApplyConfig) -> None:
             continue
         if name.endswith("_CRL_FILE"):
             advice = (
-                "but the store does not have this CRL. Keep the setting, or etcd will accept "
-                "revoked certificates again. Revoke them in the store: "
-                "imagegen certs revoke SPEC --serial SERIAL"
+                "but the store lacks this CRL. Keep the setting, or etcd will accept revoked"
+                " certificates. Revoke them in the store too: imagegen certs revoke SPEC --serial"
+                " SERIAL"
             )
         else:
             advice = (
-                "which is not in the spec. To remove it, delete the line and run: "
+                "which is not in the spec. To unset it, delete that line and run: "
                 "sh apply.sh restart"
             )
         announce(config, f"warning: {path} also sets {name}, {advice}")

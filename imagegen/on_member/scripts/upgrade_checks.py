@@ -40,9 +40,9 @@ def check_conditions(etcd: Etcd, running: str, release: str) -> None:
     if marked and old < new:
         steps = [f"imagegen member replace SPEC {name} --id {marked[name]}" for name in marked]
         raise FailedError(
-            f"etcd {release} would reject {' and '.join(marked)}: the upgrade from 3.4 marked them "
-            "as removed in the database (3.5 ignores this)",
-            f"replace them, one after another: {'; '.join(steps)}",
+            f"etcd {release} would reject {' and '.join(marked)}: the upgrade from 3.4 left a"
+            " removal flag in the database (3.5 ignores it)",
+            f"replace one member at a time: {'; '.join(steps)}",
         )
     end = time.monotonic() + PATIENCE
     while etcd.get_data_minor() > new:  # etcd converts the data after `downgrade enable`
@@ -64,7 +64,7 @@ def check_others(etcd: Etcd, rejected: Container[str] = ()) -> tuple[str, str]:
             ask_patiently(partial(check_quorum, etcd.config["tls"], member["peer_url"]))
         except NotYetError as problem:
             raise FailedError(
-                f"{member['name']} is unhealthy: {problem}. Restarting another member could lose"
+                f"{member['name']} is unhealthy: {problem}. Restarting this member could lose"
                 " quorum",
                 "fix it first, or set IMAGEGEN_FORCE=1",
             ) from None

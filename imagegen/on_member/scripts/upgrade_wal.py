@@ -48,5 +48,5 @@ def restore_snapshot_interval(etcd: Etcd) -> None:
     """Restart the running release without the snapshot setting, if no other release follows."""
     running, _, _ = ask_patiently(etcd.ask)
     check_others(etcd)
-    say(f"restarting etcd {running}, so that it stops taking a snapshot after each write")
+    say(f"restarting etcd {running} to restore its normal snapshot interval")
     etcd.restart(running)

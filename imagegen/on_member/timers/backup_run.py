@@ -188,5 +188,5 @@ def is_due(newest: Sequence[Saved], interval: int) -> bool:
 def describe_loss(finding: str) -> BackupError:
     """Return the error that lasts until the operator accepts the loss of the backups."""
     return BackupError(
-        "gone", f"{finding}; to accept this, run: imagegen backup now SPEC --ssh --start-over"
+        "gone", f"{finding}; to accept the loss: imagegen backup now SPEC --ssh --start-over"
     )

@@ -22,7 +22,8 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
     if re.search(r"://[^/@]*:[^/@]*@", backup.repository):
         # This password would be in user-data even if `secrets` is split or external.
         hint = (
-            "remove the password, and put the full URL in `environment_file` as RESTIC_REPOSITORY"
+            "remove the password from the spec, and set RESTIC_REPOSITORY in `environment_file`"
+            " to the URL with the password"
         )
         yield SettingProblem(("backup", "repository"), "contains a password", hint)
     clients = [name for _, name in draft.iterate(str, "clients", int, "name")]

@@ -109,8 +109,8 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(
             ("authentication",),
             f"etcd {version} has known authentication bypasses",
-            f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older versions, so install a release "
-            "instead; see `imagegen docs etcd-versions use-a-release`",
+            f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older versions, so install an"
+            " upstream release instead; see `imagegen docs etcd-versions use-a-release`",
         )
     section = draft.get(BackupSpec, "backup")
     clients = [client for _, client in draft.iterate(Client, "clients", int)]
@@ -142,7 +142,8 @@ def check_limited_clients(draft: Draft) -> Iterator[SettingProblem]:
             path,
             "this client would have full access regardless of its listed permissions, because"
             f" {cause}",
-            f"{hint}. If it needs full access, use only `access: root`",
+            f"{hint}. Or, if the client does need full access, use `access: root` and remove its"
+            " other permissions",
         )
 
 
@@ -291,8 +292,8 @@ def check_device_name(draft: Draft) -> Iterator[SettingProblem]:
     if device and _NOT_ON_BLANK_DISK.fullmatch(device):
         yield create_warning(
             ("data_disk", "device"),
-            f"{device} does not exist on a blank disk: first boot would wait for this device "
-            "instead of formatting the disk",
+            f"{device} does not exist while the disk is blank: first boot would wait for this"
+            " device instead of formatting the disk",
             "use the name of the whole disk, such as /dev/vdb, /dev/disk/by-id/... or "
             "/dev/disk/by-path/...",
         )

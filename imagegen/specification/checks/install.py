@@ -62,7 +62,7 @@ def check_install_mode(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(
             ("install",),
             f"mode {install.mode} requires `{install.mode}`",
-            "download an archive or packages, verify them, run "
+            "download and verify the etcd release archive or the packages. Then run "
             "`imagegen pin FILE...`, and add its output to the spec",
         )
     yield from _check_bundle(install.bundled_files)
@@ -101,7 +101,7 @@ def check_versions_agree(draft: Draft) -> Iterator[SettingProblem]:
         "for your version to install.apt, or use `install: {mode: release, ...}`"
     )
     if pinned and shipped and not pinned.startswith(f"{Version.parse(shipped).branch}."):
-        message = f"{source}; first boot would keep trying to install {pinned}"
+        message = f"{source}, not {pinned}, so first boot would keep retrying the installation"
         yield create_warning(("install", "packages"), message, hint)
     severity = Severity.WARNING
     if pinned:
@@ -136,8 +136,8 @@ def check_package_names(draft: Draft) -> Iterator[SettingProblem]:
                 path,
                 "distributions no longer have a package named etcd; first boot would keep trying"
                 " to install it",
-                "use etcd-server (plus etcd-client for etcdctl), or add an APT source with this"
-                " package under install.apt",
+                "use etcd-server (plus etcd-client for etcdctl), or set install.apt to use a"
+                " source that provides the package named etcd",
             )
 
 
@@ -152,7 +152,7 @@ def check_time_client(draft: Draft) -> Iterator[SettingProblem]:
                 path,
                 f"{name} replaces the image's NTP client, and cloud-init cannot apply the `ntp` "
                 f"settings to {name}",
-                f"install chrony instead; or remove `ntp` and configure {name} with "
+                f"install chrony instead, or remove the `ntp` section and configure {name} with "
                 "extra_user_data.write_files",
             )
 
@@ -270,8 +270,8 @@ def check_name_servers(draft: Draft) -> Iterator[SettingProblem]:
         if not has_dns:
             yield create_warning(
                 path,
-                f"does not set a DNS server, but first boot must resolve {host} to install etcd "
-                "and would retry indefinitely",
+                "does not set a DNS server, so first boot would wait indefinitely: it must"
+                f" resolve {host} to install etcd",
                 f"set {setting}; or download etcd from an IP address or a host listed in "
                 "`hosts`; or put etcd on the seed (install.mode: bundle)",
             )
@@ -302,7 +302,9 @@ def _check_bundle(files: Sequence[BundledFile]) -> Iterator[SettingProblem]:
             yield SettingProblem((*path, index), f"{name} is listed twice", "remove one of them")
     releases = {file.release for file in files}
     if len(releases) > 1:
-        message = "must contain only packages, or only archives of a single etcd release"
+        message = (
+            "cannot mix packages with release archives, or archives of different etcd releases"
+        )
         yield SettingProblem(path, message, f"choose between {', '.join(sorted(names))}")
     elif releases == {None} and not any(name.startswith("etcd-server_") for name in names):
         message = "none of the packages contains the etcd server"

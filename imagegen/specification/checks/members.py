@@ -28,10 +28,10 @@ def check_cluster_size(draft: Draft) -> Iterator[SettingProblem]:
         message, hint = ("a single-member cluster has no fault tolerance", "use 3 or 5 members")
     elif count and count % 2 == 0:
         message = (
-            f"{count} members tolerate no more failures than {count - 1} members do "
-            f"(at most {(count - 1) // 2})"
+            f"a cluster of {count} members tolerates no more failures than a cluster of"
+            f" {count - 1} (at most {(count - 1) // 2})"
         )
-        hint = f"use {count - 1} or {count + 1} members"
+        hint = "use 3 members" if count == 2 else f"use {count - 1} or {count + 1} members"
     elif count > 7:
         message, hint = (f"{count} members slow down every write", "etcd recommends at most 7")
     else:

@@ -254,8 +254,8 @@ def check_listening_addresses(draft: Draft) -> Iterator[SettingProblem]:
                 yield SettingProblem(
                     (*path, key),
                     f"{address} is not assigned to any of this member's NICs",
-                    "add it to the member's `nics` or `network_config`; or, if it is translated "
-                    "by NAT, set `etcd.listen: any`",
+                    "add it to the member's `nics` or `network_config`. If it is a NAT address,"
+                    " instead set `etcd.listen: any`",
                     severity,
                 )
 
@@ -335,6 +335,8 @@ def check_network_config(draft: Draft) -> Iterator[SettingProblem]:
         addresses = find_addresses(member.network_config)
         is_readable = all(fault.severity is not Severity.ERROR for fault in faults)
         if is_readable and addresses is not None and member.address not in addresses:
-            message = f"does not assign {member.address}, on which the member must listen"
+            message = (
+                f"does not assign {member.address}, the address that the member must listen on"
+            )
             hint = "add this address, with its prefix length"
             yield SettingProblem((*path, "network_config"), message, hint)

@@ -48,7 +48,7 @@ def check_lifetimes(draft: Draft) -> Iterator[SettingProblem]:
             ("pki", "leaf_days"),
             f"certificates expire after {format_count(pki.leaf_days, 'day')} and are not "
             "renewed automatically",
-            f"use {SOON.days} or more, or schedule `imagegen certs renew`",
+            f"set it to {SOON.days} days or more, or schedule `imagegen certs renew`",
         )
 
 
@@ -75,7 +75,7 @@ def _check_imported_cas(pki: PkiSpec, imports: Import) -> Iterator[SettingProble
                 message = f"layout {pki.layout} has only one CA"
                 yield SettingProblem((*IMPORTS, is_set[0]), message, "remove it")
         elif has_certificates and not is_set:
-            hint = "add it: existing certificates are checked against their CA"
+            hint = "add it so that imagegen can check the imported certificates against their CA"
             yield SettingProblem(IMPORTS, f"{certificate} is missing", hint)
         elif len(is_set) == 2:
             message = f"{ca} already defines the CA"

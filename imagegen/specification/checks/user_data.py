@@ -101,8 +101,8 @@ def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
         for path, command in draft.iterate(object, "extra_user_data", key, int):
             if not isinstance(command, str | list | None):
                 message = (
-                    f"must be a string or a list of arguments; cloud-init would not run {key} at"
-                    " all"
+                    "must be a string or a list of arguments; otherwise cloud-init will not run"
+                    f" {key} at all"
                 )
                 yield SettingProblem(path, message, _UNQUOTED)
         for path, word in draft.iterate(object, "extra_user_data", key, int, int):
@@ -217,8 +217,8 @@ def check_extra_users(draft: Draft) -> Iterator[SettingProblem]:
         names: list[Any] = user if isinstance(user, list) else [name]
         if not all(isinstance(name, str) for name in names):
             message = (
-                "must be a user name or a mapping with `name`; cloud-init would not install any"
-                " SSH keys"
+                "must be a user name or a mapping with `name`; otherwise cloud-init will not"
+                " install any SSH keys"
             )
             yield SettingProblem(path, message, "write, for example, {name: ops, groups: [adm]}")
         elif duplicates := user_names.intersection(names):
@@ -227,8 +227,8 @@ def check_extra_users(draft: Draft) -> Iterator[SettingProblem]:
         rules = user.get("sudo") if isinstance(user, dict) else None
         if rules and not isinstance(rules, str | list):
             message = (
-                "must be a string or a list; cloud-init would not install any SSH keys or create"
-                " the remaining users"
+                "must be a string or a list; otherwise cloud-init would not install any SSH keys"
+                " or create the remaining users"
             )
             yield SettingProblem((*path, "sudo"), message, 'for example "ALL=(ALL) NOPASSWD:ALL"')
 
@@ -267,8 +267,8 @@ def check_group_names(draft: Draft) -> Iterator[SettingProblem]:
         path, hint = locate(conflict.group or conflict.user or ("user",)), conflict.hint
         if conflict.user and locate(conflict.user)[0] == "users":
             hint = (
-                f"remove {conflict.name} from these groups: the user {conflict.name} gets a group"
-                " of that name automatically"
+                f"remove the group {conflict.name} from this setting: it is created automatically"
+                f" with the user {conflict.name}"
             )
         elif not (conflict.user or conflict.group):
             hint = f"add `primary_group: {conflict.name}` to the default user"

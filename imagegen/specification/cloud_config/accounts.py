@@ -36,7 +36,7 @@ class GroupConflict(NamedTuple):
         """Return a way to resolve the conflict."""
         if self.user:
             return f"add `primary_group: {self.name}` to the user {self.name}"
-        return f"remove {self.name} from these groups, or use a different group name"
+        return f"remove the group {self.name} from this setting, or use a different group name"
 
 
 def find_group_conflicts(

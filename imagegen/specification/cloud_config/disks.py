@@ -51,8 +51,8 @@ def check_erased_disks(
         ):
             message = f"if {erasure.device} is another name for etcd's disk, {_LOSS}"
             hint = (
-                "name both disks the same way, such as /dev/disk/by-id/ID, so that imagegen can"
-                f" compare them. Alternatively, {erasure.hint}"
+                "use the same kind of path for both disks, such as /dev/disk/by-id/ID, so that"
+                f" imagegen can compare them. Alternatively, {erasure.hint}"
             )
             yield create_warning(path, message, hint)
 

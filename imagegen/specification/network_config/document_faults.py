@@ -117,7 +117,7 @@ def check_prefix_length(to: DocumentNode, mask: object = None) -> None:
     if fault := find_destination_fault(f"{to.value}/{mask}" if has_mask else str(to.value)):
         hint = f'`{to.name}: "{fault.meant}"`'
         hint = f"write {hint}" if fault.is_useless else f"add the prefix length, as in {hint}"
-        hint += ", without a netmask or prefix" if has_mask else ""
+        hint += ", and remove the `netmask` or `prefix` key" if has_mask else ""
         to.faults.append(
             Fault(to.path, fault.what, hint, frozenset(), blocks_seeds=fault.is_useless)
         )

@@ -111,7 +111,7 @@ def _check_kernel_rules(config: DocumentNode) -> None:
         mtu = device.get("mtu")
         size = int(str(mtu.value)[:9]) if str(mtu.value).isdecimal() else None
         if size is not None and not 68 <= size <= 65535:
-            message = "the kernel does not accept this MTU, and keeps the default"
+            message = "the kernel would reject this MTU and keep the default"
             mtu.report(message, "use a number from 68 to 65535, such as 1500", frozenset())
         elif size is not None and size < LEAST_IPV6_MTU and _has_ipv6(device.value):
             mtu.report(

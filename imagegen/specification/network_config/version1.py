@@ -94,7 +94,7 @@ def check_version1(config: DocumentNode) -> list[bool]:
         elif kind == "nameserver":
             _check_servers(entry.get("address"))
             if "interface" in entry.value and str(entry.value["interface"]) not in names:
-                message = "this nameserver entry refers to a device that is not defined above it"
+                message = "this nameserver entry refers to a device that has not been defined yet"
                 hint = "remove `interface`, or name a device that is defined earlier"
                 entry.get("interface").report(message, hint)
         else:
@@ -156,8 +156,8 @@ def _check_subnet(subnet: DocumentNode) -> None:
         kind.report("a subnet requires a type", "write type: static or type: dhcp")
     elif kind.value not in _TYPES:
         kind.report(
-            "cloud-init does not recognize this subnet type (with netplan, the subnet does not"
-            " give the device an address)",
+            "cloud-init does not recognize this subnet type (with netplan, the device will not"
+            " get an address on this subnet)",
             f"use one of: {', '.join((*_STATIC, *_DYNAMIC))}",
             IFUPDOWN,
         )

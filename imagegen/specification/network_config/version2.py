@@ -122,7 +122,11 @@ def _check_route(route: DocumentNode, *, has_subnets: bool) -> None:
         check_destination(to, CONVERTED)
         check_prefix_length(to)
     if not via.value and has_subnets:
-        route.report("the route does not have a gateway (`via`)", "add via: 10.0.0.1", IFUPDOWN)
+        route.report(
+            "the route does not have a gateway (`via`)",
+            "add the gateway, as in `via: 10.0.0.1`",
+            IFUPDOWN,
+        )
 
 
 def _has_subnets(device: dict[Any, Any]) -> bool:

@@ -307,5 +307,5 @@ def test_a_silent_member_at_an_old_address_is_not_recorded(mixed):
     with mixed.store.lock():
         mixed.store.record_event(MemberRemoved(at=NOW, name="etcd1"))
     mixed.cluster.stop("etcd1")
-    with pytest.raises(ImagegenError, match="whether the old member has rejoined"):
+    with pytest.raises(ImagegenError, match="cannot tell whether it is the old"):
         plan_addition(mixed.loaded, mixed.options, "etcd1", who=mixed.who)

@@ -40,7 +40,7 @@ def renewed(tmp_path: Path) -> Operator:
 def test_a_client_that_was_not_handed_out_counts_with_its_old_certificate(renewed):
     run = renewed.run(280, "certs list", "--within", "30")
     assert run.status == 1
-    assert "client app: was renewed, but not distributed: the old certificate" in run.err
+    assert "client app: the renewed certificate has not been distributed" in run.err
     assert "expires in 20 days" in run.err
     assert renewed.run(280, "certs list", "--within", "10").status == 0
     assert "expired on" in renewed.run(301, "certs list").err
@@ -69,10 +69,10 @@ def test_a_renewed_ca_is_not_known_to_be_on_the_members(tmp_path):
     assert operator.run(350, "certs renew", "--publish", "www").status == 0
     run = operator.run(386, "certs list", "--within", "30")
     assert run.status == 1
-    assert "copy of the CA: was renewed, but not distributed" in run.err
+    assert "copy of the CA: the renewed certificate has not been distributed" in run.err
     assert operator.run(386, "build", "--force").status == 0
     run = operator.run(386, "certs list", "--within", "30")
     assert run.status == 0
     for name in ("client-ca", "peer-ca"):
-        assert f"warning: small: {name}: was renewed, and this offline check cannot tell" in run.err
-    assert "members' certificates: were renewed, and this offline check cannot tell" in run.err
+        assert f"warning: small: {name}: was renewed, but this offline check cannot tell" in run.err
+    assert "members' certificates: were renewed, but this offline check cannot tell" in run.err

@@ -62,7 +62,7 @@ def test_an_empty_repository_is_reported_without_a_cluster_id() -> None:
 def test_the_default_needs_a_known_cluster() -> None:
     backups = [_make_backup("one", -2), _make_backup("other", -1, cluster_id="b")]
     assert choose_backup(backups, now=NOW, cluster_id="a").id == "one"
-    with pytest.raises(ImagegenError, match="several clusters"):
+    with pytest.raises(ImagegenError, match="several different clusters"):
         choose_backup(backups, now=NOW)
 
 

@@ -14,7 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -123,7 +123,8 @@ class Machine:
             # To enter another PID namespace, nsenter starts the program as its child.
             children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
             for child in children.read_text().split():
-                os.kill(int(child), signal.SIGKILL)
+                with suppress(ProcessLookupError):  # it has ended by itself
+                    os.kill(int(child), signal.SIGKILL)
             process.kill()
             process.wait()
 

@@ -42,12 +42,12 @@ def find_losses(user_data: bytes) -> list[Problem]:
 @pytest.mark.parametrize(
     ("example", "own", "consequence"),
     [
-        ("smallest", "runcmd: [date]", "first-boot setup does not run"),
-        ("smallest", "runcmd: []", "etcd does not start"),
-        ("smallest", "write_files: [{path: /etc/a}]", "certificates are not written"),
+        ("smallest", "runcmd: [date]", "first-boot setup will not run"),
+        ("smallest", "runcmd: []", "etcd will not start"),
+        ("smallest", "write_files: [{path: /etc/a}]", "certificates will not be written"),
         ("smallest", "bootcmd: [date]", "power cut"),
-        ("icc-etcd-plain", "packages: [vim]", "packages for etcd are not installed"),
-        ("smallest", "manage_etc_hosts: true", "value from the spec is not applied"),
+        ("icc-etcd-plain", "packages: [vim]", "packages will not be installed"),
+        ("smallest", "manage_etc_hosts: true", "value from the spec will not be applied"),
     ],
 )
 def test_a_second_part_replaces_a_key(example, own, consequence):

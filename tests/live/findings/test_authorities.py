@@ -69,6 +69,6 @@ def test_clients_are_warnings_even_after_they_have_expired(tmp_path):
     years.go_to(101)
     assert "expired on" in find(years, "client app")[Severity.WARNING]
     years.publish()
-    assert "not distributed" in find(years, "client app")[Severity.WARNING]
+    assert "not been distributed" in find(years, "client app")[Severity.WARNING]
     years.hand_out()
     assert not years.check_status()

@@ -64,7 +64,7 @@ def test_without_a_majority_the_operator_decides(is_down: bool) -> None:
     hashes = {"a": 1, "b": 2} if is_down else {"a": 1, "b": 2, "c": 3}
     finding = get_finding(hashed(build_report(*probes), hashes), "data-differs")
     assert finding.where == "made"
-    assert "no majority" in finding.what
+    assert "no version has a majority" in finding.what
     assert ("--new-cluster" in finding.hint) is not is_down
     assert ("Start the members" in finding.hint) is is_down
 

@@ -262,7 +262,7 @@ def test_lower_counters_than_recorded_are_a_data_loss(revision: int, index: int)
     ]
     hint = get_finding(build_report(*probes, cluster=cluster), "data-lost").hint
     command = "imagegen build SPEC --from-snapshot FILE --new-cluster --force"
-    assert f"{command} ({Evidence.DATA_WENT_BACK})" in hint
+    assert f"`{command}` ({Evidence.DATA_WENT_BACK})" in hint
     assert "data-lost" not in get_kinds(build_report(cluster=cluster).findings)
     # Members without a quorum may only be behind.
     lagging = [replace(probe, quorum_read=NO_LEADER) for probe in probes]

@@ -45,7 +45,7 @@ def check(config: dict[str, Any]) -> None:
     [
         ((OTHER, CLUSTER), "belongs to b"),
         ((OWN, 0xC2), "of cluster c2"),
-        ((EARLIER, CLUSTER), "from before it was replaced"),
+        ((EARLIER, CLUSTER), "from before this member was replaced"),
         ((EARLIER, 0xC2), "an unknown member"),
     ],
 )

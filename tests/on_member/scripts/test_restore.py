@@ -117,7 +117,7 @@ def test_a_panic_of_etcdutl_is_shown_without_its_stack(cluster, monkeypatch):
     output = "opening\npanic: page 7 is damaged\n\ngoroutine 1 [running]:\nmain.go:23 +0x52\n"
     monkeypatch.setattr(SimulatedMachine, "_restore", lambda *_: (2, output))
     errors = cluster.run_script("b", "restore").stderr
-    assert "panic: page 7 is damaged\nhint: the file is damaged" in errors
+    assert "panic: page 7 is damaged\nhint: the snapshot is damaged" in errors
     assert cluster["b"].server.running
 
 

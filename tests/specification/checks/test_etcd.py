@@ -34,7 +34,8 @@ FAULTS = {
         PLAIN + 'etcd: {settings: {ETCD_UNSAFE_NO_FSYNC: "true"}}\n', ("ETCD_UNSAFE_NO_FSYNC",)
     ),
     "authentication with a distribution's package": Fault(
-        PLAIN + "distribution: debian-13\nauthentication: true\n", ("3.5.36", "install a release")
+        PLAIN + "distribution: debian-13\nauthentication: true\n",
+        ("3.5.36", "install an upstream release"),
     ),
     "large quota": Fault(PLAIN + "etcd: {quota: 16GiB}\n", ("8",), Severity.WARNING),
     "metrics without authentication": Fault(

@@ -136,7 +136,7 @@ def test_members_may_share_a_network_config_with_a_nic_for_each():
     ("count", "numbers"),
     [
         (1, ["3", "5"]),
-        (2, ["2", "1", "0", "1", "3"]),
+        (2, ["2", "1", "0", "3"]),
         (3, None),
         (4, ["4", "3", "1", "3", "5"]),
         (5, None),
