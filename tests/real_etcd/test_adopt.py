@@ -367,9 +367,7 @@ def bring_back(move: Move, old: Member, url: str) -> None:
     eventually(lambda: "unstarted" not in move.etcdctl(url, "member list").stdout, "it joins")
     move.run(f"until {move.fill_in(promote, name, address, url)}; do sleep 1; done")
     refusal = move.run(f"imagegen member add cluster.yaml {name} --dry-run", status=1)
-    assert (
-        "the old (adopted) member or its replacement" in refusal or "is not in the spec" in refusal
-    )
+    assert "was not built by imagegen" in refusal or "is not in the spec" in refusal
     output = move.run(f"{status} --wait 5m")
     assert re.search(f"these old members .*{name}", output), output
     assert not re.search("^(error|warning)(?!.versions|.advisor)", output, re.MULTILINE), output

@@ -402,7 +402,7 @@ def test_a_stolen_seed_can_be_made_useless(etcd, layout, tmp_path):
             assert run.returncode == 0, run.stderr
             output = cluster.try_imagegen(*revoke)
             assert output.returncode == 0, output.stderr
-            assert "does not answer" not in output.stderr
+            assert "did not answer" not in output.stderr
             assert all(member.name in old_lists(cluster) for member in cluster.members)
             for member in cluster.members:
                 run = cluster.run_script(member.name, "revoke")

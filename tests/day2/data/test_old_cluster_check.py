@@ -131,7 +131,7 @@ def test_a_cluster_that_never_ran_is_not_contacted(tmp_path):
     with serving(tmp_path / "pki/c/members/a/peer", "127.99.8.1", 2380):
         run = Run(*NEW_CLUSTER, cwd=tmp_path)
     assert run.status == 0, run.err
-    assert "asking" not in run.err
+    assert "checking whether" not in run.err
 
 
 def test_new_cluster_without_an_old_one(tmp_path):

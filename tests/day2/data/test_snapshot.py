@@ -40,7 +40,7 @@ def test_without_a_majority_the_member_has_to_be_named(
     built.etcd.server("a").missing = 1
     built.etcd.server("b").missing = 0 if db_size else 2
     built.etcd.db_size = db_size
-    with pytest.raises(ImagegenError, match="data differs|different data") as refusal:
+    with pytest.raises(ImagegenError, match=r"data differs|different data") as refusal:
         choose(built)
     assert "--from NAME" in refusal.value.problems[0].hint
     assert choose(built, "b").name == "b"
