@@ -44,7 +44,7 @@ def test_plan_shows_the_whole_upgrade_path(tmp_path):
         assert set(report["running"].values()) == {"3.4.23"}
         assert [hop["release"][:3] for hop in report["way"]] == ["3.5", "3.6", "3.7"]
         [first] = report["first"]
-        assert first["what"].startswith(report["way"][0]["release"])
+        assert report["way"][0]["release"] in first["what"]
         for hop in report["way"][:-1]:
             assert f"--via etcd-v{hop['release']}-linux-amd64.tar.gz" in first["hint"]
         jsonschema.validate(report, forbid_more_fields(load_schema("day2/upgrade")))

@@ -402,8 +402,8 @@ def test_invalid_server_certificates(any_cluster):
     cases = {
         "expired on": any_cluster.issue(short, now=NOW - timedelta(days=900)),
         "not valid before": any_cluster.issue(now=NOW + timedelta(days=10)),
-        "but by another CA also named": other_pki,
-        f"lacks {third.address} from its subject alternative names": replace(
+        "a different CA that has the same name": other_pki,
+        f"is missing {third.address} from its subject alternative names": replace(
             any_cluster.pki,
             members={third.name: any_cluster.issue(other_address).members["icc-etcd-1"]},
         ),
@@ -509,7 +509,9 @@ def test_an_invalid_client_certificate(any_cluster):
     short = any_cluster.text + "pki: {leaf_days: 30}\n"
     cases = {
         "expired on": any_cluster.issue(short, now=NOW - timedelta(days=900)),
-        "but by another CA also named": issue_pki(any_cluster.model, stored=None, now=NOW).pki,
+        "a different CA that has the same name": issue_pki(
+            any_cluster.model, stored=None, now=NOW
+        ).pki,
     }
     for words, pki in cases.items():
         replace_client(any_cluster, pki)

@@ -290,12 +290,12 @@ REJECTED: dict[str, tuple[Callable[[], Chain], *tuple[str, ...]]] = {
     "an identifier of another key": (
         lambda: wrong_identifier(),
         "signed with the key of CA CN=root",
-        "renewed",
+        "renewal",
     ),
     "the serial number of a CA that was renewed": (
         lambda: renewed_authority(),
         "signed with the key of CA CN=root",
-        "renewed",
+        "renewal",
     ),
     "URI with an empty label": (
         lambda: create_leaf_chain(names=(ADDRESS, "localhost", "https://a..b/")),
@@ -303,7 +303,7 @@ REJECTED: dict[str, tuple[Callable[[], Chain], *tuple[str, ...]]] = {
     ),
     "intermediate missing": (
         lambda: Chain((create_deep_chain(length=None).sent[0],), (make("root", None, ca_true()),)),
-        "CN=root but by CN=lower",
+        "signed by CA CN=lower, not by CA CN=root",
     ),
     "policies required, none in the leaf": (
         lambda: create_intermediate_chain(

@@ -287,7 +287,7 @@ def test_a_data_disk_that_machines_do_not_have(device, is_there):
         return
     [problem] = problems
     assert problem.severity is Severity.WARNING
-    assert problem.what.startswith("qemu, libvirt, proxmox, kubevirt: ")
+    assert problem.what.startswith("on qemu, libvirt, proxmox, kubevirt, ")
     assert device in problem.what
     assert "/dev/disk/by-id/virtio-etcd-data," in problem.hint
 
