@@ -256,7 +256,7 @@ def test_under_alarms(etcd, tmp_path):
 
         saved = cluster.try_imagegen("snapshot", "save", spec, "saved.db")
         assert saved.returncode == 0, saved.stderr
-        assert "CORRUPT by c" in saved.stderr
+        assert "CORRUPT raised by c" in saved.stderr
         assert cluster["c"].client_url not in saved.stdout
 
         number = f"{cluster['c'].member_id:x}"
