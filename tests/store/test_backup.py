@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import io
 import os
+import re
 import shutil
 import stat
 import subprocess
@@ -110,7 +111,7 @@ def test_renamed_store_does_not_block_a_backup(root, tmp_path):
     write_backup(root, tmp_path / "first.tgz")
     save(Store(root, "c"), make_contents()[0], make_contents()[1])
     [problem] = restore_backup(tmp_path / "first.tgz", root).problems
-    command = problem.hint.rpartition(": ")[2].split()
+    command = re.findall(r"\bmv [^`]+", problem.hint)[0].split()
     subprocess.run(command, check=True)
     assert restore_backup(tmp_path / "first.tgz", root).restored == ("c",)
     second = write_backup(root, tmp_path / "second.tgz")
