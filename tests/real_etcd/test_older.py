@@ -80,7 +80,9 @@ def export(commit: str, folder: Path) -> Path:
     return source
 
 
-@pytest.mark.parametrize("commit", ["457a81a", "ad013b90"], ids=["0.2.0", "0.3.0"])
+@pytest.mark.parametrize(
+    "commit", ["457a81a", "ad013b90", "0efb2293"], ids=["0.2.0", "0.3.0", "0.4.0"]
+)
 def test_the_upgrade_steps_of_the_changelog(commit, releases, tmp_path):
     """The user has exported all templates, and has added a variable to one of them."""
     steps = split_sections(read(Path("CHANGELOG.md")))["Upgrade steps"]
@@ -111,7 +113,7 @@ def test_the_upgrade_steps_of_the_changelog(commit, releases, tmp_path):
             assert "ETCD_MAX_TXN_OPS=200" in member.run("cat", guest.ETCD_DEFAULTS).stdout
 
 
-@pytest.mark.parametrize("commit", ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90"])
+@pytest.mark.parametrize("commit", ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90", "0efb2293"])
 def test_members_of_a_released_version(commit, releases, tmp_path):
     with built_by(export(commit, tmp_path), tmp_path, releases) as cluster:
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")

@@ -12,10 +12,10 @@ import pytest
 from imagegen.store.record import ProgramsApplied
 from imagegen.store.state_files import list_state_files
 from imagegen.store.store import Store
-from tests.fixtures.older import NOW, VERSIONS, Older, put_in_place
+from tests.fixtures.older import NOW, VERSIONS_WITHOUT_RECORDS, Older, put_in_place
 from tests.helpers.command import Run, edit, spec_of
 
-every_version = pytest.mark.parametrize("version", VERSIONS)
+every_version = pytest.mark.parametrize("version", VERSIONS_WITHOUT_RECORDS)
 
 
 def run(older: Older, *arguments: str) -> str:

@@ -13,9 +13,14 @@ from pathlib import Path
 
 import pytest
 
+from imagegen.base.json_values import format_json
 from imagegen.documents.output_names import MANIFEST
 from imagegen.specification.read import parse_spec
+from imagegen.store.last_build import LastBuild
+from imagegen.store.received import ReceivedByMembers
 from imagegen.store.record import MemberAdded, MemberPromoted, MemberRemoved, ObservedStatus
+from imagegen.store.runs import UnfinishedRuns
+from imagegen.store.state_files import BUILD, RECEIVED, RUNS, list_state_files, read_state
 from imagegen.store.store import Store
 from tests.conftest import ROOT
 from tests.fixtures.make import SPECS
@@ -25,6 +30,7 @@ from tests.fixtures.older import (
     NOW,
     VERSIONS,
     VERSIONS_WITH_BACKUP,
+    VERSIONS_WITHOUT_RECORDS,
     Older,
     put_in_place,
     write_old_backup,
@@ -57,9 +63,12 @@ CHANGED = {
     "0.3.0": {
         "/usr/local/lib/imagegen/firstboot": "it names its version",
     },
+    "0.4.0": {
+        "/usr/local/lib/imagegen/firstboot": "it names its version",
+    },
 }
-#: The same for all versions.
-CHANGED_SINCE_ALL = {
+#: The same for all versions before 0.4.0.
+CHANGED_IN_0_4 = {
     "/etc/hostname": "DHCP must not change the host name",
     "/etc/needrestart/conf.d/imagegen.conf": "only imagegen restarts etcd",
     "/etc/systemd/system/etcd.service.d/10-imagegen.conf": "etcd ignores the image's proxy",
@@ -133,14 +142,13 @@ def test_old_store_loads_without_changes(older):
 
 
 def test_build_reproduces_the_old_output(older):
-    """Only documents and comments change, and the store only gets two more files."""
+    """Only documents and comments change, and of the store only the records of the build."""
     before = tree(older.store)
     manifest = older.manifest
     run = build(older)
     assert "note:" not in run.out
     after = tree(older.store)
-    assert after.keys() - before.keys() == {"build.json", "received.json"}
-    assert before.items() <= after.items()
+    assert {name for name, _ in after.items() ^ before.items()} == {"build.json", "received.json"}
     files = manifest["files"] | {
         name: facts for member in manifest["members"] for name, facts in member["files"].items()
     }
@@ -161,7 +169,8 @@ def test_build_reproduces_the_old_output(older):
     for entry in (*new_manifest["members"], *manifest["members"]):
         entry.pop("options", None)  # new since 0.2.0
         entry["files"] = entry["files"].keys()
-    del new_manifest["distribution"]  # new since 0.3.0
+    if "distribution" not in manifest:
+        del new_manifest["distribution"]  # new since 0.3.0
     if "store_id" not in manifest:
         del new_manifest["store_id"]  # new since 0.1.0
     assert new_manifest | {"imagegen_version": older.version.partition("+")[0]} == manifest
@@ -185,7 +194,10 @@ def test_check_and_compare_the_original_output(tmp_path):
         assert diff.status == 0, diff.err
         changes = json.loads(diff.out)["changes"]
         changed = {change["what"].removeprefix("client/") for change in changes}
-        assert changed == {*CHANGED[version], *CHANGED_SINCE_ALL}
+        expected = set(CHANGED[version])
+        if version in VERSIONS_WITHOUT_RECORDS:
+            expected.update(CHANGED_IN_0_4)
+        assert changed == expected
 
 
 @pytest.mark.sampled(3)
@@ -235,8 +247,19 @@ def test_an_old_backup_restores_the_store_and_the_spec(version, tmp_path):
     run = Run("store", "restore", tmp_path / "backup.tar.gz", cwd=restored)
     assert run.status == 0, run.err
     assert tree(restored / "pki" / CLUSTER / "generations") == tree(older.store / "generations")
+    for record in list_state_files(older.store):
+        assert (restored / "pki" / CLUSTER / record.name).read_text() == record.read_text()
     run = Run("build", "cluster.yaml", "--now", NOW, cwd=restored)
     assert run.status == 0, run.err
+
+
+@pytest.mark.parametrize("version", sorted({*VERSIONS} - {*VERSIONS_WITHOUT_RECORDS}))
+@pytest.mark.parametrize(
+    ("name", "kind"), [(BUILD, LastBuild), (RECEIVED, ReceivedByMembers), (RUNS, UnfinishedRuns)]
+)
+def test_old_records_are_read_whole(version, name, kind, tmp_path):
+    store = put_in_place(version, "shared", tmp_path).store
+    assert format_json(read_state(store, name, kind)) == (store / name).read_text()
 
 
 @pytest.mark.programs
