@@ -53,9 +53,13 @@ resource "terraform_data" "instance_id" {
 }
 # In the machine's resource, and in each resource that holds its seed:
 lifecycle {
-  # List the image and every argument that you set from the module, as here for aws_instance.
-  # hcloud_server: [user_data, image]. openstack_compute_instance_v2: [user_data, image_id].
-  ignore_changes       = [user_data_base64, ami]
+  # List every argument that you set from the module, and the machine's image, size and host.
+  # hcloud_server: [user_data, image, server_type]
+  # openstack_compute_instance_v2: [user_data, image_id, flavor_id]
+  # proxmox_virtual_environment_vm: [initialization, node_name]
+  #   Also set reboot_after_update = false in that resource.
+  # aws_instance:
+  ignore_changes       = [user_data_base64, ami, instance_type]
   replace_triggered_by = [terraform_data.instance_id[each.key].id]
 }"""
 

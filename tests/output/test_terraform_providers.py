@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from imagegen.targets.terraform import LIFECYCLE_LINES
 from tests.conftest import EXAMPLES
 from tests.helpers.command import Run, spec_of
 from tests.helpers.terraform import PROGRAMS, Terraform
@@ -136,3 +137,25 @@ def test_the_same_settings_are_reported_as_for_a_cloud(example, tmp_path):
     )
     settings = dict(re.findall(pattern, run.err))
     assert settings["terraform"] == settings["hetzner"]
+
+
+# --- the examples -------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("example", "argument"),
+    [
+        ("aws", "instance_type"),
+        ("hetzner", "server_type"),
+        ("openstack", "flavor_id"),
+        ("proxmox", "node_name"),
+    ],
+)
+def test_a_resize_or_a_migration_changes_no_machine(example, argument):
+    """The lines that a build prints have the same list as the example."""
+    machine = (EXAMPLES / f"terraform/providers/{example}.tf").read_text().partition('"machine"')[2]
+    [ignored] = re.findall(r"ignore_changes += \[(.*)\]", machine)
+    assert argument in ignored.split(", ")
+    assert f"[{ignored}]" in LIFECYCLE_LINES
+    if example == "proxmox":
+        assert re.search(r"(?m)^  reboot_after_update += false$", machine)

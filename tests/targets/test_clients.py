@@ -133,6 +133,7 @@ RENEW = """
     tofu apply -auto-approve
     imagegen certs renew cluster.yaml
     imagegen build cluster.yaml --force
+    sed -i s/m7i.large/m7i.xlarge/ aws.tf
     TF_VAR_image=$(aws ec2 describe-images --query 'Images[1].ImageId') tofu plan -detailed-exitcode
 """
 

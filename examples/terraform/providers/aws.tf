@@ -35,7 +35,8 @@ resource "aws_instance" "machine" {
   user_data_base64       = each.value.user_data_base64
 
   lifecycle {
-    ignore_changes       = [user_data_base64, ami]
+    # A new instance_type would restart all members at once: imagegen docs terraform resize
+    ignore_changes       = [user_data_base64, ami, instance_type]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }

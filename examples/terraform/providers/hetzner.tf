@@ -33,7 +33,8 @@ resource "hcloud_server" "machine" {
   }
 
   lifecycle {
-    ignore_changes       = [user_data, image]
+    # A new server_type would restart all members at once: imagegen docs terraform resize
+    ignore_changes       = [user_data, image, server_type]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }

@@ -17,6 +17,7 @@ variable "pool" {
 
 # Add your libvirt_domain and its disks, each with the same replace_triggered_by: a new member needs
 # empty disks. Attach both volumes below, and give the domain's NIC the address each.value.mac.
+# Give the domain `ignore_changes = all`: the provider stops all domains at once to update them.
 
 # This resource only writes a local file. The next one uploads it.
 resource "libvirt_cloudinit_disk" "seed" {

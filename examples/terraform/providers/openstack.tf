@@ -38,7 +38,8 @@ resource "openstack_compute_instance_v2" "machine" {
   }
 
   lifecycle {
-    ignore_changes       = [user_data, image_id]
+    # A new flavor_id would restart all members at once: imagegen docs terraform resize
+    ignore_changes       = [user_data, image_id, flavor_id]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }

@@ -15,7 +15,7 @@ variable "node" {
 }
 
 variable "snippets" {
-  description = "ID of a storage that accepts snippets."
+  description = "ID of a storage that accepts snippets. To migrate VMs, all nodes must share it."
   type        = string
 }
 
@@ -77,6 +77,9 @@ resource "proxmox_virtual_environment_vm" "machine" {
   name      = each.value.name
   node_name = var.node
 
+  # By default, a change of memory or cores restarts all members at once.
+  reboot_after_update = false
+
   network_device {
     mac_address = each.value.mac
   }
@@ -88,7 +91,8 @@ resource "proxmox_virtual_environment_vm" "machine" {
   }
 
   lifecycle {
-    ignore_changes       = [initialization]
+    # A migration changes node_name. The provider would replace the VM, and destroy its disks.
+    ignore_changes       = [initialization, node_name]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }
