@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import socket
 import ssl
+import struct
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TypeAlias
@@ -31,6 +32,8 @@ TLS_RECORD_SIZE = 16 * 1024
 FRAME_HEADER_SIZE = 9
 #: The header of a frame that acknowledges data, without its stream. Stream 0 is the connection.
 WINDOW_UPDATE = b"\0\0\4\x08\0"
+#: The type of the frame with which a server announces that it will close the connection.
+GOAWAY = 7
 #: After this many bytes of one answer, its data no longer goes through h2.
 BULK_SIZE = 1024**2
 
@@ -77,6 +80,8 @@ class Connection:
         self._unparsed = bytearray()
         #: Bytes that have not gone through h2, and that the server may not send again yet.
         self._unacknowledged = 0
+        #: Whether the server has announced that it accepts no further calls.
+        self._is_closing = False
         self._http = H2Connection(H2Configuration())
         settings = {SettingCodes.ENABLE_PUSH: 0, SettingCodes.INITIAL_WINDOW_SIZE: WINDOW}
         self._http.local_settings = Settings(initial_values=settings)
@@ -97,6 +102,8 @@ class Connection:
             ValueError: the answer is not valid gRPC.
             OSError: the server does not answer, or the answer is incomplete.
         """
+        if self._is_closing:
+            raise ConnectionResetError("the server closed the connection")
         try:
             headers = yield from self._exchange(path, message, metadata)
         except H2Error as error:
@@ -143,12 +150,15 @@ class Connection:
                     received += event.data
                 elif isinstance(event, events.StreamEnded):
                     has_ended = True
+                    break  # later frames cannot undo a complete answer
                 elif isinstance(event, events.StreamReset | events.ConnectionTerminated):
                     raise ConnectionResetError("the server closed the connection")
             for complete in _take_messages(received):
                 size += len(complete)
                 yield complete
                 deadline = time.monotonic() + self._timeout
+        if received and response_headers.get(b"grpc-status") == b"0":
+            raise ValueError("the answer ends within a gRPC message")
         return response_headers
 
     def _parse_frames(self, stream: int, *, is_bulk: bool) -> Iterator[events.Event | bytearray]:
@@ -159,13 +169,18 @@ class Connection:
         """
         unparsed, plain_data = self._unparsed, bytes(2) + stream.to_bytes(4)
         while (end := FRAME_HEADER_SIZE + int.from_bytes(unparsed[:3])) <= len(unparsed):
+            if end - FRAME_HEADER_SIZE > self._http.max_inbound_frame_size:
+                raise ValueError("an HTTP/2 frame is too long")
             if is_bulk and unparsed[3:FRAME_HEADER_SIZE] == plain_data:
                 self._unacknowledged += end - FRAME_HEADER_SIZE
                 yield unparsed[FRAME_HEADER_SIZE:end]
                 del unparsed[:end]
             else:
                 frame, unparsed[:end] = bytes(unparsed[:end]), b""
-                yield from self._http.receive_data(frame)
+                if _is_graceful_goaway(frame, stream):
+                    self._is_closing = True  # h2 would reject the rest of the answer
+                else:
+                    yield from self._http.receive_data(frame)
         if self._unacknowledged >= WINDOW // 4:
             size = self._unacknowledged.to_bytes(4)
             self._socket.sendall(
@@ -189,6 +204,14 @@ class Connection:
         if not (received := self._socket.recv(TLS_RECORD_SIZE)):
             raise ConnectionResetError("the server closed the connection")
         self._unparsed += received
+
+
+def _is_graceful_goaway(frame: bytes, stream: int) -> bool:
+    """Tell whether a frame announces a shutdown that lets this stream finish (RFC 9113, 6.8)."""
+    if frame[3] != GOAWAY or len(frame) < FRAME_HEADER_SIZE + 8:
+        return False
+    last_stream, error_code = struct.unpack_from(">II", frame, FRAME_HEADER_SIZE)
+    return not error_code and stream <= last_stream
 
 
 def _take_messages(received: bytearray) -> Iterator[bytes]:

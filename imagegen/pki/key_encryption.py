@@ -9,10 +9,19 @@ from __future__ import annotations
 import hashlib
 import secrets
 from base64 import b64encode
+from contextlib import suppress
 from textwrap import fill
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.padding import PKCS7
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_der_private_key,
+)
+
+from imagegen.base.problems import ImagegenError
 
 #: What OWASP recommends for PBKDF2 with SHA-256.
 ROUNDS = 600_000
@@ -26,15 +35,29 @@ _AES_256_CBC = bytes.fromhex("60864801650304012a")
 
 
 def encrypt_key(plain: bytes, passphrase: bytes) -> str:
-    """Encrypt a key that is PKCS#8 in DER, and return it as PEM text."""
+    """Encrypt a key that is PKCS#8 in DER, and return it as PEM text that was read back."""
     salt, vector = secrets.token_bytes(16), secrets.token_bytes(16)
     secret = hashlib.pbkdf2_hmac("sha256", passphrase, salt, ROUNDS)
     padder = PKCS7(algorithms.AES.block_size).padder()
     encryptor = Cipher(algorithms.AES(secret), modes.CBC(vector)).encryptor()
     encrypted = encryptor.update(padder.update(plain) + padder.finalize()) + encryptor.finalize()
     der = _encode(_SEQUENCE, _describe_encryption(salt, vector), _encode(_BYTES, encrypted))
+    _check_readable(der, plain, passphrase)
     label, lines = "ENCRYPTED PRIVATE KEY", fill(b64encode(der).decode(), 64)
     return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n"
+
+
+def _check_readable(der: bytes, plain: bytes, passphrase: bytes) -> None:
+    """Decrypt the result, because it may replace the only copy of the key."""
+    with suppress(ValueError):
+        key = load_der_private_key(der, passphrase)
+        if key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()) == plain:
+            return
+    raise ImagegenError(
+        "a CA key that was encrypted with this passphrase cannot be decrypted, so it was not saved",
+        hint="Use a passphrase of at most 1,023 bytes. Older versions of the Python package"
+        " cryptography do not support longer ones",
+    )
 
 
 def _describe_encryption(salt: bytes, vector: bytes) -> bytes:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 import ssl
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
-from socket import create_server
+from socket import create_connection, create_server
 from threading import Thread
 from time import sleep
 
@@ -15,10 +15,11 @@ import pytest
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.events import StreamEnded
-from hyperframe.frame import PingFrame, SettingsFrame
+from hyperframe.frame import DataFrame, GoAwayFrame, PingFrame, SettingsFrame
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as some
 
+from imagegen.live import grpc
 from imagegen.live.client import Caller
 from imagegen.live.errors import Cause, RefusedError, UnreachableError
 from tests.pki.authority import Authority
@@ -171,18 +172,22 @@ def test_random_data_causes_an_unreachable_error(caller: Caller, sent: bytes) ->
             fetch_status(caller, lambda connection, data=data: connection.sendall(data))
 
 
+def accept_request(connection: ssl.SSLSocket) -> H2Connection:
+    """Read the first request, and begin its answer."""
+    http = H2Connection(H2Configuration(client_side=False))
+    http.initiate_connection()
+    while not any(isinstance(e, StreamEnded) for e in http.receive_data(connection.recv(65536))):
+        pass
+    http.send_headers(1, OK)
+    return http
+
+
 def test_a_long_answer_arrives_whole_and_in_order(caller: Caller) -> None:
     """It exceeds the windows several times. Padded frames go through h2, and the others do not."""
     pieces = [random.Random(number).randbytes(10_000) for number in range(1500)]
 
     def serve(connection: ssl.SSLSocket) -> None:
-        http = H2Connection(H2Configuration(client_side=False))
-        http.initiate_connection()
-        while not any(
-            isinstance(e, StreamEnded) for e in http.receive_data(connection.recv(65536))
-        ):
-            pass
-        http.send_headers(1, OK)
+        http = accept_request(connection)
         for number, piece in enumerate(pieces):
             while http.local_flow_control_window(1) < 11_000:
                 http.receive_data(connection.recv(65536))
@@ -197,3 +202,71 @@ def test_a_long_answer_arrives_whole_and_in_order(caller: Caller) -> None:
 
     with run_server(caller, serve) as url, caller.connect(url) as etcd:
         assert list(etcd.stream_snapshot()) == pieces
+
+
+def encode_data(size: int, *, missing: int = 0) -> bytes:
+    """Return a frame with one message of this size, without its last ``missing`` bytes."""
+    return DataFrame(1, b"\0" + size.to_bytes(4) + bytes(size - missing)).serialize()
+
+
+def encode_goaway(last_stream: int, error: int = 0) -> bytes:
+    return GoAwayFrame(last_stream_id=last_stream, error_code=error).serialize()
+
+
+@contextmanager
+def answering(caller: Caller, frames: bytes, after: bytes = b"") -> Iterator[grpc.Connection]:
+    """Connect to a server that sends these frames before its trailers, and others after them."""
+
+    def serve(connection: ssl.SSLSocket) -> None:
+        http = accept_request(connection)
+        headers = http.data_to_send()
+        http.send_headers(1, list(SUCCESS.items()), end_stream=True)
+        with suppress(OSError):  # the client may give up early
+            connection.sendall(headers + frames + http.data_to_send() + after)
+            while connection.recv(65536):
+                pass
+
+    with (
+        run_server(caller, serve) as url,
+        closing(grpc.Connection(url, caller.create_tls_context(), 5, create_connection)) as client,
+    ):
+        yield client
+
+
+#: After 70 of these frames, an answer takes the bulk path.
+FRAME = encode_data(16_000)
+short_and_bulk = pytest.mark.parametrize("count", [1, 70])
+
+
+@short_and_bulk
+@pytest.mark.parametrize("last_stream", [1, 2**31 - 1])
+def test_a_graceful_shutdown_lets_only_the_present_call_finish(caller, count, last_stream):
+    with answering(caller, FRAME * count + encode_goaway(last_stream) + FRAME) as client:
+        assert len([*client.call("/a", b"")]) == count + 1
+        with pytest.raises(ConnectionResetError):
+            next(client.call("/a", b""))
+
+
+@pytest.mark.parametrize("error", [0, 2])
+def test_a_shutdown_after_the_trailers_does_not_matter(caller, error):
+    with answering(caller, encode_data(3), after=encode_goaway(1, error)) as client:
+        assert [*client.call("/a", b"")] == [bytes(3)]
+
+
+@short_and_bulk
+@pytest.mark.parametrize(
+    ("last", "reason"),
+    [
+        (encode_goaway(0), "closed the connection"),
+        (encode_goaway(1, error=2), "closed the connection"),
+        (encode_data(100, missing=1), "ends within a gRPC message"),
+        (encode_data(100_000), "frame is too long"),
+    ],
+    ids=["not accepted", "error", "truncated", "oversized"],
+)
+def test_a_faulty_answer_fails_although_its_status_is_ok(caller, count, last, reason):
+    with (
+        answering(caller, FRAME * count + last) as client,
+        pytest.raises((OSError, ValueError), match=reason),
+    ):
+        list(client.call("/a", b""))

@@ -9,7 +9,14 @@ import pytest
 
 from imagegen.base import files
 from imagegen.pki import key_encryption
-from imagegen.pki.pem import KEY_MAKERS, encode_private_key, is_encrypted, parse_private_key
+from imagegen.pki.pem import (
+    KEY_MAKERS,
+    encode_private_key,
+    is_encrypted,
+    name_key_file,
+    parse_private_key,
+)
+from imagegen.store.generation import ROTATION_CA
 from imagegen.store.passphrase import change_passphrase
 from tests.conftest import require_program
 from tests.helpers.project import Project, create_project
@@ -86,3 +93,18 @@ def test_openssl_reads_the_key_after_600000_rounds(algorithm):
     text = encode_private_key(key, b"secret")
     assert f":{600_000:06X}\n" in openssl("asn1parse")
     assert openssl("pkey", "-passin", "pass:secret") == encode_private_key(key)
+
+
+def test_the_second_ca_of_a_rotation_gets_the_passphrase(project):
+    project.succeed("certs rotate-ca cluster.yaml --peer --offline")
+    keys = read_keys(project)
+    assert name_key_file(ROTATION_CA) in {path.name for path in keys}
+    project.succeed(f"{COMMAND} --new-passphrase-file one")
+    assert read_keys(project, b"one") == keys
+
+
+def test_a_key_that_cannot_be_read_back_replaces_no_file(project, monkeypatch):
+    keys = read_keys(project)
+    monkeypatch.setattr("hashlib.pbkdf2_hmac", lambda *_: bytes(32))
+    assert "was not saved" in project.refuse(f"{COMMAND} --new-passphrase-file one")
+    assert read_keys(project) == keys
