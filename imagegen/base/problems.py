@@ -32,6 +32,7 @@ class Problem:
 
     ``where`` is a place the user can open: ``cluster.yaml:14:14``, a path, or
     a setting's name. Neither ``where`` nor ``what`` may contain a secret.
+    ``kind`` names the problem for scripts and tests, and stays when the text is reworded.
     ``excerpt`` shows the place: a line of the file, and a caret below it.
     ``summary`` is one line about a note that every build of the spec would repeat.
     ``blocks_seeds`` marks a warning that is an error for new seeds; see :func:`judge_for_seeds`.
@@ -44,27 +45,36 @@ class Problem:
     excerpt: str = ""
     summary: str = ""
     blocks_seeds: bool = False
+    kind: str = ""
 
     def to_json(self) -> dict[str, str]:
         """Return the problem as a JSON object for scripts."""
         place = {"severity": str(self.severity), "where": self.where}
-        return place | {"what": self.what, "hint": self.hint}
+        problem = place | {"what": self.what, "hint": self.hint}
+        if self.kind:
+            return {"kind": self.kind} | problem
+        return problem
 
     def __str__(self) -> str:
+        kind = f"[{self.kind}]" if self.kind else ""
         place = f"{self.where}: " if self.where else ""
         excerpt = f"\n{self.excerpt}" if self.excerpt else ""
         hint = f"\nhint: {self.hint}" if self.hint else ""
-        return f"{self.severity}: {place}{self.what}{excerpt}{hint}"
+        return f"{self.severity}{kind}: {place}{self.what}{excerpt}{hint}"
 
 
-def create_warning(where: str, what: str, hint: str = "") -> Problem:
+def create_warning(where: str, what: str, hint: str = "", *, kind: str = "") -> Problem:
     """Create a problem that needs attention but does not stop the work."""
-    return Problem(where=where, what=what, hint=hint, severity=Severity.WARNING)
+    return Problem(where=where, what=what, hint=hint, severity=Severity.WARNING, kind=kind)
 
 
-def create_note(where: str, what: str, hint: str = "", *, summary: str = "") -> Problem:
+def create_note(
+    where: str, what: str, hint: str = "", *, summary: str = "", kind: str = ""
+) -> Problem:
     """Create a problem that is only information."""
-    return Problem(where=where, what=what, hint=hint, severity=Severity.NOTE, summary=summary)
+    return Problem(
+        where=where, what=what, hint=hint, severity=Severity.NOTE, summary=summary, kind=kind
+    )
 
 
 def judge_for_seeds(problems: Iterable[Problem]) -> tuple[Problem, ...]:
@@ -99,9 +109,11 @@ class ResultWithProblems:
 class ImagegenError(Exception):
     """An expected problem. The command line prints it and exits with status 1."""
 
-    def __init__(self, what: str, *, hint: str = "", where: str = "") -> None:
+    def __init__(self, what: str, *, hint: str = "", where: str = "", kind: str = "") -> None:
         super().__init__(what)
-        self.problems: tuple[Problem, ...] = (Problem(where=where, what=what, hint=hint),)
+        self.problems: tuple[Problem, ...] = (
+            Problem(where=where, what=what, hint=hint, kind=kind),
+        )
 
     def __str__(self) -> str:
         return "\n".join(map(str, self.problems))

@@ -1,5 +1,6 @@
 """``imagegen snapshot restore``: put a snapshot onto the machines of a running cluster."""
 
+import re
 import sys
 from collections.abc import Iterable
 from datetime import UTC, datetime
@@ -13,7 +14,9 @@ from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
+from imagegen.day2.data.restore_review import RestoreRequest, drop_token
 from imagegen.documents.output_names import SCRIPT
+from imagegen.etcd.ids import format_id
 
 if TYPE_CHECKING:
     from imagegen.day2.data.restore import RestoreScripts
@@ -22,11 +25,25 @@ if TYPE_CHECKING:
     from imagegen.inputs.options import Options
 
 
+def _parse_cluster_id(text: str) -> str:
+    if not re.fullmatch(r"[0-9a-fA-F]{1,16}", text):
+        raise typer.BadParameter(f"{text!r} is not a cluster ID, such as cdf818194e3a8c32")
+    return format_id(int(text, 16))
+
+
 def restore(
     spec: parameters.Spec,
     file: Annotated[Path, typer.Argument(metavar="FILE", help="Snapshot to restore.")],
     ssh: parameters.Ssh = False,
     bump_revision: parameters.BumpRevision = None,
+    replace_cluster: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="ID",
+            parser=_parse_cluster_id,
+            help="Replace this cluster although the store does not know it; repeatable.",
+        ),
+    ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask first.")] = False,
     dry_run: parameters.DryRun = False,
     pki: parameters.Pki = PKI,
@@ -49,10 +66,13 @@ def restore(
     loaded, options = load_spec_and_options(
         spec, None, pki=pki, output=output, templates=templates, dry_run=dry_run
     )
+    request = RestoreRequest(
+        file=file, bump_revision=bump_revision, replace_clusters=frozenset(replace_cluster or ())
+    )
     if ssh and not dry_run:
-        _restore_over_ssh(loaded, options, file, bump_revision, yes=yes)
+        _restore_over_ssh(loaded, options, request, yes=yes)
         return
-    review = review_restore(loaded, options, file, bump_revision)
+    review = review_restore(loaded, options, request)
     _show_and_ask(review, yes=yes or dry_run)
     if not dry_run:
         save_running_data(loaded, options, review, create_caller, print_message)
@@ -66,35 +86,41 @@ def restore(
 
 
 def _restore_over_ssh(
-    loaded: "LoadedSpec", options: "Options", file: Path, bump_revision: int | None, *, yes: bool
+    loaded: "LoadedSpec", options: "Options", request: RestoreRequest, *, yes: bool
 ) -> None:
     from imagegen.cli.rollout import open_rollout
     from imagegen.day2.data.restore import restore_over_ssh
     from imagegen.day2.data.restore_review import review_restore
 
-    with open_rollout(loaded, options, yes=True, as_json=False) as rollout:
-        review = review_restore(loaded, options, file, bump_revision, rollout.who)
+    with open_rollout(drop_token(loaded), options, yes=True, as_json=False) as rollout:
+        review = review_restore(loaded, options, request, rollout.who)
         _show_and_ask(review, yes=yes)
         restore_over_ssh(
             rollout,
+            loaded,
             review,
             say=partial(print_message, flush=True),
             announce=lambda scripts: print_problems(scripts.problems),
             clock=partial(datetime.now, UTC),
         )
-    print_message(f"restored {file}: all members are serving the restored data")
+    print_message(f"restored {request.file}: all members are serving the restored data")
     _print_client_steps(loaded)
 
 
 def _show_and_ask(review: "RestoreReview", *, yes: bool) -> None:
     """Print the snapshot beside the running cluster, and what is lost. Then ask."""
-    snapshot, contents, running = review.start.snapshot, review.contents, review.running
+    snapshot, contents = review.start.snapshot, review.contents
     print_message(f"{snapshot.path}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
     rows = [_format_row("snapshot", contents.revision, contents.keys, contents.members)]
-    if running:
-        rows.append(_format_row("running", running.revision, running.keys, running.members))
+    for cluster in review.running:
+        label = "running"
+        if len(review.running) > 1:
+            label += f" on {', '.join(cluster.machines)}"
+        if data := cluster.data:
+            rows.append(_format_row(label, data.revision, data.keys, cluster.members))
     print_table(("DATA", "REVISION", "KEYS", "MEMBERS"), rows)
     print_problems(review.problems)
+    print_message(f"Cluster to replace: {', '.join(review.replaces)}")
     print_message(_describe_loss(review), flush=True)
     if not yes:
         typer.confirm("Continue?", abort=True, err=True)
@@ -121,12 +147,13 @@ def _describe_loss(review: "RestoreReview") -> str:
     text = f"This replaces the data on {names}. All writes made after the snapshot will be lost."
     if review.repeats:
         text = f"This snapshot has already been restored; you are about to restore it again. {text}"
-    if not review.running:
+    revisions = [cluster.data.revision for cluster in review.running if cluster.data]
+    if not revisions:
         return (
             f"{text} No members are responding, so imagegen cannot tell how many writes will be"
-            " lost."
+            " lost, and cannot save the current data first."
         )
-    if (lost := review.running.revision - review.contents.revision) > 0:
+    if (lost := max(revisions) - review.contents.revision) > 0:
         return (
             f"{text} The running cluster is {format_count(lost, 'revision')} ahead of the snapshot."
         )

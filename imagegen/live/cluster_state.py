@@ -97,6 +97,14 @@ class ClusterState:
             and probe.member_id not in self.removed_ids
         )
 
+    def group_by_cluster(self) -> dict[str, list[MemberProbe]]:
+        """Return the members whose etcd answers at either port by cluster ID, the most first."""
+        groups: dict[str, list[MemberProbe]] = {}
+        for probe in self.probes:
+            if probe.cluster_id and not probe.peer.waiting:
+                groups.setdefault(format_id(probe.cluster_id), []).append(probe)
+        return dict(sorted(groups.items(), key=lambda group: len(group[1]), reverse=True))
+
     def is_foreign(self, probe: MemberProbe) -> bool:
         """Tell whether a member of another cluster answered."""
         return probe.cluster_id not in (0, self.cluster_id)

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import takewhile
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cluster.identity import MemberAdopted, RecordedMember, SnapshotRestored
+from imagegen.etcd.ids import format_id
 from imagegen.store.generation import RECORD, read_record
 from imagegen.store.record import ClusterRecord, DataLost, MemberAdded, ObservedStatus
+from imagegen.store.runs import Run
 from imagegen.store.store import Store
 
 
@@ -59,6 +62,26 @@ def find_generation(store: Store, cluster_id: int) -> tuple[int, ClusterRecord] 
             if (record := read_record(folder / RECORD, store.cluster)).cluster_id == cluster_id:
                 return number, record
     return None
+
+
+def list_cluster_ids(store: Store) -> list[str]:
+    """Return the ID of every cluster that the store has described, the oldest first."""
+    ids = []
+    for folder in store.list_generations().values():
+        with suppress(ImagegenError, OSError):
+            ids.append(format_id(read_record(folder / RECORD, store.cluster).cluster_id))
+    return list(dict.fromkeys(ids))
+
+
+def list_replaced_ids(store: Store, record: ClusterRecord, run: Run | None) -> tuple[str, ...]:
+    """Return the IDs of the clusters that the unfinished restore of a record began to replace.
+
+    If no run has recorded them, these are the clusters that precede the record in the store.
+    """
+    if run and run.replaces:
+        return run.replaces
+    own_id = format_id(record.cluster_id)
+    return tuple(takewhile(lambda other: other != own_id, list_cluster_ids(store)))
 
 
 def find_highest_revision(store: Store) -> int:

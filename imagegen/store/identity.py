@@ -16,7 +16,7 @@ from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, sugg
 from imagegen.specification.model import Spec
 from imagegen.store.record import ClusterRecord
 
-_CHANGE_TOKEN = "Change `token` in the spec, or remove it to generate a random token"  # noqa: S105  # a hint
+CHANGE_TOKEN = "Change `token` in the spec, or remove it to generate a random token"  # noqa: S105  # a hint
 
 
 def determine_identity(
@@ -38,7 +38,7 @@ def determine_identity(
                 "--new-cluster needs a new token, but the spec still has the old one"
                 f" ({spec.token})"
             )
-            raise ImagegenError(message, where="token", hint=_CHANGE_TOKEN)
+            raise ImagegenError(message, where="token", hint=CHANGE_TOKEN)
         if spec.bootstrap_until and spec.bootstrap_until < now:
             raise ImagegenError(
                 f"{format_timestamp(spec.bootstrap_until)} is in the past, so no member would "
@@ -54,7 +54,7 @@ def determine_identity(
         # The record of an adopted cluster does not have the token that its ID comes from.
         if record and Cluster(spec=spec, identity=identity).cluster_id == record.cluster_id:
             message = "would give the new cluster the same ID as the old one"
-            raise ImagegenError(message, where="token", hint=_CHANGE_TOKEN)
+            raise ImagegenError(message, where="token", hint=CHANGE_TOKEN)
         return identity
     identity = Identity(
         store_id=record.store_id,

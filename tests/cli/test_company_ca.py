@@ -140,6 +140,14 @@ def test_a_faulty_signer_changes_nothing(project, script, error, monkeypatch):
     assert tree(project.directory / "out") == output
 
 
+@pytest.mark.parametrize("company", ["ecdsa-p256", "rsa-2048", "ed25519"], indirect=True)
+def test_the_signature_of_every_kind_of_key_is_verified(project):
+    project.succeed("build cluster.yaml")
+    use_signer(project, f"exec <ca.pem\n{SIGN}")  # the right key signs other data
+    error = project.refuse("certs revoke cluster.yaml --client app --ca-signer ./signer")
+    assert "returned a signature that does not match" in error
+
+
 def test_a_missing_signer_is_named(project):
     project.succeed("build cluster.yaml")
     use_signer(project)

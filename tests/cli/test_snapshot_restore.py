@@ -6,6 +6,8 @@ import json
 import random
 import re
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
@@ -14,6 +16,7 @@ from imagegen.output.start import DEFAULT_BUMP
 from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.ssh import SimulatedHost
+from tests.harness.simulation.wal import encode_wal
 from tests.helpers.command import edit, tree
 from tests.helpers.database import add_digest, make_snapshot
 from tests.helpers.releases import install_section
@@ -312,3 +315,103 @@ def test_no_interruption_makes_a_restore_discard_new_writes(cluster, seed, monke
         if chance.random() < 0.3:
             shutil.rmtree(cluster.output, ignore_errors=True)
     assert list_errors(cluster) == []
+
+
+# --- old copies of the store --------------------------------------------------------
+
+
+@contextmanager
+def forgetting(cluster: SimulatedCluster) -> Iterator[None]:
+    """Leave the operator with the store from before this context, as on a new CI runner."""
+    copy = shutil.copytree(cluster.pki, cluster.folder / "copy", symlinks=True)
+    yield
+    for folder in (cluster.pki, cluster.output):
+        shutil.rmtree(folder)
+    copy.rename(cluster.pki)
+
+
+def check_unknown_cluster_is_refused(cluster: SimulatedCluster) -> None:
+    before = tree(cluster.folder)
+    for options in ((), ("--ssh",), ("--dry-run",), ("--replace-cluster", "1234")):
+        output = cluster.imagegen(*RESTORE, "--yes", *options, status=1)
+        assert f"error[unknown-cluster]: a, b, c: cluster {cluster.etcd.cluster_id:x} " in output
+        assert f"is at revision {cluster.etcd.state.revision} with " in output
+    assert tree(cluster.folder) == before
+
+
+def check_insisting_saves_first(cluster: SimulatedCluster) -> None:
+    unknown, stored = cluster.etcd.cluster_id, cluster.record.cluster_id
+    cluster.imagegen(*RESTORE, "--ssh", "--yes", "--replace-cluster", f"{unknown:X}")
+    assert any(cluster.folder.glob(f"before-restore-{unknown:x}-*.db"))
+    assert cluster.etcd.cluster_id not in (unknown, stored)
+    cluster.imagegen("status", "cluster.yaml")
+
+
+def test_a_job_that_has_not_saved_the_store_does_not_restore_again(cluster):
+    with forgetting(cluster):
+        cluster.imagegen(*RESTORE, "--ssh", "--yes")
+    check_unknown_cluster_is_refused(cluster)
+    check_insisting_saves_first(cluster)
+
+
+@pytest.mark.parametrize(("restored", "version"), [("", "today"), ("ab", "today"), ("a", "0.4.0")])
+def test_an_old_copy_does_not_continue_its_restore_on_a_later_cluster(cluster, restored, version):
+    cluster.imagegen(*RESTORE, "--yes")
+    for name in restored:
+        restore_by_hand(cluster, name)
+    cluster.imagegen("status", "cluster.yaml", status=1)
+    if version == "0.4.0":
+        edit(cluster.pki / "made/runs.json", '"replaces"', '"not recorded"')
+    with forgetting(cluster):
+        assert "resumes" in cluster.imagegen(*RESTORE, "--ssh", "--yes")
+        cluster.imagegen(*RESTORE, "--ssh", "--yes")
+    [error] = list_errors(cluster)
+    assert error["kind"] == "unknown-cluster"
+    assert "out of date" in error["what"]
+    check_unknown_cluster_is_refused(cluster)
+    check_insisting_saves_first(cluster)
+
+
+def test_the_members_of_a_stopped_unknown_cluster_refuse(cluster):
+    with forgetting(cluster):
+        cluster.imagegen(*RESTORE, "--ssh", "--yes")
+    for name in cluster.names:
+        cluster.stop(name)
+    data = [tree(cluster[name].data) for name in cluster.names]
+    output = cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
+    assert [tree(cluster[name].data) for name in cluster.names] == data
+    way_on = re.search(r"--replace-cluster \w+", output)[0]
+    cluster.imagegen(*RESTORE, "--ssh", "--yes", *way_on.split())
+
+
+def test_replacing_one_stray_member_keeps_the_writes_of_the_restored_ones(cluster):
+    cluster.power_off("c")
+    cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
+    new_id = cluster.record.cluster_id
+    cluster["c"].write(cluster["c"].wal / "0.wal", encode_wal(1, 0xABC))
+    cluster.power_on("c")
+    assert "[unknown-cluster]: c: " in cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
+    cluster.imagegen(*RESTORE, "--ssh", "--yes", "--replace-cluster", "abc")
+    assert (cluster.record.cluster_id, list_restored(cluster)) == (new_id, ["a", "b", "c"])
+
+
+def test_a_member_that_has_missed_one_restore_takes_the_next(cluster):
+    cluster.power_off("c")
+    cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
+    (cluster.folder / "saved.db").write_bytes(other := make_snapshot("other"))
+    cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
+    cluster["c"].server.reachable = True
+    cluster.imagegen(*RESTORE, "--ssh", "--yes")
+    assert cluster["c"].database == other
+
+
+def test_a_restore_does_not_reuse_the_id_of_the_cluster_that_it_replaces(cluster):
+    cluster.write_spec(cluster.path.read_text() + "token: second\n")
+    with forgetting(cluster):
+        cluster.imagegen(*RESTORE, "--ssh", "--yes")
+    insist = ("--replace-cluster", f"{cluster.etcd.cluster_id:x}")
+    assert "the same ID" in cluster.imagegen(*RESTORE, "--yes", *insist, status=1)
+
+
+def test_a_mistyped_cluster_id_is_a_usage_error(cluster):
+    assert "not a cluster ID" in cluster.imagegen(*RESTORE, "--replace-cluster", "made", status=2)

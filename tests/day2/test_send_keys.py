@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import Mock
@@ -90,3 +91,25 @@ def test_a_machine_that_stays_down_is_reported(rollout):
     rollout.hosts["c-3"].refusals = 10_000
     with pytest.raises(ImagegenError, match="c-3: Connection refused"):
         send_keys(rollout, wait=10)
+
+
+@pytest.mark.parametrize("lost_bytes", [0, 1])
+def test_only_a_complete_key_is_installed(rollout, lost_bytes, tmp_path, monkeypatch):
+    machine, folder = rollout.hosts["c-1"], tmp_path / "etcd"
+    folder.mkdir()
+
+    def run(program: str, data: bytes, say) -> int:
+        if not data:
+            return Machine.run(machine, program, data, say)
+        command = ("sh", "-c", program.replace("/etc/etcd", str(folder)))
+        return subprocess.run(command, input=data[: len(data) - lost_bytes], check=False).returncode
+
+    monkeypatch.setattr(machine, "run", run)
+    if lost_bytes:
+        with pytest.raises(ImagegenError, match="cannot write"):
+            send_keys(rollout, wait=100)
+        assert not any(folder.iterdir())
+    else:
+        send_keys(rollout, wait=100)
+        assert {path.read_bytes() for path in folder.iterdir()} == read_keys(rollout, "c-1")
+        assert {path.stat().st_mode & 0o777 for path in folder.iterdir()} == {0o600}

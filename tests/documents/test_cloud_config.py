@@ -218,3 +218,9 @@ def test_cloud_init_repeats_its_work_after_a_power_cut(tmp_path, version, kept, 
         root.write(path, text)
     assert ("icc-etcd-1: interrupted by a power cut" in boots()) is again
     assert marks.exists() is not again
+
+
+def test_timers_start_without_a_reboot() -> None:
+    commands = yaml.safe_load(extended("{}", "renewal: {}"))["runcmd"]
+    [command] = (words for words in commands if "imagegen-renewal.timer" in words)
+    assert {"enable", "--now"} <= set(command)

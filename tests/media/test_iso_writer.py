@@ -234,3 +234,9 @@ def test_directories_and_long_names(tmp_path: Path) -> None:
     run("bsdtar", "-xf", path, "-C", out)
     extracted = {str(p.relative_to(out)): p.read_bytes() for p in out.rglob("*") if p.is_file()}
     assert extracted == files
+
+
+def test_each_size_is_right_in_both_byte_orders() -> None:
+    """ECMA-119, 7.3.3. Each name space has a record of the file."""
+    image = build_image({"file": bytes(70_001)}, when=WHEN, label="A")
+    assert image.count((70_001).to_bytes(4, "little") + (70_001).to_bytes(4, "big")) == 2

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -19,6 +20,7 @@ from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Packaged
 from tests.harness.writer import PREFIX
+from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import real_archive
 from tests.real_etcd.recovery import WithOwnTemporaryFiles
 from tests.real_etcd.specs import spec_of_debian, spec_with
@@ -173,3 +175,42 @@ def test_an_interrupted_restore_loses_only_the_writes_of_the_old_cluster(etcd, t
         [saved] = tmp_path.glob("before-restore-*.db")
         ssh.imagegen("snapshot", "restore", "cluster.yaml", saved.name, cwd=tmp_path)
         assert cluster.etcdctl("get", "after", "--print-value-only") == "only in the old data"
+
+
+@pytest.mark.parametrize("etcd", [pytest.param("3.5.36", marks=pytest.mark.full), "3.7"])
+def test_old_copies_of_the_store_and_old_scripts_lose_no_write(etcd, tmp_path):
+    """One copy is from before two restores, and the other from the middle of the first."""
+    archive, _ = real_archive(tmp_path, etcd)
+    restore = ("snapshot", "restore", "cluster.yaml", "saved.db")
+
+    def copy_store(name: str) -> tuple[str, ...]:
+        for folder in ("pki", "out"):
+            shutil.copytree(tmp_path / folder, tmp_path / name / folder, symlinks=True)
+        return "--pki", f"{name}/pki", "--output", f"{name}/out"
+
+    with booted(spec_with(archive), etcd, tmp_path, tmp_path) as cluster:
+        ssh = Ssh(cluster, tmp_path / "ssh")
+        save_and_continue(cluster)
+        before = copy_store("before")
+        cluster.imagegen(*restore, "--yes")
+        during = copy_store("during")
+        for _ in range(2):
+            ssh.imagegen(*restore, cwd=tmp_path)
+
+        with cluster.written_to() as writer:
+            for copy in (before, during):
+                refusal = ssh.imagegen(*restore, *copy, cwd=tmp_path, status=1)
+                assert "unknown-cluster" in list_kinds(refusal)
+            kinds = list_kinds(cluster.imagegen("status", "cluster.yaml", *during[:2], status=1))
+            assert ("unknown-cluster" in kinds, "unfinished-run" in kinds) == (True, False)
+            for member in cluster.members:
+                script = tmp_path / "during/out/small/restore" / member.name / "apply.sh"
+                shutil.copy(tmp_path / "saved.db", script.parent)
+                assert list_kinds(member.run("sh", str(script)).stderr) == ["unknown-cluster"]
+
+        [unknown] = re.findall(r"--replace-cluster (\w+)", refusal)
+        ssh.imagegen(*restore, *during, "--replace-cluster", unknown, cwd=tmp_path)
+        [saved] = tmp_path.glob(f"before-restore-{unknown}-*.db")
+        ssh.imagegen(*restore[:-1], saved.name, *during, cwd=tmp_path)
+        keys = cluster.etcdctl("get", PREFIX, "--prefix", "--keys-only").split()
+        assert {f"{PREFIX}{number}" for number in writer.writes().acknowledged} <= set(keys)

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Container, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,28 +15,30 @@ from imagegen.base.problems import (
     raise_errors,
 )
 from imagegen.base.values import frozen
-from imagegen.day2.data.snapshot import find_serving_cluster
+from imagegen.base.wording import format_count
+from imagegen.cluster.cluster import Cluster
+from imagegen.day2.data.running_clusters import RunningCluster, find_running_clusters
+from imagegen.etcd.ids import format_id
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options, Start
 from imagegen.inputs.snapshot import check_snapshot_version
 from imagegen.live.client import CallerFactory, create_caller
-from imagegen.live.expected import ExpectedCluster
-from imagegen.live.probe import probe_members
 from imagegen.on_member.common.database import Contents
 from imagegen.output.session import Session
 from imagegen.output.start import choose_start
+from imagegen.specification.model import Spec
+from imagegen.store.former_members import list_cluster_ids, list_replaced_ids
+from imagegen.store.identity import CHANGE_TOKEN, determine_identity
 
 
 @frozen
-class RunningData:
-    """The data of the member that has the highest revision among those that answer."""
+class RestoreRequest:
+    """What the operator asks for."""
 
-    member: str
-    cluster_id: int
-    revision: int
-    #: None if imagegen may not count them.
-    keys: int | None
-    members: tuple[str, ...]
+    file: Path
+    bump_revision: int | None = None
+    #: The IDs of clusters to replace although the store does not know them.
+    replace_clusters: frozenset[str] = frozenset()
 
 
 @frozen
@@ -46,53 +47,142 @@ class RestoreReview(ResultWithProblems):
 
     start: Start
     contents: Contents
-    #: None if no member answers.
-    running: RunningData | None
+    running: tuple[RunningCluster, ...]
     #: Whether the store's cluster comes from this snapshot, and not all its members have it yet.
     continues: bool
     #: Whether an earlier restore of the same snapshot has finished.
     repeats: bool
     #: The members whose data is replaced.
     members: tuple[str, ...]
+    #: The IDs of the clusters whose data is replaced. A member with other data refuses.
+    replaces: tuple[str, ...]
+    #: The running clusters to save first.
+    unsaved: tuple[RunningCluster, ...]
 
 
 def review_restore(
     loaded: LoadedSpec,
     options: Options,
-    file: Path,
-    bump_revision: int | None = None,
+    request: RestoreRequest,
     who: CallerFactory = create_caller,
 ) -> RestoreReview:
-    """Read the file and ask the members. Refuse a restore that cannot work."""
-    session = Session(loaded, options)
+    """Read the file and ask the members. Refuse a restore that cannot work, or could lose data."""
+    session = Session(drop_token(loaded), options)
     _check_members(session)
-    running, answering = _ask_members(session, who)
-    revision = running.revision if running else 0
-    chosen = choose_start(session, file, bump_revision, running_revision=revision)
+    review = _review_new_restore(session, request, find_running_clusters(session, who))
+    if continued := _review_unfinished_restore(session, request, review):
+        return continued
+    _refuse_other_clusters(review, {*list_cluster_ids(session.store), *request.replace_clusters})
+    _check_new_id(session, loaded.spec, review)
+    return review
+
+
+def drop_token(loaded: LoadedSpec) -> LoadedSpec:
+    """Return the spec for the present cluster. A `token` in it is already that of the new one."""
+    return replace(loaded, spec=replace(loaded.spec, token=None))
+
+
+def _review_new_restore(
+    session: Session, request: RestoreRequest, running: tuple[RunningCluster, ...]
+) -> RestoreReview:
+    """Describe a restore that replaces the data of all members."""
+    file, record = request.file, session.stored.record
+    revision = max((cluster.data.revision for cluster in running if cluster.data), default=0)
+    chosen = choose_start(session, file, request.bump_revision, running_revision=revision)
     if chosen.contents is None:
         raise_errors(
             replace(p, severity=Severity.ERROR) for p in chosen.problems if p.where == str(file)
         )
     assert chosen.contents  # tells mypy that a damaged file has raised an error
-    check_snapshot_version(file, loaded.spec.etcd_version)
-    record, start, run = session.stored.record, chosen.start, session.runs.restore
+    check_snapshot_version(file, session.spec.etcd_version)
+    replaces = {format_id(record.cluster_id), *request.replace_clusters}
+    replaces.update(cluster.cluster_id for cluster in running)
+    if _is_unfinished(session):  # members that are down may still be in an earlier cluster
+        replaces.update(list_replaced_ids(session.store, record, session.runs.restore))
     earlier = record.restored_snapshot
-    is_same = earlier is not None and earlier.sha256 == start.snapshot.sha256
-    # Until the cluster is seen running, the run may have ended without its last check.
-    is_unfinished = run is not None or not record.has_run
-    continues, restored = False, set[str]()
-    if earlier and is_same and is_unfinished and bump_revision in (None, earlier.bump_revision):
-        continues, start = True, replace(start, bump_revision=earlier.bump_revision)
-        restored = {*(run.finished if run else ()), *answering, *record.joined_members}
     return RestoreReview(
-        start=start,
+        start=chosen.start,
         contents=chosen.contents,
         running=running,
-        continues=continues,
-        repeats=is_same and not continues,
-        members=tuple(m.name for m in session.cluster.members if m.name not in restored),
-        problems=() if continues else (*chosen.problems, *_compare(session, file, chosen.contents)),
+        continues=False,
+        repeats=earlier is not None and earlier.sha256 == chosen.start.snapshot.sha256,
+        members=tuple(member.name for member in session.cluster.members),
+        replaces=tuple(sorted(replaces)),
+        unsaved=running,
+        problems=(*chosen.problems, *_compare(session, file, chosen.contents)),
     )
+
+
+def _review_unfinished_restore(
+    session: Session, request: RestoreRequest, new: RestoreReview
+) -> RestoreReview | None:
+    """Describe the rest of the store's unfinished restore, if the request continues it."""
+    record, run = session.stored.record, session.runs.restore
+    earlier = record.restored_snapshot
+    if not (earlier and new.repeats and _is_unfinished(session)):
+        return None
+    if request.bump_revision not in (None, earlier.bump_revision):
+        return None
+    own_id, replaces = format_id(record.cluster_id), list_replaced_ids(session.store, record, run)
+    added = request.replace_clusters - {own_id, *replaces}
+    _refuse_other_clusters(new, {own_id, *replaces, *added})
+    answers = {name: cluster.cluster_id for cluster in new.running for name in cluster.machines}
+    restored = {name for name, cluster_id in answers.items() if cluster_id == own_id}
+    if added and len(restored) <= len(new.members) // 2:
+        # The store's cluster may have run and been replaced since. Its IDs must not be used again.
+        return None
+    restored.update(record.joined_members)
+    if run:  # a member's answer counts for more than the record
+        restored.update(name for name in run.finished if name not in answers)
+    return replace(
+        new,
+        start=replace(new.start, bump_revision=earlier.bump_revision),
+        continues=True,
+        repeats=False,
+        members=tuple(name for name in new.members if name not in restored),
+        replaces=tuple(sorted({*replaces, *added})),
+        unsaved=tuple(cluster for cluster in new.running if cluster.cluster_id in added),
+        problems=(),
+    )
+
+
+def _is_unfinished(session: Session) -> bool:
+    """Tell whether some members may not have changed to the store's cluster yet."""
+    # Until the cluster is seen running, the run may have ended without its last check.
+    return session.runs.restore is not None or not session.stored.record.has_run
+
+
+def _refuse_other_clusters(review: RestoreReview, expected_ids: Container[str]) -> None:
+    """Raise an error that shows each running cluster whose ID is not expected."""
+    others = (cluster for cluster in review.running if cluster.cluster_id not in expected_ids)
+    raise_errors(_report_other_cluster(cluster, review.contents) for cluster in others)
+
+
+def _report_other_cluster(cluster: RunningCluster, snapshot: Contents) -> Problem:
+    message = f"cluster {cluster.cluster_id} is running, but this store describes another cluster"
+    if data := cluster.data:
+        message += f". The running cluster is at revision {data.revision}"
+        if data.keys is not None:
+            message += f" with {format_count(data.keys, 'key')}"
+        message += f", and the snapshot at revision {snapshot.revision}"
+    return Problem(
+        kind="unknown-cluster",
+        where=", ".join(cluster.machines),
+        what=message,
+        hint="Nothing has changed. This copy of the store is probably older than the last restore:"
+        " use the newest copy. To discard the running cluster's writes anyway, add"
+        f" --replace-cluster {cluster.cluster_id}",
+    )
+
+
+def _check_new_id(session: Session, spec: Spec, review: RestoreReview) -> None:
+    """Refuse a token that a replaced cluster has. Its members would seem to be restored already."""
+    record, now = session.stored.record, session.options.now
+    identity = determine_identity(spec, record, now=now, new_cluster=True)
+    new_id = format_id(Cluster(spec=spec, identity=identity).cluster_id)
+    if new_id in review.replaces:
+        message = f"would give the new cluster the same ID as a cluster that it replaces ({new_id})"
+        raise ImagegenError(message, where="token", hint=CHANGE_TOKEN)
 
 
 def _check_members(session: Session) -> None:
@@ -106,34 +196,6 @@ def _check_members(session: Session) -> None:
     if planned := sorted(session.cluster.identity.planned):
         hint = "remove it from the spec, and add it after the restore"
         raise ImagegenError("is not in the cluster yet", where=planned[0], hint=hint)
-
-
-def _ask_members(session: Session, who: CallerFactory) -> tuple[RunningData | None, list[str]]:
-    """Return the data that clients get now, and who answers as a member of the store's cluster."""
-    if session.stored.pki.client is None:
-        return None, []
-    stored = ExpectedCluster.from_stored(session.spec, session.stored, session.store.path)
-    probes = [probe for probe in probe_members(stored, who=who) if probe.status]
-    answering = [probe.name for probe in probes if probe.cluster_id == stored.record.cluster_id]
-    cluster_id = find_serving_cluster(stored, who).record.cluster_id
-    revisions = {
-        p.name: p.status.revision for p in probes if p.status and p.cluster_id == cluster_id
-    }
-    if not revisions:
-        return None, answering
-    name, keys = max(revisions, key=revisions.__getitem__), None
-    probe = next(probe for probe in probes if probe.name == name)
-    with suppress(ImagegenError), who(stored.store_path).connect(probe.client_url) as etcd:
-        keys = etcd.count_keys()
-    members = tuple(sorted(member.name for member in probe.known_members))
-    running = RunningData(
-        member=name,
-        cluster_id=cluster_id,
-        revision=revisions[name],
-        keys=keys,
-        members=members or tuple(sorted(stored.record.current_members)),
-    )
-    return running, answering
 
 
 def _compare(session: Session, file: Path, contents: Contents) -> Iterator[Problem]:

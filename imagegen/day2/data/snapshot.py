@@ -16,7 +16,7 @@ from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.etcd.destructive_advice import RESCUE
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.snapshot import Snapshot, write_snapshot
-from imagegen.live.client import CallerFactory, create_caller
+from imagegen.live.client import Caller, CallerFactory, create_caller
 from imagegen.live.cluster_state import ClusterState, describe_error
 from imagegen.live.errors import DeniedError
 from imagegen.live.expected import ExpectedCluster
@@ -65,7 +65,7 @@ def choose_source(
     that has a CORRUPT alarm, is used only if it is named. ``name`` can also be the address of a
     former member. ``pki`` is the directory that contains the stores.
     """
-    expected = find_serving_cluster(ExpectedCluster.load(spec, pki), who)
+    expected = _find_serving_cluster(ExpectedCluster.load(spec, pki), who)
     is_current = name in expected.record.current_members
     if name is None:
         caller = who(expected.store_path)
@@ -91,7 +91,7 @@ def choose_source(
     )
 
 
-def find_serving_cluster(expected: ExpectedCluster, who: CallerFactory) -> ExpectedCluster:
+def _find_serving_cluster(expected: ExpectedCluster, who: CallerFactory) -> ExpectedCluster:
     """Return the old cluster while a restore has not reached most members, else ``expected``."""
     if not read_runs(expected.store_path, expected.record).restore:
         return expected
@@ -174,7 +174,14 @@ def save_snapshot(
     """
     source = choose_source(spec, pki, name=name, who=who)
     caller = who(pki / spec.cluster)
-    with caller.connect(source.url) as etcd:
-        pieces = report_pieces(etcd.stream_snapshot(), say, caller.clock.now, source.status.db_size)
-        snapshot = write_snapshot(pieces, file, source=source.url)
+    snapshot = download_snapshot(caller, source.url, file, size=source.status.db_size, say=say)
     return SavedSnapshot(snapshot=snapshot, source=source)
+
+
+def download_snapshot(
+    caller: Caller, url: str, file: Path, *, size: int, say: Callable[[str], object]
+) -> Snapshot:
+    """Save the data of the etcd at a URL, whichever cluster it is in. ``size`` is an estimate."""
+    with caller.connect(url) as etcd:
+        pieces = report_pieces(etcd.stream_snapshot(), say, caller.clock.now, size)
+        return write_snapshot(pieces, file, source=url)

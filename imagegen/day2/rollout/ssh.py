@@ -204,7 +204,7 @@ class SshHost:
     ) -> int:
         """Run a command in a copy of this folder and files on the member, and remove the copy."""
         archive = io.BytesIO()
-        with tarfile.open(fileobj=archive, mode="w") as tar:
+        with tarfile.open(fileobj=archive, mode="w", dereference=True) as tar:
             # The script is last. If it is there, no other file is missing.
             for path in (*files, *list_secrets(folder), folder / SCRIPT):
                 tar.add(path, path.name)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
 from functools import cached_property, partial
 
@@ -37,20 +37,11 @@ RECLAIM = (
 class Finding(Problem):
     """A problem of a running cluster; docs/troubleshooting.md explains each ``kind``."""
 
-    kind: str
-
-    def __str__(self) -> str:
-        return Problem.__str__(self).replace(":", f"[{self.kind}]:", 1)
-
     @classmethod
     def from_problem(cls, problem: Problem, *, kind: str) -> Finding:
         """Convert a problem from a package that does not know the kinds of findings."""
         values = {item.name: getattr(problem, item.name) for item in fields(problem)}
-        return cls(kind=kind, **values)
-
-    def to_json(self) -> dict[str, str]:
-        """Return the finding for ``--json``."""
-        return {"kind": self.kind, **Problem.to_json(self)}
+        return replace(cls(**values), kind=kind)
 
 
 def _create(severity: Severity, kind: str, where: str, what: str, hint: str) -> Finding:

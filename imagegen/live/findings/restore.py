@@ -1,9 +1,12 @@
-"""The finding about a restore that has not reached all members."""
+"""Findings about a restore that has not reached all members."""
 
 from __future__ import annotations
 
-from imagegen.live.findings.context import Finding, FindingContext
-from imagegen.store.former_members import find_generation
+from collections.abc import Iterator
+
+from imagegen.etcd.ids import format_id
+from imagegen.live.findings.context import Finding, FindingContext, error
+from imagegen.store.former_members import find_generation, list_replaced_ids
 from imagegen.store.runs import Run
 
 #: Findings that only say, with a wrong cause, that some members are still in the old cluster.
@@ -12,6 +15,24 @@ _OTHER_CLUSTER = (
     *("not-started", "link"),
 )
 _NO_QUORUM = ("no-quorum", "quorum-unknown")
+
+
+def find_unexpected_clusters(context: FindingContext, run: Run) -> Iterator[Finding]:
+    """Report each running cluster that an unfinished restore neither replaces nor creates."""
+    known = context.known
+    replaced = list_replaced_ids(known.history, known.record, run)
+    for cluster_id, probes in context.view.group_by_cluster().items():
+        if cluster_id not in (format_id(known.record.cluster_id), *replaced):
+            message = (
+                f"cluster {cluster_id} is running, but the store has an unfinished restore of"
+                f" another cluster from {run.task.arguments[0]}. This copy of the store is"
+                " probably out of date"
+            )
+            hint = (
+                "Do not continue that restore. Use the newest copy of the store, or see"
+                " `imagegen docs restore an-unknown-cluster`"
+            )
+            yield error("unknown-cluster", ", ".join(p.name for p in probes), message, hint)
 
 
 def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
@@ -42,7 +63,8 @@ def _find_unchanged_generation(context: FindingContext, run: Run) -> int | None:
     return found[0] if found else None
 
 
-def is_caused_by_restore(finding: Finding, run: Run) -> bool:
+def is_caused_by_restore(context: FindingContext, finding: Finding, run: Run) -> bool:
     """Tell whether an unfinished restore explains a finding completely."""
-    lacks_quorum = len(run.finished) <= len(run.members) // 2
+    foreign = {probe.name for probe in context.view.probes if context.view.is_foreign(probe)}
+    lacks_quorum = len({*run.finished} - foreign) <= len(run.members) // 2
     return finding.kind in _OTHER_CLUSTER or (finding.kind in _NO_QUORUM and lacks_quorum)

@@ -8,7 +8,11 @@ from dataclasses import replace
 
 from imagegen.base.problems import ImagegenError
 from imagegen.live.findings.context import Finding, FindingContext, error, warning
-from imagegen.live.findings.restore import describe_restore, is_caused_by_restore
+from imagegen.live.findings.restore import (
+    describe_restore,
+    find_unexpected_clusters,
+    is_caused_by_restore,
+)
 from imagegen.store.runs import Run, UnfinishedRuns, read_runs
 
 KIND = "unfinished-run"
@@ -34,12 +38,13 @@ def explain_by_runs(context: FindingContext, findings: Iterable[Finding]) -> Ite
     for run in unfinished.runs:
         where = f"imagegen {run.task.command}"
         if run is unfinished.restore:
-            yield error(KIND, where, *describe_restore(context, run))
+            unexpected = list(find_unexpected_clusters(context, run))
+            yield from unexpected or [error(KIND, where, *describe_restore(context, run))]
         else:
             hint = f"Unless it is still running, continue it: {run.task}"
             yield warning(KIND, where, _describe_progress(run), hint)
     for finding in findings:
-        if not (unfinished.restore and is_caused_by_restore(finding, unfinished.restore)):
+        if not (unfinished.restore and is_caused_by_restore(context, finding, unfinished.restore)):
             hints = (_explain(finding, run, context) for run in reversed(unfinished.runs))
             yield replace(finding, hint=next(filter(None, hints), finding.hint))
 

@@ -242,6 +242,8 @@ class RestoreConfig(SettingsConfig, RestoredMember):
     """The configuration of `restore`."""
 
     cluster_id: str
+    #: The IDs of the clusters whose data the script may replace.
+    replaces: list[str]
     #: etcd's user.
     owner: str
     #: The fields to replace in the configurations of other programs, by their paths.

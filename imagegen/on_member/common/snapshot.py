@@ -48,6 +48,8 @@ def restore(config: FirstBootConfig, progress: Progress) -> None:
         )
     progress.report("starting", f"restoring {file}")
     unpack_snapshot(config, file)
+    # The start check has found neither a WAL nor a database that was ever used.
+    remove_leftover(Path(config["data_dir"], "member"))
     activate_snapshot(config)
     file.unlink()
 
@@ -79,10 +81,9 @@ def unpack_snapshot(config: RestoredMember, file: Path) -> None:
 
 
 def activate_snapshot(config: RestoredMember) -> None:
-    """Move the new data to its place. The WAL comes last, and makes it valid."""
+    """Move the new data to its vacant place. The WAL comes last, and makes it valid."""
     data = Path(config["data_dir"])
     restored = data / "restored"
-    remove_leftover(data / "member")
     owner = data.stat().st_uid, data.stat().st_gid
     give_directory(restored, *owner)
     # The WAL directory may be on another disk.

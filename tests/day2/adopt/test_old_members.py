@@ -20,7 +20,7 @@ from imagegen.day2.certs.revoke import revoke
 from imagegen.day2.certs.rotate_ca import rotate_ca
 from imagegen.day2.data.reclaim import reclaim_space
 from imagegen.day2.data.rescue import write_rescue_script
-from imagegen.day2.data.restore_review import review_restore
+from imagegen.day2.data.restore_review import RestoreRequest, review_restore
 from imagegen.day2.data.snapshot import choose_source
 from imagegen.day2.member.change import (
     plan_addition,
@@ -287,7 +287,7 @@ def test_snapshots_come_from_old_members_only_through_their_etcd(mixed):
             write_rescue_script(spec, name, output=options.output, pki=options.pki)
     assert write_rescue_script(spec, "etcd1", output=options.output, pki=options.pki).path.exists()
     with pytest.raises(ImagegenError, match=r"does not \w+ old \(adopted\) members"):
-        review_restore(mixed.loaded, options, Path("saved.db"))
+        review_restore(mixed.loaded, options, RestoreRequest(file=Path("saved.db")))
 
 
 @pytest.mark.parametrize("is_old_machine", [True, False])

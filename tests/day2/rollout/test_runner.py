@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import io
 import json
+import tarfile
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
@@ -14,7 +16,7 @@ from imagegen.base.problems import ImagegenError, ProblemsError
 from imagegen.day2.reboot import NEEDS_REBOOT, reboot_members
 from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
 from imagegen.day2.rollout.runner import Rollout
-from imagegen.day2.rollout.ssh import LOST, LockedError, SshError
+from imagegen.day2.rollout.ssh import LOST, LockedError, SshError, SshHost
 from imagegen.output.session import Session
 from imagegen.store.runs import Task
 from tests.conftest import NOW
@@ -157,6 +159,7 @@ def test_an_unhealthy_member_stops_the_rollout(cluster: ScriptedCluster) -> None
     with pytest.raises(ImagegenError, match="unhealthy"):
         cluster.roll_out()
     assert len(cluster.ran) == 1
+    assert Session(cluster.loaded, cluster.options).runs.find(TASK).finished == ()
 
 
 def test_a_member_that_is_down_is_reported_at_the_end(cluster: ScriptedCluster) -> None:
@@ -329,8 +332,12 @@ def interrupt_reboot(cluster: ScriptedCluster, monkeypatch, **options: bool) -> 
     cluster.etcd.pass_time(10)
 
 
-def test_a_machine_that_has_rebooted_unseen_does_not_reboot_again(cluster, monkeypatch) -> None:
-    interrupt_reboot(cluster, monkeypatch)
+@pytest.mark.parametrize("interruptions", [1, 2])
+def test_a_machine_that_has_rebooted_unseen_does_not_reboot_again(
+    cluster, interruptions, monkeypatch
+) -> None:
+    for _ in range(interruptions):
+        interrupt_reboot(cluster, monkeypatch)
     reboot(cluster)
     assert [host.boots for host in cluster.hosts.values()] == [1, 1, 1]
     reboot(cluster)
@@ -340,7 +347,7 @@ def test_a_machine_that_has_rebooted_unseen_does_not_reboot_again(cluster, monke
 @pytest.mark.parametrize(
     ("first", "second"),
     [
-        ({}, {"if_required": True, "defragment": True}),
+        ({"if_required": True}, {}),
         ({}, {"defragment": True}),
         ({"if_required": True}, {"if_required": True}),
     ],
@@ -352,3 +359,29 @@ def test_other_options_do_not_continue_a_reboot(cluster, monkeypatch, first, sec
     reboot(cluster, **second)
     assert sorted(host.boots for host in cluster.hosts.values()) == [1, 1, 2]
     assert not Session(cluster.loaded, cluster.options).runs.runs
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ({"defragment": True}, {"if_required": True}),
+        ({"defragment": True}, {}),
+        ({}, {"if_required": True}),
+    ],
+)
+def test_a_reboot_that_does_less_leaves_the_unfinished_one(cluster, monkeypatch, first, second):
+    interrupt_reboot(cluster, monkeypatch, **first)
+    [unfinished] = Session(cluster.loaded, cluster.options).runs.runs
+    reboot(cluster, **second)
+    assert Session(cluster.loaded, cluster.options).runs.runs == (unfinished,)
+
+
+def test_a_linked_file_is_sent_with_its_content(small_cluster, tmp_path) -> None:
+    (tmp_path / "apply.sh").touch()
+    (tmp_path / "download").write_bytes(b"a release")
+    (link := tmp_path / "etcd.tar.gz").symlink_to("download")
+    host = SshHost(small_cluster.members[0], tmp_path / "control", "", ())
+    host.run = Mock()
+    host.run_script(tmp_path, ["sh", "apply.sh"], print, [link])
+    with tarfile.open(fileobj=io.BytesIO(host.run.call_args.args[1])) as archive:
+        assert archive.extractfile(link.name).read() == b"a release"

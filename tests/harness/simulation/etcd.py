@@ -88,6 +88,8 @@ class Server:
     #: ID of another cluster whose machine has its address; else 0.
     foreign: int = 0
     version: str = ""
+    #: The format of its data, which etcd converts some time after a downgrade is enabled.
+    storage_version: str = "unknown"
     #: Acknowledged writes that its data lacks. A new member copies the data of the leader.
     missing: int = 0
     #: Acknowledged writes that only its disk has, as after the others were restored from backups.

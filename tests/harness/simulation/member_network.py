@@ -88,7 +88,8 @@ def answer(etcd: Simulated, server: Server, path: str) -> tuple[int, object]:
     has_quorum = etcd.serves(server)
     match path.partition("?"):
         case "/version", _, _:
-            return 200, {"etcdserver": server.version, "etcdcluster": etcd.version}
+            versions = {"etcdserver": server.version, "etcdcluster": etcd.version}
+            return 200, versions | {"storage": server.storage_version}
         case "/members", _, _:
             members = server.state.members if server.state else ()
             return 200, [{"peerURLs": m.peer_urls, "clientURLs": m.client_urls} for m in members]

@@ -15,12 +15,17 @@ from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.scripts import run_script
+from tests.harness.simulation.wal import encode_wal
 from tests.helpers.command import tree
 
 
 @pytest.fixture
 def cluster(simulated: SimulatedCluster) -> SimulatedCluster:
-    """Return a cluster whose member b has the snapshot next to its script."""
+    return write_scripts(simulated)
+
+
+def write_scripts(simulated: SimulatedCluster) -> SimulatedCluster:
+    """Begin a restore, and put the snapshot next to the script of member b."""
     (simulated.folder / "saved.db").write_bytes(SNAPSHOT)
     simulated.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--yes")
     simulated.get_script("b", "restore").with_name("snapshot.db").write_bytes(SNAPSHOT)
@@ -31,6 +36,7 @@ def check_restored(cluster: SimulatedCluster, old_data: dict[str, str]) -> None:
     machine, new_id = cluster["b"], cluster.record.cluster_id
     assert machine.database == SNAPSHOT
     assert tree(machine.data / f"before-{new_id:x}") == old_data
+    assert len([*machine.data.glob("before-*")]) == 1
     assert (machine.server.running, machine.server.foreign) == (True, new_id)
     assert machine.server.settings["ETCD_INITIAL_CLUSTER_TOKEN"] == cluster.load_model().token
     assert (
@@ -96,15 +102,64 @@ def check_refused(cluster: SimulatedCluster, reason: str) -> None:
     assert machine.server in cluster.etcd.voting
 
 
-def test_a_separate_wal_is_kept_too(simulated, tmp_path):
+def test_the_data_of_another_cluster_is_refused(cluster):
+    machine = cluster["b"]
+    machine.write(machine.wal / "0.wal", encode_wal(1, 0xABC))
+    machine.write(machine.wal / "1.wal", b"damaged")
+    check_refused(cluster, "has the data of cluster abc")
+    assert machine.server.starts == 0
+
+
+def test_data_with_a_damaged_wal_is_replaced_and_kept(cluster):
+    cluster["b"].write(cluster["b"].wal / "0.wal", b"damaged")
+    old_data = tree(cluster["b"].data)
+    cluster.run_scripts("restore", order="b")
+    check_restored(cluster, old_data)
+
+
+def test_an_old_script_keeps_a_database_that_has_lost_its_wal(cluster):
+    machine = cluster["b"]
+    cluster.run_scripts("restore", order="b")
+    machine.write(machine.data / "member/snap/db", b"new writes")
+    shutil.rmtree(machine.wal)
+    cluster.run_scripts("restore", order="b")
+    kept = {path.read_bytes() for path in machine.data.glob("before-*/member/snap/db")}
+    assert kept == {b"a database", b"new writes"}
+
+
+@pytest.fixture
+def with_separate_wal(simulated, tmp_path) -> SimulatedCluster:
     spec = simulated.path.read_text() + "etcd: {wal_directory: /var/lib/etcd/wal}\n"
     cluster = SimulatedCluster(tmp_path / "other", spec, now=simulated.now).install_seeds()
-    (cluster.folder / "saved.db").write_bytes(SNAPSHOT)
-    wal = cluster["b"].wal
-    shutil.copy(wal / "0.wal", wal / "1.wal")
-    old_wal = tree(wal)
-    cluster.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--ssh", "--yes")
-    assert tree(wal / f"before-{cluster.record.cluster_id:x}") == old_wal != {}
+    shutil.copy(cluster["b"].wal / "0.wal", cluster["b"].wal / "1.wal")
+    return write_scripts(cluster)
+
+
+def test_a_database_and_its_separate_wal_are_kept_together(with_separate_wal, tmp_path):
+    """An earlier run has used the first name, and this run is killed at each step."""
+    machine, name = with_separate_wal["b"], f"before-{with_separate_wal.record.cluster_id:x}"
+    old = tree(machine.data / "member"), tree(machine.wal)
+    machine.write(machine.data / name / "member/snap/db", b"earlier")
+    machine.write(machine.wal / name / "0.wal", b"earlier")
+    for steps in count():
+        copy = with_separate_wal.copy_to(tmp_path / str(steps))
+        machine = copy["b"]
+        first = run_script(machine, copy.get_script("b", "restore"), steps=steps)
+        copy.run_scripts("restore", order="b")
+        assert (tree(machine.data / f"{name}-2/member"), tree(machine.wal / f"{name}-2")) == old
+        assert (machine.wal / name / "0.wal").read_bytes() == b"earlier"
+        if first.returncode == 0:
+            break
+
+
+@pytest.mark.parametrize("moved", ["database", "wal"])
+def test_etcd_does_not_start_without_its_data_if_unpacking_fails(with_separate_wal, moved):
+    machine = with_separate_wal["b"]
+    shutil.rmtree({"database": machine.data / "member", "wal": machine.wal}[moved])
+    machine.server.fails_with = frozenset({"etcdutl"})
+    assert with_separate_wal.run_script("b", "restore").returncode == 1
+    assert machine.server.starts == 0
+    assert machine.server.locate(BARRIER).exists()
 
 
 def test_the_right_snapshot_is_found_among_others(cluster):

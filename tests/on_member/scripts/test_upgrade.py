@@ -174,3 +174,13 @@ def test_the_others_are_checked_again_after_the_restart_for_a_snapshot(cluster, 
     assert "took a snapshot" in done.stdout
     assert "c is unhealthy" in done.stderr
     assert not cluster.etcd.lost_quorum
+
+
+def test_a_downgrade_waits_until_etcd_has_converted_the_data(cluster):
+    cluster.run_scripts("upgrade")
+    server = cluster["b"].server
+    cluster.etcd.version, server.storage_version = "3.5.0", "3.6.0"
+    check_refused(cluster, "cannot read this member's data yet", "back")
+    server.storage_version = "3.5.0"
+    cluster.run_scripts("upgrade", "back", order="b")
+    assert server.version == OLD
