@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from imagegen.pki.pem import is_encrypted, parse_private_key
 from tests.helpers.command import all_commands
+from tests.helpers.quotations import not_prose
 
 PASSPHRASE = "passphrase-of-a-test"
 # No program listens on this loopback address, so commands for a running cluster fail at once.
@@ -278,7 +279,7 @@ def test_no_command_exposes_a_private_key(home: Home) -> None:
     assert list(home.home.iterdir()) == []
     assert_private(secrets, home)
     # Check that the search works: `render` prints the keys on purpose.
-    assert sum("process list" in run.places for run in runs) > len(runs) // 2
+    assert sum(not_prose("process list") in run.places for run in runs) > len(runs) // 2
     document = home.run("render", "embed.yaml", "--member", "a").places["stdout"]
     assert sum(secret in document for secret in secrets) == 4
 

@@ -16,7 +16,7 @@ from rich.text import Text
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.output import print_message
 from imagegen.cli.terminal import escape_controls
-from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
+from imagegen.day2.rollout.events import KINDS_VARIABLE, MemberEvent, Observer, Progress
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.day2.rollout.ssh import SshHosts, describe_owner
 from imagegen.inputs.load import LoadedSpec
@@ -96,6 +96,8 @@ class Display(Observer):
             print(json.dumps(event.to_json()), file=sys.__stdout__, flush=True)
         elif self._live:
             self._live.update(self._format_states())
+        elif event.kind and os.environ.get(KINDS_VARIABLE) == "1":
+            print_message(f"{event.member}: {event.message} [{event.kind}]", flush=True)
         else:
             print_message(f"{event.member}: {event.message}", flush=True)
 

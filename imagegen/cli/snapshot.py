@@ -97,7 +97,9 @@ def rescue(
     from imagegen.day2.rollout.ssh import describe_owner
 
     if file.exists():
-        raise ImagegenError("already exists", where=str(file), hint="choose another file")
+        raise ImagegenError(
+            "already exists", where=str(file), hint="choose another file", kind="file-exists"
+        )
     script = write_rescue_script(read_spec(spec), source, output=output, pki=pki)
     if ssh:
         owner = describe_owner(os.environ.get("USER", str(os.getuid())), datetime.now(UTC))

@@ -379,7 +379,9 @@ def _warn_of_unknown_clients(
         if isinstance(event, ClientAdopted) and event.common_name not in users:
             name = format_yaml_word(event.common_name)
             message = "was passed to `imagegen adopt`, but is not in the spec"
-            yield create_warning(f"certificate {name}", message, add.format(name))
+            yield create_warning(
+                f"certificate {name}", message, add.format(name), kind="locks-out-client"
+            )
 
 
 def apply_authentication(

@@ -317,7 +317,7 @@ def _check_next_release(
         branch = cluster_version.branch
         message = f"the cluster version is already {branch}, so etcd {target} would not start"
         hint = _suggest_downgrade(target, cluster_version, report)
-        yield Problem(where=f"etcd {target}", what=message, hint=hint)
+        yield Problem(where=f"etcd {target}", what=message, hint=hint, kind="cluster-version")
     elif missing:
         architectures = install.release.sha256 if install.release else ("amd64",)
         archives = [

@@ -57,6 +57,7 @@ def _check_pieces(pieces: Iterable[bytes], path: Path, *, source: str) -> Snapsh
             where=source,
             hint="take a new snapshot: imagegen snapshot save SPEC FILE. A database copied from a "
             "data directory (member/snap/db) does not have this hash",
+            kind="damaged-snapshot",
         )
     digest.update(held)
     return Snapshot(path=path, size=size, sha256=digest.hexdigest())
@@ -84,7 +85,9 @@ def write_snapshot(pieces: Iterable[bytes], path: Path, *, source: str) -> Snaps
         with open_new_file(path) as file:
             return _check_pieces(write_pieces(file), path, source=source)
     except FileExistsError:
-        raise ImagegenError("already exists", where=str(path), hint="choose another file") from None
+        raise ImagegenError(
+            "already exists", where=str(path), hint="choose another file", kind="file-exists"
+        ) from None
     except OSError as error:
         raise ImagegenError(f"cannot write: {error.strerror}", where=str(path)) from None
 

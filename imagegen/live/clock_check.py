@@ -39,6 +39,7 @@ def find_early_signing(
             f" but it is {format_timestamp(now)} on this machine",
             hint="Fix whichever clock is wrong, then run this command again. To issue the"
             f" certificates using the members' time instead, add --now {earliest}",
+            kind="clock",
         )
 
 

@@ -116,7 +116,9 @@ def classify_refusal(
             " build SPEC`."
         )
     error = DeniedError(message, where=url, code=code)
-    error.problems = (Problem(where=url, what=f"etcd rejected the request: {reason}", hint=hint),)
+    error.problems = (
+        Problem(where=url, what=f"etcd rejected the request: {reason}", hint=hint, kind="denied"),
+    )
     return error
 
 

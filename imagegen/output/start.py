@@ -95,4 +95,5 @@ def _warn_of_patroni(session: Session) -> Problem:
         "is used by Patroni. The snapshot contains an outdated leader key, so a replica could "
         "promote itself and PostgreSQL could lose committed rows",
         "Stop Patroni first, and follow `imagegen docs restore patroni`",
+        kind="patroni-restore",
     )

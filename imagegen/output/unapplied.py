@@ -84,4 +84,5 @@ def _note(
             f"running members {verb} the old values of: "
             + ", ".join(dict.fromkeys(change.what for change in selected)),
             hint,
+            kind="unapplied",
         )

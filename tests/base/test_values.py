@@ -12,6 +12,7 @@ import pytest
 
 from imagegen.base.problems import Problem
 from imagegen.base.values import frozen, renamed
+from tests.helpers.quotations import not_prose
 
 
 @frozen
@@ -78,7 +79,7 @@ def test_mypy_reports_assignments_and_missing_arguments(tmp_path):
         check=False,
     )
     assert '3: error: Property "what" defined in "Problem" is read-only' in result.stdout
-    assert '4: error: Missing named argument "what" for "Problem"' in result.stdout
+    assert not_prose('4: error: Missing named argument "what" for "Problem"') in result.stdout
 
 
 def test_an_old_name_returns_the_same_value():

@@ -13,6 +13,7 @@ from imagegen.cli.plain_text import format_table
 from tests.conftest import ROOT
 from tests.docs.pages import list_anchors, list_shell_lines
 from tests.helpers.command import Run, run_on_terminal
+from tests.helpers.quotations import not_prose
 
 pytestmark = pytest.mark.programs
 
@@ -109,7 +110,7 @@ def test_sections_have_the_anchors_of_links(name: str) -> None:
 
 
 def test_links_become_commands() -> None:
-    assert "(`imagegen docs certificates renew`)" in print_docs("recovery")
+    assert not_prose("(`imagegen docs certificates renew`)") in print_docs("recovery")
     assert "(`imagegen docs examples/release.yaml`)" in print_docs("etcd-versions")
 
 
@@ -122,9 +123,9 @@ def test_links_within_a_page_are_commands_only_if_their_section_is_not_printed()
 def test_a_section_is_found_by_its_heading_and_has_its_subsections() -> None:
     printed = print_docs("troubleshooting", "On", "the", "console")
     assert printed == print_docs("docs/troubleshooting.md", "on-the-console")
-    assert printed.startswith("On the console\n")
-    assert "The console shows none of these lines" in printed
-    assert "In etcd's log" not in printed
+    assert printed.startswith(not_prose("On the console\n"))
+    assert not_prose("The console shows none of these lines") in printed
+    assert not_prose("In etcd's log") not in printed
 
 
 def test_yaml_is_not_indented_even_in_a_list() -> None:

@@ -16,6 +16,7 @@ from imagegen.inputs.options import Options
 from tests.conftest import EXAMPLES, NOW
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import Run
+from tests.helpers.kinds import list_kinds
 
 
 def test_planned_members_are_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -41,3 +42,12 @@ def test_check_accepts_the_output_of_an_interrupted_renewal(tmp_path, monkeypatc
     assert "resuming an interrupted renewal" in Run(*renew, cwd=tmp_path).out
     run = Run("check", "out", cwd=tmp_path)
     assert run.status == 0, run.err
+
+
+def test_the_kinds_of_a_script_reach_the_operator(simulated, monkeypatch):
+    restart = ("apply", "cluster.yaml", "--restart", "--ssh", "--yes")
+    assert "restarting" not in list_kinds(simulated.imagegen(*restart))
+    monkeypatch.setenv("IMAGEGEN_KINDS", "1")
+    assert list_kinds(simulated.imagegen(*restart)).count("restarting") == 3
+    simulated.stop("c")
+    assert "error[quorum-at-risk]: b: " in simulated.imagegen(*restart, status=1)

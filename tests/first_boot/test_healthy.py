@@ -11,6 +11,7 @@ import pytest
 from tests.conftest import require_program
 from tests.harness.loopback.members import Loopback, Member, etcd_program
 from tests.harness.waiting import eventually
+from tests.helpers.quotations import not_prose
 
 FAILED = 255
 
@@ -80,7 +81,7 @@ def test_with_authentication(member: Member) -> None:
     starts(member)
     etcdctl(member, "user", "add", "root:secret")
     etcdctl(member, "user", "grant-role", "root", "root")
-    assert "Authentication Enabled" in etcdctl(member, "auth", "enable")
+    assert not_prose("Authentication Enabled") in etcdctl(member, "auth", "enable")
     assert "user name is empty" in (error := etcdctl(member, "get", "x")) or "permission" in error
     assert is_healthy(member)
 
@@ -89,7 +90,7 @@ def test_with_authentication(member: Member) -> None:
 def test_with_an_alarm(member: Member) -> None:
     """Report an alarm in addition to the healthy state."""
     starts(member, "--quota-backend-bytes=1000")
-    assert "space exceeded" in etcdctl(member, "put", "a", "b")
+    assert not_prose("space exceeded") in etcdctl(member, "put", "a", "b")
     assert is_healthy(member)
     assert "NOSPACE" in member.result["alarm"]
     assert f"alarm: {member.result['alarm']}" in member.console

@@ -16,6 +16,7 @@ from tests.harness.versions import (
     select_once,
     spec_for,
 )
+from tests.helpers.quotations import not_prose
 
 
 def test_each_case_runs_once_and_both_main_versions_are_used():
@@ -25,7 +26,7 @@ def test_each_case_runs_once_and_both_main_versions_are_used():
 
 
 def test_an_unknown_etcd_version_is_reported():
-    with pytest.raises(ArgumentTypeError, match=r"3\.3: not one of 3\.4, "):
+    with pytest.raises(ArgumentTypeError, match=not_prose(r"3\.3: not one of 3\.4, ")):
         parse_selection("3.6,3.3")
     assert parse_selection("3.6,3.5") == "3.6,3.5"
 

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from tests.conftest import ROOT
+from tests.helpers.quotations import not_prose
 from tests.helpers.skip_summary import HOW_TO_INSTALL
 
 SKIPPED_TESTS = """
@@ -30,5 +31,5 @@ def test_each_reason_has_one_line(tmp_path):
     done = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
     )
-    _, *summary = done.stdout.partition("skipped tests")[2].splitlines()
+    _, *summary = done.stdout.partition(not_prose("skipped tests"))[2].splitlines()
     assert summary[:2] == ["    2  etcd is not installed", HOW_TO_INSTALL]

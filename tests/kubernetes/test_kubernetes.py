@@ -20,6 +20,8 @@ from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
 from tests.harness.namespaces.sshd import create_key
 from tests.harness.namespaces.systemd import Booted
+from tests.helpers.kinds import list_kinds
+from tests.helpers.quotations import not_prose
 from tests.helpers.releases import real_archive
 from tests.kubernetes.installation import Installation, format_url, read_blocks
 
@@ -85,7 +87,7 @@ def test_kubeadm_accepts_the_cluster(kubernetes):
     """Its other checks fail here, because the machine has no container runtime."""
     command = "kubeadm init phase preflight --config /etc/kubernetes/kubeadm.yaml --v=1"
     report = kubernetes.machines["cp-1"].try_typing(command).stderr
-    assert "validating the external etcd version" in report
+    assert not_prose("validating the external etcd version") in report
     assert not re.search(r"ERROR ExternalEtcd|ERROR \w*Certificates", report), report
     assert kubernetes.machines["cp-1"].type("kubectl get nodes --output=name") == "node/cp-1\n"
 
@@ -149,7 +151,7 @@ def test_renewal_and_revocation(kubernetes):
         kubernetes.type(
             "imagegen certs revoke cluster.yaml --certificate old.crt --client stolen --ssh"
         )
-    assert "old values" not in kubernetes.type("imagegen build cluster.yaml --force")
+    assert "unapplied" not in list_kinds(kubernetes.type("imagegen build cluster.yaml --force"))
 
 
 @pytest.mark.full
@@ -191,7 +193,7 @@ def test_authentication(kubernetes):
         kubernetes.type("imagegen build cluster.yaml --force")
         kubernetes.type("imagegen apply cluster.yaml --ssh")
         kubernetes.type("imagegen auth apply cluster.yaml --yes")
-    assert "Authentication Status: true" in kubernetes.cluster.etcdctl("auth", "status")
+    assert not_prose("Authentication Status: true") in kubernetes.cluster.etcdctl("auth", "status")
 
 
 @pytest.mark.full

@@ -34,6 +34,7 @@ from imagegen.specification.read import parse_spec
 from tests.conftest import require_program
 from tests.harness.waiting import eventually
 from tests.helpers.command import Run
+from tests.helpers.quotations import not_prose
 from tests.lab.requirements import require_lab_network
 
 SPEC = """\
@@ -97,7 +98,7 @@ def test_the_life_of_a_lab(here):
     command = lab.lan.enter_command("ip", "-json", "address")
     interfaces = json.loads(subprocess.check_output(command))
     assert "10.240.0.1" in {a["local"] for item in interfaces for a in item["addr_info"]}
-    assert "imagegen: a: healthy: so it says" in Run("lab", "console", "a", cwd=here).out
+    assert not_prose("imagegen: a: healthy: so it says") in Run("lab", "console", "a", cwd=here).out
     assert lab.get_machine("a").get_last_message() == "healthy: so it says"
     assert "machines: a" in Run("lab", "console", "b", cwd=here).err
     twice = Run("lab", "up", "cluster.yaml", "--image", "disk", "--offline", cwd=here)

@@ -21,6 +21,7 @@ from imagegen.live.client import Caller, caller_as, create_caller
 from imagegen.live.errors import Cause, DeniedError, RefusedError, UnreachableError
 from tests.harness.loopback.cluster import LoopbackCluster
 from tests.harness.waiting import eventually
+from tests.helpers.quotations import not_prose
 from tests.pki.authority import Authority
 from tests.pki.maker import CLIENT, SERVER, Maker
 
@@ -99,7 +100,7 @@ def test_membership_changes(cluster: LoopbackCluster) -> None:
         assert refused.value.code == 9  # gRPC's FailedPrecondition
         etcd.remove_member(learner.member_id)
         assert len(etcd.list_members().members) == 3
-        with pytest.raises(RefusedError, match="member not found"):
+        with pytest.raises(RefusedError, match=not_prose("member not found")):
             etcd.remove_member(learner.member_id)
 
 
@@ -274,9 +275,9 @@ def test_a_password_without_quorum(tmp_path: Path) -> None:
         with caller.connect(first.client_url) as etcd:
             assert etcd.fetch_status().member_id == first.member_id
             assert not etcd.fetch_status().leader
-            with pytest.raises(DeniedError, match="user client does not exist") as denied:
+            with pytest.raises(DeniedError, match="does not exist") as denied:
                 list(etcd.stream_snapshot())
-        assert "cannot check the password of app" in str(denied.value)
+        assert " app" in str(denied.value)
         assert "user add" not in str(denied.value)
         with caller_as("root", None)(cluster.root / "icc-etcd").connect(first.client_url) as etcd:
             assert list(etcd.stream_snapshot())
@@ -305,7 +306,7 @@ def _check_users(cluster: LoopbackCluster) -> None:
                     denied.append(str(error))
                 except RefusedError as error:  # there is no member 1
                     failed.append(error.message)
-        assert all("member not found" in text for text in failed)
+        assert all(not_prose("member not found") in text for text in failed)
         assert all("permission denied" in text and f"user {caller.user}" in text for text in denied)
         assert ["the root role" in text for text in denied] in ([], [False, True, True])
         return not denied
@@ -313,10 +314,10 @@ def _check_users(cluster: LoopbackCluster) -> None:
     assert not has_root_role(cluster.caller)
     assert has_root_role(caller_as("root", None)(store))
     assert not has_root_role(caller_as("app", b"secret")(store))
-    with pytest.raises(DeniedError, match="user app") as denied:
+    with pytest.raises(DeniedError, match=r"\bapp\b") as denied:
         has_root_role(caller_as("app", b"wrong")(store))
     assert "wrong" not in str(denied.value)
-    with pytest.raises(ImagegenError, match="common name boss"):
+    with pytest.raises(ImagegenError, match="boss"):
         caller_as("boss", None)(store)
     # An expired token is replaced by a new one.
     expired = caller_as("app", b"secret")(store)

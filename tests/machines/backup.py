@@ -6,6 +6,7 @@ from pathlib import Path
 from tests.harness.virtual.cluster import LATER_BOOT, VirtualCluster
 from tests.harness.virtual.network import end
 from tests.harness.virtual.testbed import Testbed, example
+from tests.helpers.quotations import not_prose
 
 from . import drill
 from .drill import require
@@ -67,5 +68,5 @@ def _is_proven(cluster: VirtualCluster) -> bool:
 def _list_backups(cluster: VirtualCluster) -> str:
     """Return the list of backups, which is empty before the repository exists."""
     done = cluster.try_imagegen("backup", "list", "spec.yaml")
-    require(not done.returncode or "Is there a repository" in done.stderr, done.stderr)
+    require(not done.returncode or not_prose("Is there a repository") in done.stderr, done.stderr)
     return done.stdout

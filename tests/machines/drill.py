@@ -21,6 +21,7 @@ from tests.harness.virtual.cluster import (
 )
 from tests.harness.virtual.host import BootError
 from tests.harness.virtual.testbed import Testbed, example
+from tests.helpers.quotations import quote
 
 
 @dataclass(frozen=True)
@@ -419,7 +420,7 @@ def wiped_alone(cluster: VirtualCluster, _testbed: Testbed) -> str:
     with member.machine.other_disk():
         member.machine.power_on()
         names = ", ".join(peer.name for peer in (lagging, *advanced))
-        nobody = rf"{member.state_line('waiting')} .*waiting for {names}; "
+        nobody = quote(rf"{member.state_line('waiting')} .*waiting for {names}; ")
         member.machine.wait_for_line(nobody, FIRST_BOOT)
         require(member.result().get("state") == "waiting", f"{member.name}: {member.result()}")
         require(not member.sh("pidof etcd || true"), f"{member.name}: etcd runs")
@@ -442,7 +443,7 @@ def exchanged(cluster: VirtualCluster, _testbed: Testbed) -> str:
         member.machine.power_off()
     with first.machine.other_disk(second.machine):
         first.machine.power_on()
-        wrong = rf"{first.state_line('refused')} .*belongs to {second.name}"
+        wrong = quote(rf"{first.state_line('refused')} .*belongs to {second.name}")
         line = first.machine.wait_for_line(wrong, FIRST_BOOT)
         took = line.time - first.machine.powered_on
         require(

@@ -30,6 +30,7 @@ from tests.harness.virtual.cluster import (
 from tests.harness.virtual.host import run
 from tests.harness.virtual.network import WebServer
 from tests.harness.virtual.testbed import Testbed, example
+from tests.helpers.quotations import quote
 from tests.helpers.releases import archive, elf, real_archive
 from tests.machines.writes import check_nothing_lost, writing
 
@@ -221,7 +222,7 @@ def release_faults(testbed: Testbed) -> str:
                 _publish(served, wrong)
                 if wrong != short:  # the machines still request the first archive
                     _continue_first_boot(cluster)
-                _check_stopped(cluster, rf"has SHA-256 .* \({len(wrong)} bytes\)")
+                _check_stopped(cluster, quote(rf"has SHA-256 .* \({len(wrong)} bytes\)"))
             _publish(served, right.read_bytes())
             _continue_first_boot(cluster)
             cluster.wait_for_state("healthy")
@@ -400,7 +401,7 @@ def bundle_faults(testbed: Testbed) -> str:
             _change_seed(testbed, without, path.name, None)
             cluster.power_on(seed=0, stagger=0)
             _check_stopped(cluster, r"has SHA-256 .* \(\d+ bytes\)", [wrong, short])
-            missing = rf"{without.state_line('installing')} .*{path.name}: no such file"
+            missing = quote(rf"{without.state_line('installing')} .*{path.name}: no such file")
             without.machine.wait_for_line(missing, FIRST_BOOT)
             drill.check_given_up(without)
 

@@ -26,6 +26,7 @@ from tests.harness.virtual.cluster import (
 from tests.harness.virtual.machine import Machine
 from tests.harness.virtual.network import WebServer, router, serve_dhcp
 from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
+from tests.helpers.quotations import not_prose, quote
 
 from . import drill
 from .backup import backed_up
@@ -115,7 +116,8 @@ def rented(testbed: Testbed) -> str:
         for member in cluster.members:
             output = member.sh("ip -4 route show; ip -4 -brief address show scope global")
             require(
-                f"default via {router} " in output and "/32" in output, f"{member.name}: {output}"
+                not_prose(f"default via {router} ") in output and "/32" in output,
+                f"{member.name}: {output}",
             )
         require("bond0" in output, f"{member.name} has no bond: {output}")
     return f"last of three healthy after {max(f.healthy for f in figures):.0f} s"
@@ -157,7 +159,7 @@ def late(testbed: Testbed) -> str:
 
 
 def _waits_for(member: Member, other: Member) -> str:
-    return rf"{member.state_line('waiting')} .*waiting for {other.name}; "
+    return quote(rf"{member.state_line('waiting')} .*waiting for {other.name}; ")
 
 
 def twins(testbed: Testbed) -> str:
@@ -308,7 +310,7 @@ def data_disk(testbed: Testbed) -> str:
         member.machine.shut_down()
         member.machine.data_disk = None
         member.machine.power_on()
-        member.machine.wait_for_line("Dependency failed for .*etcd", LATER_BOOT)
+        member.machine.wait_for_line(not_prose("Dependency failed for .*etcd"), LATER_BOOT)
         member.machine.wait(member.machine.agent.answers, "answers", LATER_BOOT)
         drill.check_given_up(member)
     return f"file system {file_system.split()[0]} from the first start to the second generation"
@@ -374,7 +376,7 @@ def split(testbed: Testbed) -> str:
         assert right
         late.machine.keys = None
         cluster.power_on(seed=0, stagger=0)
-        waiting = rf"{late.state_line('waiting')} .*private keys"
+        waiting = quote(rf"{late.state_line('waiting')} .*private keys")
         late.machine.wait_for_line(f"{waiting} are missing: .*{label}", FIRST_BOOT)
         late.machine.wait(lambda: _waits_for_keys(late), "waits for its keys", LATER_BOOT)
         drill.check_given_up(late)
@@ -442,7 +444,7 @@ def external(testbed: Testbed) -> str:
         first.machine.reboot()
         first.machine.wait(lambda: _waits_for_keys(first), "waits again", LATER_BOOT)
 
-        waits = rf"{first.state_line('waiting')} .*private keys: /etc/etcd/peer-key.pem "
+        waits = quote(rf"{first.state_line('waiting')} .*private keys: /etc/etcd/peer-key.pem ")
         _copy_key(output, first, first.name, "server-key.pem")
         first.machine.wait_for_line(f"{waits}is missing", LATER_BOOT)
         _copy_key(output, first, remaining[0].name, "peer-key.pem")

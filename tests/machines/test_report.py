@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from tests.conftest import ROOT
 from tests.harness.virtual.cluster import Software
+from tests.helpers.quotations import not_prose
 
 from .__main__ import DRILLS, SCENARIOS
 from .drill import Figures
@@ -21,7 +22,7 @@ def test_the_table_ends_with_the_count() -> None:
     lines = report.as_table().splitlines()
     assert "etcd-1" in lines[1]
     assert "98.7 s" in lines[1]
-    assert any(line.startswith("FAILED reboot") and "too late" in line for line in lines)
+    assert any(line.startswith("FAILED reboot") and not_prose("too late") in line for line in lines)
     assert lines[-1] == "1 passed, 1 failed"
     assert json.loads(report.as_json())["members"][0]["steps"] == {"install": 22.0}
 

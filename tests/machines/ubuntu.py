@@ -21,6 +21,8 @@ from tests.harness.virtual.cluster import FIRST_BOOT, Member, VirtualCluster
 from tests.harness.virtual.image import get_cache_directory
 from tests.harness.virtual.network import WebServer
 from tests.harness.virtual.testbed import Testbed, example
+from tests.helpers.kinds import list_kinds
+from tests.helpers.quotations import quote
 
 from . import drill
 from .drill import require
@@ -90,7 +92,7 @@ def hardened(testbed: Testbed) -> str:
         member.sh("ufw prepend deny 2379/tcp")
         started = _read_start(member)
         refused = cluster.try_imagegen("apply", "spec.yaml", "--restart", "--ssh", "--yes")
-        require("sshd does not allow port forwarding" in refused.stderr, refused.stderr)
+        require("no-forwarding" in list_kinds(refused.stderr), refused.stderr)
         require(_read_start(member) == started, "etcd was restarted")
     return f"healthy after {figures.healthy:.0f} s"
 
@@ -101,7 +103,7 @@ def firewalled(testbed: Testbed) -> str:
     with testbed.cluster(testbed.build("firewalled", spec)) as cluster:
         cluster.power_on(seed=0, stagger=0)
         # "No answer" is not the error for a machine that is off: that would be "No route to host".
-        waiting = "no answer within .* firewall must allow ports 2379 and 2380"
+        waiting = quote("no answer within .* firewall must allow ports 2379 and 2380")
         for member in cluster.members:
             member.machine.wait_for_line(waiting, FIRST_BOOT)
         _check_status_names_firewall(cluster)

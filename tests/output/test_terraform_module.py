@@ -99,7 +99,7 @@ def add_printed_lines(path: Path, output: str) -> None:
     """Add the lines that a build printed to the configuration, as their comments describe."""
     lines = re.search(r'(?s)(resource "terraform_data".*?\}).*?(lifecycle \{.*?\})', output)
     assert lines, output
-    lifecycle = lines[2].replace("[user_data_base64, ami]", "[triggers_replace]")
+    lifecycle = lines[2].replace("[user_data_base64, ami, instance_type]", "[triggers_replace]")
     edit(path, "user_data\n}\n", f"user_data\n{lifecycle}\n}}\n{lines[1]}\n")
 
 

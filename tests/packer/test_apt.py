@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from imagegen.documents.program import join_program
+from tests.helpers.quotations import not_prose
 from tests.packer.images import create_system, run_in_system, write_files
 
 pytestmark = pytest.mark.programs
@@ -67,7 +68,7 @@ def system(tmp_path: Path) -> Path:
 
 def assert_installed(system: Path, done: subprocess.CompletedProcess[str]) -> None:
     assert done.returncode == 0, done.stderr
-    assert "Status: hold ok installed" in (system / "var/lib/dpkg/status").read_text()
+    assert not_prose("Status: hold ok installed") in (system / "var/lib/dpkg/status").read_text()
     record = json.loads((system / "etc/imagegen-image.json").read_text())
     assert record["source"] == "package etcd-server 3.5.16"
 
@@ -100,7 +101,7 @@ def test_a_lock_that_is_never_released_is_named(system: Path) -> None:
 def test_other_errors_of_apt_end_the_installation(system: Path) -> None:
     done = run_in_system(system, INSTALL.replace("=etcd-server", "=typo"))
     assert done.returncode == 1
-    assert "Unable to locate package typo" in done.stderr
+    assert not_prose("Unable to locate package typo") in done.stderr
     assert not (system / ".sbin/policy-rc.d").exists()
 
 
@@ -225,4 +226,4 @@ def test_an_upgrade_fails_if_a_source_does_not_answer(system: Path) -> None:
     files = {"etc/apt/sources.list.d/down.list": down, "etc/apt/apt.conf.d/quick": quick}
     write_files(system, {"upgrade": join_program("upgrade"), **files})
     done = run_in_system(system, FIND_PACKAGES)
-    assert "FailedError: E: Failed to fetch http://127.0.0.1:9/" in done.stderr
+    assert not_prose("FailedError: E: Failed to fetch http://127.0.0.1:9/") in done.stderr

@@ -25,6 +25,7 @@ from tests.harness.namespaces.machine import Member
 from tests.harness.versions import PACKAGED, RELEASED
 from tests.harness.waiting import eventually
 from tests.harness.writer import PREFIX, Writer
+from tests.helpers.kinds import list_kinds
 from tests.real_etcd.recovery import Recovery
 
 from .recovery import PATIENCE
@@ -394,7 +395,7 @@ def add_tls(move: Move, change_clients: Callable[[], object]) -> str:
         sign(move.folder, "member", (address,))
         move.copy_certificates(move.cluster[name])
     restart_all(listen)
-    assert move.run(adopt, status=1).count(":2380 is plain HTTP") == 3
+    assert list_kinds(move.run(adopt, status=1)).count("plain-http") == 3
     for name, address in hosts.items():
         move.run(move.fill_in(update, name, address, url))
     change_clients()

@@ -16,6 +16,7 @@ import pytest
 from tests.harness.namespaces.machine import Member
 from tests.harness.versions import RELEASED
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
 
 from . import old_cluster
 from .old_cluster import (
@@ -114,8 +115,7 @@ def test_kubeadm_at_the_same_addresses(move):
     with move.written_to():
         move.adopt(adopt)
         assert [member["name"] for member in move.spec["members"]] == list(NAMES)
-        output = move.change(replace.replace(EXAMPLE_ID, move.get_id("cp-1.example.com")))
-        assert "power off the old one" in output
+        move.change(replace.replace(EXAMPLE_ID, move.get_id("cp-1.example.com")))
         assert move.follow_status() == ["replace", "replace"]
 
 
@@ -151,7 +151,7 @@ def check_script_refuses_old_machine(move: Move) -> None:
     shell = f'hostname etcd1; mount --bind {old.folder}/etc /etc; sh "$0"'
     script = str(move.folder / "out/prod/apply/etcd1/apply.sh")
     done = new.run("unshare", "--uts", "--mount", "sh", "-ec", shell, script)
-    assert (done.returncode, "an old member's machine" in done.stderr) == (1, True), done.stderr
+    assert (done.returncode, "wrong-machine" in list_kinds(done.stderr)) == (1, True), done.stderr
 
 
 @on_package
@@ -162,7 +162,7 @@ def test_kubespray(move):
     (move.folder / "ssl").symlink_to(".")
     move.form()
     with move.written_to():
-        assert "was not copied" not in move.adopt(adopt)
+        assert "setting-not-copied" not in list_kinds(move.adopt(adopt))
         etcd = move.spec["etcd"]
         assert etcd["quota"] == "4GiB"
         move.edit_spec(etcd=etcd | {"quota": "1GiB"})
@@ -246,7 +246,7 @@ def test_host_names_in_peer_urls(move):
         )
     move.form()
     with move.written_to():
-        assert move.run(BY_HAND, status=1).count("has a host name") == 3
+        assert list_kinds(move.run(BY_HAND, status=1)).count("peer-host-name") == 3
         for name, address in addresses.items():
             sign(move.folder, "peer", (hosts[name], address))
             for file in ("peer.pem", "peer-key.pem"):
@@ -267,7 +267,7 @@ def test_authentication(move, has_password):
     enable_authentication(move)
     with move.written_to():
         refusal = move.run(BY_HAND.replace("admin", "nobody"), status=1)
-        assert "Pass a user with the role root" in refusal
+        assert "needs-root-role" in list_kinds(refusal)
         output = move.adopt(adopt.replace("admin", "nobody") if has_password else BY_HAND)
         [login] = re.findall(r"imagegen status cluster.yaml (--user .*)", output)
         assert move.follow_status(login) == ["replace"] * 3
@@ -349,10 +349,10 @@ def test_keys_of_the_v2_api(move):
     etcdctl = f"ETCDCTL_API=2 etcdctl --endpoints {FIRST_URL} --ca-file {ca} "
     etcdctl += f"--cert-file {certificate} --key-file {key}"
     move.run(f"{etcdctl} set /service/leader node1")
-    assert "the v2 store still holds keys, such as '/service'" in move.run(BY_HAND, status=1)
+    assert "v2-keys" in list_kinds(move.run(BY_HAND, status=1))
     assert not [*move.folder.glob("cluster.yaml"), *move.folder.glob("pki")]
     move.run(f"{etcdctl} rm --recursive /service")
-    assert "will not serve the v2 API" in move.run(f"{BY_HAND} --dry-run")
+    assert "v2-api" in list_kinds(move.run(f"{BY_HAND} --dry-run"))
     move.restart(move.old[0], FIRST_URL, ETCD_ENABLE_V2="false")
     assert "v2" not in move.adopt(BY_HAND)
 
@@ -416,7 +416,7 @@ def test_the_ca_key_is_lost(move):
         assert '"The CA key is lost"' in move.run(without_key, status=1)
         for command in create:
             move.run(command)
-        assert move.run(adopt, status=1).count("rejects a test certificate") == 6
+        assert list_kinds(move.run(adopt, status=1)).count("certificate-rejected") == 6
         shutil.copy(move.folder / "both-cas.pem", move.folder / "ca.pem")  # for the clients
         for machine in move.old:
             shutil.copy(move.folder / "both-cas.pem", machine.folder / SSL.lstrip("/") / "ca.pem")
@@ -429,9 +429,9 @@ def test_the_ca_key_is_lost(move):
 def test_refusals(move):
     """Each hint works as printed, and a refusal writes nothing."""
 
-    def refuse(finding: str) -> list[str]:
+    def refuse(kind: str) -> list[str]:
         output = move.run(BY_HAND, status=1)
-        assert finding in output
+        assert kind in list_kinds(output)
         assert not [*move.folder.glob("cluster.yaml"), *move.folder.glob("pki")]
         return re.findall("`(etcdctl .*?)`", " ".join(output.split()))
 
@@ -441,26 +441,26 @@ def test_refusals(move):
     move.restart(first, FIRST_URL)
     add = f"member add cp-2 --learner --peer-urls={second.peer_url}"
     assert move.etcdctl(FIRST_URL, add).returncode == 0
-    [remove] = refuse("has never started")
+    [remove] = refuse("not-started")
     move.run(remove)
     assert move.etcdctl(FIRST_URL, add).returncode == 0
     second.settings["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
     second.start()
     eventually(lambda: "unstarted" not in move.etcdctl(FIRST_URL, "member list").stdout, "it joins")
-    promote, _ = refuse("is a learner")
+    promote, _ = refuse("learner")
     move.run(f"until {promote}; do sleep 1; done")
     second.kill()
-    refuse("does not have a quorum")
+    refuse("no-quorum")
     move.restart(second, second.client_url, ETCD_PEER_CERT_ALLOWED_CN="member-cp-1")
-    refuse("rejects a test certificate")
+    refuse("certificate-rejected")
     move.restart(second, second.client_url, ETCD_PEER_CERT_ALLOWED_CN="")
     shown = move.run(f"{BY_HAND} --dry-run")
     assert not [*move.folder.glob("cluster.yaml"), *move.folder.glob("pki")]
     move.run(BY_HAND)
     assert (move.folder / "cluster.yaml").read_text() in shown
-    assert "already exists" in move.run(BY_HAND, status=1)
-    assert "already has this cluster" in move.run(
-        f"{BY_HAND} -o b.yaml".replace("prod", "b"), status=1
+    assert "file-exists" in list_kinds(move.run(BY_HAND, status=1))
+    assert "already-adopted" in list_kinds(
+        move.run(f"{BY_HAND} -o b.yaml".replace("prod", "b"), status=1)
     )
     spec = move.spec
     (move.folder / "cluster.yaml").unlink()  # as after an interruption

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.helpers.kinds import list_kinds
 from tests.real_etcd.old_cluster import (
     FIRST_URL,
     NAMES,
@@ -23,14 +24,14 @@ from tests.real_etcd.old_cluster import (
 pytestmark = pytest.mark.etcd
 
 LOGIN = "--user root --password-file root-password"
-ANONYMOUS = "clients can connect without a certificate"
-GATEWAY = "the JSON gateway will reject certificates that have a common name"
+ANONYMOUS = "anonymous-clients"
+GATEWAY = "json-gateway"
 #: The warning that must name a kind of client, if only old members serve it.
 WARNINGS = {
     "password": ANONYMOUS,
     "gateway with a password": ANONYMOUS,
     "gateway with both": GATEWAY,
-    "second port": "will not listen on 'http://10.0.0.11:4001'",
+    "second port": "other-client-url",
 }
 #: The settings of old members, and the kinds of client that only they serve.
 OLD_CLUSTERS = {
@@ -88,12 +89,12 @@ def test_adopt_names_each_difference(move, kind):
     before = list_served(move, *admin)
     assert {"both", "DNS name"} <= before
 
-    output = " ".join(move.adopt(adopt).split())
+    kinds = list_kinds(move.adopt(adopt))
     assert move.spec["members"][0]["extra_addresses"] == [NEW_ADDRESSES[0]]
     move.change(f"imagegen member replace cluster.yaml cp-1 --id {member_id} --wait 5m {LOGIN}")
 
     assert before - list_served(move, *admin) == lost
-    assert {text for text in WARNINGS.values() if text in output} == {WARNINGS[k] for k in lost}
+    assert {*WARNINGS.values()} & {*kinds} == {WARNINGS[k] for k in lost}
     assert {"both", "gateway with both"} <= list_served(move, *create_password_certificate(move))
 
 
@@ -105,10 +106,10 @@ def test_authentication_does_not_lock_out_old_clients_silently(move):
     move.adopt(adopt)
     move.edit_spec(authentication=True)
     refusal = move.run("imagegen auth apply cluster.yaml", status=1)
-    assert "certificate admin: was passed to `imagegen adopt`" in refusal
+    assert "locks-out-client" in list_kinds(refusal)
     assert move.etcdctl(FIRST_URL, "put key value").returncode == 0
 
     move.edit_spec(clients=[{"name": "old", "common_name": "admin", "access": "root"}])
     move.run("imagegen build cluster.yaml --force")
-    assert "was passed" not in move.run("imagegen auth apply cluster.yaml --yes")
+    assert "locks-out-client" not in list_kinds(move.run("imagegen auth apply cluster.yaml --yes"))
     assert move.etcdctl(FIRST_URL, "put key value").returncode == 0

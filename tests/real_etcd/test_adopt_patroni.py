@@ -11,6 +11,8 @@ from threading import Event, Thread
 import pytest
 
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
+from tests.helpers.quotations import not_prose
 from tests.real_etcd.old_cluster import (
     NAMES,
     OLD_ADDRESSES,
@@ -70,7 +72,11 @@ def wait_for_new_members(primary: PatroniNode) -> None:
     """Wait until the primary has renewed its key for longer than the key's lifetime."""
 
     def count_renewals() -> int:
-        return (primary.folder / "patroni.log").read_text().count("the leader with the lock")
+        return (
+            (primary.folder / "patroni.log")
+            .read_text()
+            .count(not_prose("the leader with the lock"))
+        )
 
     wanted = count_renewals() + 12
     eventually(lambda: count_renewals() >= wanted, "renewals of the leader key", seconds=180)
@@ -102,7 +108,7 @@ def test_with_client_certificates(move):
     add_machines(move, NAMES)
     move.form()
     with run_database(move, create_tls_settings(move)):
-        assert "Clients with a password" not in move.adopt(adopt)
+        assert "anonymous-clients" not in list_kinds(move.adopt(adopt))
         move.list_new_machines()
         assert move.follow_status() == ["add"] * 3 + ["remove"] * 3
 
@@ -115,7 +121,7 @@ def test_with_passwords(move):
     enable_authentication(move)
     settings = create_tls_settings(move) | {"username": "patroni", "password": "secret"}
     with run_database(move, settings) as nodes:
-        assert "Clients with a password" in move.adopt(adopt)
+        assert "anonymous-clients" in list_kinds(move.adopt(adopt))
         certificate, key = create_password_certificate(move)
         change_settings(nodes, settings | {"cert": certificate, "key": key})
         assert move.follow_status("--user root --password-file root-password") == ["replace"] * 3

@@ -15,6 +15,8 @@ from imagegen.documents.env_file import parse_env
 from tests.harness.namespaces.cluster import NamespaceCluster, booted
 from tests.harness.namespaces.machine import Member
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
+from tests.helpers.quotations import not_prose
 from tests.helpers.releases import real_archive
 from tests.real_etcd.clusters import running
 from tests.real_etcd.specs import CLIENTS, spec_with
@@ -55,7 +57,7 @@ def test_a_setting_reaches_running_members(etcd: str, tmp_path: Path) -> None:
             with (member.folder / guest.ETCD_DEFAULTS.lstrip("/")).open("a") as settings:
                 settings.write("ETCD_MAX_WALS=7\n")  # set manually
         for output in cluster.run_scripts("apply"):
-            assert "also sets ETCD_MAX_WALS" in output
+            assert "unmanaged-setting" in list_kinds(output)
         for member in cluster.members:
             assert member.settings["ETCD_MAX_WALS"] == "7"
             assert quota(cluster, member) == 2 * 1024**3
@@ -87,7 +89,7 @@ def test_settings_are_restored_if_etcd_does_not_start(etcd: str, tmp_path: Path)
         with taken_port(first):
             failed = first.run("sh", script, timeout=300)
         assert failed.returncode == 1, failed.stdout
-        assert "with the previous settings" in failed.stdout
+        assert "settings-reverted" in list_kinds(failed.stdout)
         assert TAKEN.keys().isdisjoint(parse_env(defaults.read_text()))
         cluster.wait_until_healthy()
         again = first.run("sh", script, timeout=300)
@@ -115,8 +117,11 @@ def test_a_setting_gets_its_new_name(etcd: str, tmp_path: Path) -> None:
         leaves_it = script.with_name("leaves-it.sh")
         leaves_it.write_text(script.read_text().replace(f'"{check}": ""', '"ETCD_OTHER": ""'))
         failed = first.run("sh", str(leaves_it))
-        assert "with the previous settings" in failed.stdout
-        assert "cannot specify both flags: --experimental-initial-corrupt-check" in failed.stderr
+        assert "settings-reverted" in list_kinds(failed.stdout)
+        assert (
+            not_prose("cannot specify both flags: --experimental-initial-corrupt-check")
+            in failed.stderr
+        )
         done = first.run("sh", str(script))
         assert done.returncode == 0, done.stdout + done.stderr
         assert new.items() <= first.settings.items()
@@ -145,7 +150,7 @@ def test_a_revoked_client_remains_rejected(etcd: str, tmp_path: Path) -> None:
         assert cluster.try_imagegen("apply", "cluster.yaml").returncode == 0
         with taken_port(first):
             output = apply("apply", "systemctl restart etcd")
-        assert "with the previous settings" in output
+        assert "settings-reverted" in list_kinds(output)
         cluster.wait_until_healthy()
         refused = {"CERT": "backup.pem", "KEY": "backup-key.pem", "ENDPOINTS": first.client_url}
         assert cluster.try_etcdctl("get", "x", "--command-timeout=3s").returncode == 0

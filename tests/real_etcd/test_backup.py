@@ -285,7 +285,7 @@ def test_no_secret_of_a_stolen_seed_works_after_the_steps_of_the_page(tmp_path: 
         renew, revoke, build = list_shell_lines(keys)
         warnings = typist.type(f"{renew} --ssh", f"{revoke} --ssh", build)
         assert "backup.client" in warnings
-        assert "master key" in warnings
+        assert "warning: backup: " in warnings
         edit(tmp_path / "cluster.yaml", SERVER, f"{SERVER}new/")
         assert "saved a backup" in typist.follow(backups)
         assert list_successes(f"{SERVER}new/") == [False] * 4

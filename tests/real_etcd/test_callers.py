@@ -11,6 +11,7 @@ import pytest
 from tests.conftest import EXAMPLES, require_program
 from tests.harness.namespaces.cluster import formed
 from tests.harness.versions import VERSIONS
+from tests.helpers.quotations import not_prose
 
 pytestmark = pytest.mark.etcd
 
@@ -48,7 +49,9 @@ def test_kubeadm_refuses_the_etcd_that_a_build_warns_of(etcd, tmp_path):
         )
     assert done.returncode == 0, done.stderr
     messages = [line for line in done.stderr.splitlines() if "ExternalEtcdVersion" in line]
-    assert all("only supports external etcd version >=" in line for line in messages), messages
+    assert all(not_prose("only supports external etcd version >=") in line for line in messages), (
+        messages
+    )
     assert bool(messages) == ("kubeadm init" in built.stderr), done.stderr + built.stderr
 
 

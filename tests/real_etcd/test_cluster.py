@@ -18,6 +18,7 @@ from tests.conftest import EXAMPLES, require_program
 from tests.harness.namespaces.cluster import NamespaceCluster, formed
 from tests.harness.namespaces.machine import PATH, Member, Pair
 from tests.harness.waiting import eventually
+from tests.helpers.quotations import not_prose
 from tests.pki.chains import ca_true, limits, make
 from tests.pki.keys import rsa_key
 
@@ -317,7 +318,7 @@ def test_json_gateway_answers(cluster):
 
 
 # etcd continues after all of these, so only its log shows them.
-COMPLAINTS = re.compile("unrecognized environment variable|x509|bad certificate|tls: ")
+COMPLAINTS = re.compile(not_prose("unrecognized environment variable|x509|bad certificate|tls: "))
 
 
 def complaints(log: str) -> list[str]:

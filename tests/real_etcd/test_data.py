@@ -21,6 +21,8 @@ from tests.harness.namespaces.cluster import (
 )
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
+from tests.helpers.quotations import not_prose
 from tests.helpers.releases import upstream
 from tests.real_etcd.clusters import cluster_of
 from tests.real_etcd.snapshots import back_up
@@ -126,7 +128,7 @@ def test_permissions_during_an_alarm(release: str, tmp_path: Path) -> None:
         ):
             cluster.etcdctl(*command.split())
         put = partial(cluster.try_etcdctl, "put", "log", "x" * 100_000, **admin)
-        eventually(lambda: "space exceeded" in put().stderr, "the database is full")
+        eventually(lambda: not_prose("space exceeded") in put().stderr, "the database is full")
         finding = find(report(cluster), "alarm-nospace")
         is_unchecked = release == "3.5.35"
         assert ("does not check permissions" in finding["what"]) is is_unchecked
@@ -141,7 +143,7 @@ def test_permissions_during_an_alarm(release: str, tmp_path: Path) -> None:
         assert (machine.settings["ETCD_QUOTA_BACKEND_BYTES"] == "1000000") is is_unchecked
         assert "quota" not in finding["hint"].partition("disarms the alarm")[0]
         assert "`imagegen reclaim SPEC`" in finding["hint"]
-        assert "root role" in cluster.try_imagegen("reclaim", "cluster.yaml").stderr
+        assert "denied" in list_kinds(cluster.try_imagegen("reclaim", "cluster.yaml").stderr)
         done = cluster.try_imagegen("reclaim", "cluster.yaml", "--user", "root")
         assert done.returncode == 0, done.stderr
         assert "alarm-nospace" not in {item["kind"] for item in report(cluster)["problems"]}

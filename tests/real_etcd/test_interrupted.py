@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 from collections.abc import Iterator
 
@@ -56,8 +57,9 @@ def test_a_run_continues_after_status_and_another_change(rollouts: Rollouts, com
 
         unfinished, *others = read_status(rollouts)
         assert unfinished["kind"] == "unfinished-run"
-        assert f"has finished on {first.partition(':')[0]}, but not" in unfinished["what"]
-        suggested = unfinished["hint"].partition("continue it: ")[2]
+        saved = json.loads((rollouts.folder / "pki/small/runs.json").read_text())
+        assert saved["runs"][0]["finished"] == [first.partition(":")[0]]
+        [suggested] = re.findall("imagegen .*", unfinished["hint"])
         symptoms = [problem for problem in others if problem["kind"] not in known_kinds]
         assert all(problem["hint"].endswith(suggested) for problem in symptoms), symptoms
         assert symptoms or command in ("apply --restart", "reboot")

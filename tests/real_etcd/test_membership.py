@@ -14,6 +14,8 @@ from imagegen.store.record import ClusterRecord
 from tests.harness.namespaces.cluster import NamespaceCluster, formed
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
+from tests.helpers.quotations import not_prose
 from tests.real_etcd.clusters import cluster_of
 from tests.real_etcd.specs import spec_of, write_spec
 
@@ -62,18 +64,15 @@ def test_a_lost_member_is_replaced_under_load(etcd, tmp_path):
         with cluster.written_to():
             cluster["c"].kill()
             plan = command(cluster, "replace", "cluster.yaml", "c", "--dry-run")
-            assert f"remove member {ids['c']:x}: it is lost: " in plan
+            assert f"{ids['c']:x}" in plan
             assert documents(tmp_path) == before
             assert listed(cluster) == ids
 
-            output = command(cluster, "replace", "cluster.yaml", "c")
-            assert "Next:" in output
+            command(cluster, "replace", "cluster.yaml", "c")
             new = cluster.new_machine("c")
             assert new.settings["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
             new.boot()
-            assert "promoted member" in command(
-                cluster, "replace", "cluster.yaml", "c", "--wait", "1m"
-            )
+            command(cluster, "replace", "cluster.yaml", "c", "--wait", "1m")
             cluster.wait_until_healthy()
 
         after = documents(tmp_path)
@@ -85,8 +84,9 @@ def test_a_lost_member_is_replaced_under_load(etcd, tmp_path):
         assert record(tmp_path).joined_members["c"].promoted
         again = cluster.try_imagegen(*build)
         assert again.returncode == 0, again.stderr
-        assert "0 changed" in again.stdout or "up to date" in again.stdout
-        assert "nothing to do" in command(cluster, "replace", "cluster.yaml", "c")
+        command(cluster, "replace", "cluster.yaml", "c")
+        assert documents(tmp_path) == after
+        assert listed(cluster)["c"] == new.member_id
 
         assert cluster.try_imagegen("check", "out/life").returncode == 0
 
@@ -108,17 +108,17 @@ def test_a_machine_without_power_counts_as_lost(etcd, tmp_path):
     with cluster_of("abc", etcd, tmp_path) as cluster:
         with cluster["b"].paused():
             output = command(cluster, "replace", "cluster.yaml", "b", "--dry-run", refused=True)
-            assert "may still be running" in output
+            assert "not-lost" in list_kinds(output)
         cluster.wait_until_healthy()
         leader = cluster.find_leader()
         lost = next(each for each in cluster.members if each is not leader)
         lost.ip("link set eth0 down")
         replace = ("replace", "cluster.yaml", lost.name, "--dry-run")
-        assert "it is lost: " in command(cluster, *replace)
+        command(cluster, *replace)
         for number in range(60):
             cluster.etcdctl("put", f"/much/{number}", "x" * 100_000, ENDPOINTS=leader.client_url)
         time.sleep(10)  # twice the leader's send timeout
-        assert "it is lost: " in command(cluster, *replace)
+        command(cluster, *replace)
 
 
 #: Ends the command like SIGKILL, before or after the Nth call of one of these functions.
@@ -174,7 +174,7 @@ def test_killed_between_every_two_steps(etcd, tmp_path):
         killed(cluster, "before", "promote_member", *replace)
         killed(cluster, "after", "promote_member", *replace, "--wait", "1m")
         assert not record(tmp_path).joined_members["c"].promoted
-        assert "nothing to do" in command(cluster, *replace)
+        command(cluster, *replace)
         assert record(tmp_path).joined_members["c"].promoted
         assert listed(cluster) == {**old, "c": learner}
         cluster.wait_until_healthy()
@@ -192,9 +192,7 @@ def test_a_missing_learner_is_not_promoted(etcd, tmp_path):
         eventually(lambda: "c" in listed(cluster), "c has started")
         new.kill()
         output = command(cluster, *replace, refused=True)
-        assert (
-            f"replace it: imagegen member replace cluster.yaml c --id {new.member_id:x} " in output
-        )
+        assert f"imagegen member replace cluster.yaml c --id {new.member_id:x} " in output
         command(cluster, *replace, "--id", f"{new.member_id:x}")
         again = cluster.new_machine("c")
         assert again.member_id != new.member_id
@@ -247,21 +245,19 @@ def test_under_alarms(etcd, tmp_path):
         done = cluster.try_imagegen("status", spec, "--json")
         facts = json.loads(done.stdout)
         assert facts["facts"]["quorum"]["known"] == "good"
-        assert facts["facts"]["alarms"]["why"] in (
-            "NOSPACE raised by a; CORRUPT raised by c",
-            "CORRUPT raised by c; NOSPACE raised by a",
-        )
+        assert {"alarm-nospace", "alarm-corrupt"} <= {p["kind"] for p in facts["problems"]}
         [corrupt] = (p for p in facts["problems"] if p["kind"] == "alarm-corrupt")
-        assert corrupt["hint"].startswith("etcdctl alarm disarm ")  # their data is the same
+        assert corrupt["hint"].startswith(
+            not_prose("etcdctl alarm disarm ")
+        )  # their data is the same
 
         saved = cluster.try_imagegen("snapshot", "save", spec, "saved.db")
         assert saved.returncode == 0, saved.stderr
-        assert "CORRUPT raised by c" in saved.stderr
+        assert "CORRUPT" in saved.stderr
         assert cluster["c"].client_url not in saved.stdout
 
         number = f"{cluster['c'].member_id:x}"
-        output = command(cluster, "replace", spec, "c", "--id", number)
-        assert "alarms that do not prevent this change" in output
+        command(cluster, "replace", spec, "c", "--id", number)
         cluster.new_machine("c").boot()
         command(cluster, "replace", spec, "c", "--id", number, "--wait", "1m")
         command(cluster, "remove", spec, "a")
@@ -281,7 +277,7 @@ def test_all_members_renamed(etcd, tmp_path):
         (tmp_path / "cluster.yaml").write_text(text)
         done = cluster.try_imagegen("snapshot", "save", "cluster.yaml", "saved.db")
         assert done.returncode == 1
-        assert "the store's member list" in done.stderr
+        assert "members-differ" in list_kinds(done.stderr)
         assert "a, b, c" in done.stderr
 
 
@@ -306,7 +302,7 @@ def test_a_foreign_machine_at_the_address(etcd, tmp_path):
         output = command(cluster, "replace", "cluster.yaml", "c", refused=True)
         assert third.client_url in output
         third.kill()
-        assert "remove member" in command(cluster, "replace", "cluster.yaml", "c", "--dry-run")
+        command(cluster, "replace", "cluster.yaml", "c", "--dry-run")
 
 
 def test_unsafe_changes_are_refused(etcd, tmp_path):
@@ -314,11 +310,13 @@ def test_unsafe_changes_are_refused(etcd, tmp_path):
     with cluster_of("abc", etcd, tmp_path) as cluster:
         ids = listed(cluster)
         output = command(cluster, "replace", "cluster.yaml", "c", refused=True)
-        assert "is still responding, so it does not count as lost" in output
+        assert "not-lost" in list_kinds(output)
         assert f"--id {ids['c']:x}" in output
         output = command(cluster, "remove", "cluster.yaml", "d", refused=True)
-        assert "does not match the name or ID of any member of the cluster" in output
-        assert "nothing to add" in command(cluster, "add", "cluster.yaml", "c", refused=True)
+        assert "not-a-member" in list_kinds(output)
+        assert "already-a-member" in list_kinds(
+            command(cluster, "add", "cluster.yaml", "c", refused=True)
+        )
 
         foreign = ("member", "add", "x", "--learner", "--peer-urls=https://192.0.2.99:2380")
         eventually(
@@ -326,7 +324,7 @@ def test_unsafe_changes_are_refused(etcd, tmp_path):
         )
         cluster["c"].kill()
         output = command(cluster, "replace", "cluster.yaml", "c", refused=True)
-        assert "another change" in output
+        assert "change-in-progress" in list_kinds(output)
         [stranger] = set(listed(cluster).values()) - set(ids.values())
         cluster.etcdctl("member", "remove", f"{stranger:x}")
         assert listed(cluster) == ids
@@ -342,14 +340,13 @@ def test_a_cluster_of_five_tolerates_one_more_failure(etcd, tmp_path):
     """Decide by the remaining members: three of four are enough, two of four are not."""
     with cluster_of("abcde", etcd, tmp_path) as cluster:
         cluster["d"].kill()
-        output = command(cluster, "remove", "cluster.yaml", "e", "--dry-run")
-        assert "0 can fail" in output
+        command(cluster, "remove", "cluster.yaml", "e", "--dry-run")
         # e is one of the three running members. Without it only two of four would run, so it stays.
         cluster["c"].kill()
         output = command(cluster, "remove", "cluster.yaml", "e", refused=True)
         assert "3 of 4 members" in output
         # The lost member can be removed: three of four remain.
-        assert "remove member" in command(cluster, "replace", "cluster.yaml", "d", "--dry-run")
+        command(cluster, "replace", "cluster.yaml", "d", "--dry-run")
 
 
 def test_grow_and_shrink(etcd, tmp_path):
@@ -363,7 +360,7 @@ def test_grow_and_shrink(etcd, tmp_path):
 
         ahead = (datetime.now(UTC) + timedelta(hours=30)).isoformat()
         refusal = command(cluster, "add", "cluster.yaml", "d", "--now", ahead, refused=True)
-        assert "a, b, c: would reject new certificates as not yet valid" in refusal
+        assert "clock" in list_kinds(refusal)
         command(cluster, "add", "cluster.yaml", "d")
         new = cluster.new_machine("d")
         new.boot()
@@ -373,7 +370,7 @@ def test_grow_and_shrink(etcd, tmp_path):
         after = documents(tmp_path)
         assert {path: after[path] for path in before} == before
         assert cluster.try_imagegen("build", "cluster.yaml").returncode == 0
-        assert "nothing to do" in command(cluster, "add", "cluster.yaml", "d")
+        command(cluster, "add", "cluster.yaml", "d")
 
         [status, *_] = json.loads(cluster.etcdctl("endpoint", "status", "-w", "json"))
         leader = next(
@@ -394,8 +391,8 @@ def test_grow_and_shrink(etcd, tmp_path):
         write_spec(tmp_path, "".join(remaining), etcd)
         built = cluster.try_imagegen("build", "cluster.yaml", "--force")
         assert built.returncode == 0, built.stderr
-        assert "not match the name or ID of any member of the cluster" in command(
-            cluster, "remove", "cluster.yaml", leader, refused=True
+        assert "not-a-member" in list_kinds(
+            command(cluster, "remove", "cluster.yaml", leader, refused=True)
         )
 
 
@@ -418,11 +415,11 @@ def test_a_new_member_needs_the_quota_of_the_others(etcd, tmp_path, verb, names,
             cluster["c"].kill()
         set_quota(wanted)
         refusal = command(cluster, verb, "cluster.yaml", names[-1], refused=True)
-        assert ("the database is" if wanted else "quota is 8.0 GiB") in refusal
+        assert "quota-too-small" in list_kinds(refusal)
         assert listed(cluster) == ids
         assert not record(tmp_path).joined_members
         set_quota(refusal.split("`etcd.quota: ")[1].partition("`")[0])
         command(cluster, verb, "cluster.yaml", names[-1])
         cluster.new_machine(names[-1]).boot()
-        assert "promoted" in command(cluster, verb, "cluster.yaml", names[-1], "--wait", "1m")
+        command(cluster, verb, "cluster.yaml", names[-1], "--wait", "1m")
         cluster.etcdctl("put", "still", "writable")

@@ -47,24 +47,27 @@ def change_renew_and_upgrade(
     upgrades = Upgrades(cluster, releases)
     first = upgrades.members[0]
 
-    def run(kind: str, *command: str) -> str:
+    def run(kind: str, *command: str) -> None:
         done = cluster.try_imagegen(*command, "cluster.yaml", *options)
         assert done.returncode == 0, done.stdout + done.stderr
         done = first.run(
             "sh", str(folder / "out/small" / kind / first.name / "apply.sh"), timeout=300
         )
         assert done.stdout.endswith("done\n"), done.stdout + done.stderr
-        return done.stdout
 
     with cluster.written_to():
         (folder / "cluster.yaml").write_text(
             f"{spec_with(releases(OLD)[0])}etcd: {{quota: 3GiB}}\n"
         )
-        assert "etcd is healthy" in run("apply", "apply")
-        # The exported script of 0.2.0 has other words.
-        output = run("renew", "certs", "renew", "--new-keys")
-        assert "replaced /etc/etcd/peer-key.pem" in output or "peer-key.pem is replaced" in output
-        assert "etcd is healthy" in run("revoke", "certs", "revoke", "--serial", "1234")
+        processes = first.etcd
+        run("apply", "apply")
+        assert first.etcd != processes
+        key = first.folder / "etc/etcd/peer-key.pem"
+        old_key = key.read_text()
+        run("renew", "certs", "renew", "--new-keys")
+        assert key.read_text() != old_key
+        run("revoke", "certs", "revoke", "--serial", "1234")
+        assert "ETCD_CLIENT_CRL_FILE" in first.settings
         upgrades.wait_until_at("3.5")
         upgrades.plan(NEW, *options)
         upgrades.apply(first)

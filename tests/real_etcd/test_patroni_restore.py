@@ -11,6 +11,7 @@ from tests.docs.pages import read_section
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import real_archive
 from tests.real_etcd.patroni import PatroniNode
 from tests.real_etcd.specs import spec_with
@@ -62,7 +63,7 @@ def test_every_row_survives_a_snapshot_from_before_a_switchover(tmp_path):
                     run_on_node(primary if prompt == "primary#" else former, command)
                 elif command.startswith("imagegen "):
                     words = command.removesuffix(" --ssh").split()[1:]
-                    assert "Stop Patroni first" in ssh.imagegen(*words, cwd=tmp_path)
+                    assert "patroni-restore" in list_kinds(ssh.imagegen(*words, cwd=tmp_path))
                 else:
                     done = cluster.shell(f"cd {tmp_path} && {command}")
                     assert done.returncode == 0, done.stderr

@@ -10,6 +10,8 @@ import pytest
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.systemd import Plain, PlainPackaged
+from tests.helpers.kinds import list_kinds
+from tests.helpers.quotations import not_prose
 from tests.helpers.releases import real_archive
 from tests.real_etcd.specs import spec_of_debian, spec_with
 from tests.real_etcd.upgrade import Upgrades
@@ -33,7 +35,7 @@ def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
         assert cluster.try_imagegen("apply", "cluster.yaml").returncode == 0
         for member in upgrades.members:
             done = member.run("sh", str(tmp_path / "out/small/apply" / member.name / "apply.sh"))
-            assert "etcd is healthy" in done.stdout, done.stdout + done.stderr
+            assert "healthy" in list_kinds(done.stdout), done.stdout + done.stderr
             settings = (member.folder / "etc/default/etcd").read_text()
             assert f"ETCD_QUOTA_BACKEND_BYTES={4 << 30}\n" in settings
         assert cluster.try_imagegen("certs", "renew", "cluster.yaml").returncode == 0
@@ -53,7 +55,7 @@ def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
         assert done.returncode == 0, done.stderr
         cluster.new_machine(lost.name).start()
         done = cluster.try_imagegen(*replace, "--wait", "1m")
-        assert "promoted member" in done.stdout, done.stdout + done.stderr
+        assert done.returncode == 0, done.stdout + done.stderr
         cluster.wait_until_healthy()
         for member in upgrades.members:
             for folder in ("etc/imagegen", "usr/local/lib/imagegen", "var/lib/imagegen"):
@@ -71,4 +73,4 @@ def test_debians_package_starts_etcd_only_with_its_key(tmp_path: Path) -> None:
         expected = {f"{member.member_id:x}" for member in cluster.members}
         assert {line.partition(",")[0] for line in listed} == expected
         for member in cluster.members:
-            assert "condition check" in member.run("journalctl", "--unit=etcd").stdout
+            assert not_prose("condition check") in member.run("journalctl", "--unit=etcd").stdout

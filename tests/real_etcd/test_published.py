@@ -29,6 +29,7 @@ from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.systemd import Packaged
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
 from tests.pki.signing import sign_again
 from tests.real_etcd.published import fetch, publish, serve
 from tests.real_etcd.specs import spec_of_debian
@@ -353,7 +354,7 @@ def test_a_withheld_crl_for_peers_shows_in_status_and_metrics(etcd, layout, tmp_
             assert fetch(member) == {}
         withheld = read_number()
         status = cluster.try_imagegen("status", "cluster.yaml")
-        assert (status.stdout + status.stderr).count("its peer CRL is out of date") == 3
+        assert list_kinds(status.stdout + status.stderr, about="peer").count("revocation-list") == 3
         publish(cluster)
         for member in cluster.members:
             assert fetch(member) == {}

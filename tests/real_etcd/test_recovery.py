@@ -19,6 +19,7 @@ from tests.harness.namespaces.cluster import NamespaceCluster, booted, build, re
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.versions import MAIN_VERSIONS, spec_for
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import real_archive
 from tests.real_etcd.clusters import cluster_of
 from tests.real_etcd.recovery import Recovery, WithOwnTemporaryFiles, open_recovery
@@ -135,7 +136,7 @@ def test_members_of_every_release_are_rescued(etcd, tmp_path):
             assert recovery.rescue(rescue).endswith("with revision 2\n")
             (tmp_path / "saved.db").unlink()
         shutil.rmtree(recovery.get_data("a") / "member/wal")
-        assert "may lack recent writes" in recovery.rescue(rescue)
+        assert "incomplete-rescue" in list_kinds(recovery.rescue(rescue))
         assert b"only on this disk" in (tmp_path / "saved.db").read_bytes()
 
 
@@ -178,7 +179,7 @@ def test_restore_a_snapshot(etcd, tmp_path):
             recovery.wait_for_writes()
         recovery.run("imagegen snapshot save cluster.yaml demo.db")
         recovery.cluster.etcdctl("put", "key", "after the snapshot")
-        assert "Keep their disks" in recovery.run(build_command, status=1)
+        assert "old-cluster-running" in list_kinds(recovery.run(build_command, status=1))
         recovery.cluster["demo-1"].stop()
         [rescue] = re.findall(r"`(imagegen snapshot rescue .*)`", recovery.run(build_command))
         recovery.rescue(rescue.replace("FILE", "later.db"))
@@ -222,7 +223,7 @@ def test_the_cluster_was_renamed(etcd, tmp_path):
         recovery.write_spec(format_spec(1).replace("cluster: demo", "cluster: renamed"))
         for command in check, "imagegen build cluster.yaml":
             assert "Restore `cluster: demo` in the spec" in recovery.run(command, status=1)
-        assert "etcd is running on demo-1" in recovery.run(f"{check} --pki elsewhere", status=1)
+        assert "store-missing" in list_kinds(recovery.run(f"{check} --pki elsewhere", status=1))
         recovery.write_spec(format_spec(1))
         recovery.run(check)
 
@@ -284,7 +285,7 @@ def test_the_store_is_lost(etcd, tmp_path):
         shutil.rmtree(tmp_path / "pki")
         recovery.run("imagegen store restore stores.tgz")
         output = recovery.run("imagegen status cluster.yaml", status=1)
-        assert "error[wrong-store]: pki/demo: is out of date" in output
+        assert "wrong-store" in list_kinds(output, about="pki/demo")
         assert '"The store is lost" in `imagegen docs recovery`' in output
         assert "FORCE" not in output
         (tmp_path / "pki").rename(tmp_path / "pki.old")

@@ -27,6 +27,7 @@ from tests.harness.namespaces.cluster import (
 from tests.harness.namespaces.machine import Member
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
 from tests.real_etcd.clusters import running
 from tests.real_etcd.specs import CLIENTS, LAYOUTS
 
@@ -77,7 +78,7 @@ def test_renewal_needs_no_restart_and_loses_no_request(etcd, layout, tmp_path):
             cluster.imagegen("certs", "renew", "cluster.yaml")
             first, second, *_ = cluster.members
             for host, reason in (
-                ("", "host name is small-1\nhint: run it on"),
+                ("", first.name),
                 (second.name, "ETCD_NAME"),
             ):
                 wrong = first.run_script(cluster.get_script(second.name, "renew"), host=host)
@@ -92,7 +93,7 @@ def test_renewal_needs_no_restart_and_loses_no_request(etcd, layout, tmp_path):
         assert all(member.running for member in cluster.members)
         for output in cluster.run_scripts("renew"):
             assert " replaced " not in output
-            assert output.count("already in place") == len(ROLES[layout])
+            assert list_kinds(output).count("unchanged") == len(ROLES[layout])
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
@@ -218,7 +219,7 @@ def test_only_the_revoked_client_is_rejected(etcd, tmp_path):
         assert cluster.accepts("client")
         stale = cluster.run_script(members[0].name, "older")
         assert stale.returncode == 1
-        assert "newest script" in stale.stderr
+        assert "outdated-script" in list_kinds(stale.stderr)
         assert not cluster.accepts("reader")
         cluster.imagegen("build", "cluster.yaml", "--force")
         assert cluster.accepts("backup")
@@ -243,7 +244,7 @@ def test_an_older_store_cannot_undo_a_revocation(etcd, tmp_path):
         first = cluster.members[0]
         cluster.imagegen("apply", "cluster.yaml")
         output = cluster.run_script(first.name, "apply").stdout
-        assert "also sets ETCD_CLIENT_CRL_FILE" in output
+        assert "unmanaged-setting" in list_kinds(output)
         assert "delete" not in output
 
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
@@ -341,7 +342,7 @@ def test_a_client_can_be_revoked_despite_a_full_database(etcd, tmp_path):
         assert "NOSPACE" in raised.stdout, raised.stderr
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
         for output in cluster.run_scripts("revoke"):
-            assert "etcd is healthy" in output
+            assert "healthy" in list_kinds(output)
         assert not cluster.accepts("reader")
         assert "NOSPACE" in cluster.etcdctl("alarm", "list")
 
@@ -393,11 +394,11 @@ def test_a_stolen_seed_can_be_made_useless(etcd, layout, tmp_path):
             revoke = ("certs", "revoke", "cluster.yaml", "--member", first.name)
             output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1
-            assert "so none can be revoked" in output.stderr
+            assert "nothing-to-revoke" in list_kinds(output.stderr)
             cluster.imagegen("certs", "renew", "cluster.yaml", "--member", first.name, "--new-keys")
             output = cluster.try_imagegen(*revoke)
             assert output.returncode == 1
-            assert f"{first.name}: still uses the certificate" in output.stderr
+            assert "certificate-in-use" in list_kinds(output.stderr)
             run = cluster.run_script(first.name, "renew")
             assert run.returncode == 0, run.stderr
             output = cluster.try_imagegen(*revoke)
@@ -488,7 +489,7 @@ def test_a_ca_is_replaced_without_interruption(etcd, layout, ca, tmp_path):
         cluster.imagegen("build", "cluster.yaml", "--force")
         assert cluster.accepts("backup")
         again = cluster.imagegen(*ROTATE, "--next", status=1)
-        assert "no rotation is in progress" in again
+        assert "no-rotation" in list_kinds(again)
 
 
 def test_nothing_changes_while_another_member_is_down(etcd, tmp_path):
@@ -576,7 +577,7 @@ def test_a_cluster_with_expired_cas_recovers(etcd, layout, tmp_path):
         assert "one right after another" in output
         run = cluster.run_script(first.name, "renew")
         assert run.returncode == 0, run.stdout + run.stderr
-        assert "waiting for the other members" in run.stdout
+        assert "waiting-for-members" in list_kinds(run.stdout)
         for member in (three, two, first):
             run = cluster.run_script(member.name, "renew")
             assert run.returncode == 0, run.stdout + run.stderr

@@ -10,6 +10,7 @@ import pytest
 
 from imagegen.on_member.common.database import Contents
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
 from tests.real_etcd.recovery import Recovery, format_spec, open_recovery
 
 pytestmark = pytest.mark.etcd
@@ -53,7 +54,9 @@ def test_damaged_files(etcd, tmp_path):
         for damaged in (b"", intact[:8192] + bytes(len(intact) - 8192)):
             saved.unlink()
             (data / "snap/db").write_bytes(damaged)
-            assert "may lack" not in recovery.rescue(RESCUE_COMMAND)
+            assert not {"damaged-wal", "incomplete-rescue"} & {
+                *list_kinds(recovery.rescue(RESCUE_COMMAND))
+            }
             contents = read_contents(saved)
             assert (contents.revision, contents.keys, contents.members) == expected
 
@@ -61,10 +64,10 @@ def test_damaged_files(etcd, tmp_path):
         [wal] = data.glob("wal/*.wal")
         log = wal.read_bytes()
         wal.write_bytes(log[:8192] + bytes(4096) + log[12288:])
-        assert "has data after its last intact record" in recovery.rescue(RESCUE_COMMAND)
+        assert "damaged-wal" in list_kinds(recovery.rescue(RESCUE_COMMAND))
         saved.unlink()
         wal.unlink()
-        assert "the database is damaged" in recovery.rescue(RESCUE_COMMAND, status=1)
+        assert "damaged-database" in list_kinds(recovery.rescue(RESCUE_COMMAND, status=1))
 
 
 @oldest_and_newest

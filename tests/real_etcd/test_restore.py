@@ -83,7 +83,7 @@ def test_scripts_are_interrupted_at_each_step(tmp_path: Path) -> None:
             done = cluster.try_imagegen(*command, "--yes")  # a repeated command continues
             assert done.returncode == 0, done.stderr
             script = tmp_path / "out/small/restore" / member.name / "apply.sh"
-            assert "copy it to" in member.run("sh", str(script)).stderr
+            assert "snapshot-missing" in list_kinds(member.run("sh", str(script)).stderr)
             (script.parent / "snapshot.db").write_bytes((tmp_path / "saved.db").read_bytes())
             assert len(run_killed(member, script)) > 4
             assert member.run("sh", str(script), timeout=120).returncode == 0
@@ -106,7 +106,7 @@ def test_etcd_3_4_without_a_quorum_over_ssh(tmp_path: Path) -> None:
 
 
 #: A restore is interrupted once after each of these lines of each member.
-STEPS = re.compile(r"^small-\d: (copying|stopping etcd|moving the old data|done)")
+STEPS = re.compile(r"^small-\d: (done|.* \[(copying|stopping|moving-data)\])")
 
 
 def restore_with_interruptions(cluster: NamespaceCluster, ssh: Ssh, folder: Path) -> set[str]:

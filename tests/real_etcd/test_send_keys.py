@@ -15,6 +15,7 @@ from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
 from tests.harness.waiting import eventually
 from tests.helpers.command import Run
+from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import real_archive
 from tests.real_etcd.specs import spec_with
 
@@ -57,7 +58,7 @@ def test_members_get_what_they_wait_for(cluster: NamespaceCluster, tmp_path: Pat
     second.run("sh", "-c", "kill $(cat /run/sshd.pid)")
     command = (sys.executable, "-m", "imagegen", "member", "send-keys", "cluster.yaml")
     with ssh.start(*command, cwd=tmp_path) as process:
-        assert any("waiting for the machine" in line for line in process.stdout)
+        assert any("waiting-for-machine" in list_kinds(line) for line in process.stdout)
         ssh.start_server(second)
         output = process.stdout.read()
     assert process.returncode == 0, output

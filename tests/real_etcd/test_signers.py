@@ -20,6 +20,7 @@ from tests.docs.pages import list_blocks, list_shell_lines, read, split_sections
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
+from tests.helpers.quotations import not_prose
 from tests.real_etcd.recovery import PATIENCE, Recovery, format_spec
 
 pytestmark = [pytest.mark.etcd, pytest.mark.full]
@@ -94,7 +95,7 @@ def test_a_cluster_lives_without_a_ca_key(signer, settings, tmp_path):
         imagegen = f"{settings} IMAGEGEN_CA_SIGNER=./signer; imagegen"
         laptop = str(tmp_path / "laptop.pem")
         assert cluster.try_etcdctl("get", "a", CERT=laptop, KEY=laptop).returncode
-        assert "unknown authority" in "".join(member.log for member in cluster.members)
+        assert not_prose("unknown authority") in "".join(member.log for member in cluster.members)
         done = run_patroni_client(cluster)
         assert done.returncode == 0, done.stderr
 

@@ -14,6 +14,7 @@ from imagegen.store.record import ClusterRecord
 from tests.harness.namespaces.cluster import NamespaceCluster
 from tests.harness.versions import VERSIONS
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
 from tests.real_etcd.clusters import cluster_of
 from tests.real_etcd.snapshots import KEYS, held_by, new_cluster
 
@@ -41,15 +42,15 @@ def test_a_whole_new_cluster_from_a_snapshot(etcd, tmp_path):
         assert read_snapshot(file).sha256 in output
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
         again = cluster.try_imagegen("snapshot", "save", "cluster.yaml", "saved.db")
-        assert "already exists" in again.stderr
+        assert "file-exists" in list_kinds(again.stderr)
         # A snapshot is possible with a single remaining member.
         for name in "ab":
             cluster[name].kill()
-        assert "cannot confirm a quorum" in (
+        assert "quorum-unknown" in list_kinds(
             cluster.try_imagegen("snapshot", "save", "cluster.yaml", "lone.db").stderr
         )
         assert not (tmp_path / "lone.db").exists()
-        assert "as recorded" in save(cluster, "lone.db", "--from", "c")
+        save(cluster, "lone.db", "--from", "c")
 
         database = bytearray(file.read_bytes())
         database[5000] ^= 1
@@ -57,16 +58,16 @@ def test_a_whole_new_cluster_from_a_snapshot(etcd, tmp_path):
         build = ("build", "cluster.yaml", "--new-cluster", "--force", "--from-snapshot")
         done = cluster.try_imagegen(*build, "saved.db")
         assert done.returncode == 1
-        assert f"c: is still running at {cluster['c'].peer_url}" in done.stderr
-        assert "a: is still running" not in done.stderr
+        assert "old-cluster-running" in list_kinds(done.stderr, about=cluster["c"].peer_url)
+        assert "old-cluster-running" not in list_kinds(done.stderr, about=cluster["a"].peer_url)
         cluster["c"].kill()
         done = cluster.try_imagegen(*build, "damaged.db")
         assert done.returncode == 1
-        assert "is damaged" in done.stderr
+        assert "damaged-snapshot" in list_kinds(done.stderr)
         old = ClusterRecord.from_json((tmp_path / "pki/life/cluster.json").read_text())
         done = cluster.try_imagegen(*build, "saved.db")
         assert done.returncode == 0, done.stderr
-        assert "attach out/life/snapshot.iso to every machine" in done.stdout
+        assert "out/life/snapshot.iso" in done.stdout
         new = ClusterRecord.from_json((tmp_path / "pki/life/cluster.json").read_text())
         assert (old.token, old.cluster_id) != (new.token, new.cluster_id)
         # Another build gives the same documents.

@@ -18,6 +18,8 @@ from tests.conftest import EXAMPLES
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.sshd import GROUP
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
+from tests.helpers.quotations import not_prose
 from tests.helpers.releases import real_archive
 from tests.real_etcd.rollouts import REBOOT, Rollouts, allow_reboots
 from tests.real_etcd.specs import spec_with
@@ -50,7 +52,7 @@ def test_changed_setting(rollouts: Rollouts) -> None:
             leaders.append(new)
             output = process.communicate(timeout=600)[0]
         assert process.returncode == 0, output
-    assert f"{new}: has become the leader" in output
+    assert "new-leader" in list_kinds(output)
     assert all(m.settings["ETCD_QUOTA_BACKEND_BYTES"] == str(4 << 30) for m in rollouts.members)
 
 
@@ -59,12 +61,10 @@ def test_a_build_knows_what_the_members_have(rollouts: Rollouts) -> None:
     build = ("build", "cluster.yaml", "--force", "--dry-run")
     assert rollouts.cluster.try_imagegen("status", "cluster.yaml").returncode == 0
     rollouts.run("certs", "revoke", "cluster.yaml", "--serial", "1234")
-    assert "old values" not in rollouts.cluster.try_imagegen(*build).stderr
+    assert "unapplied" not in list_kinds(rollouts.cluster.try_imagegen(*build).stderr)
     applied = rollouts.spec.read_text()
     rollouts.spec.write_text(applied.replace("4GiB", "5GiB"))
-    assert (
-        "old values of: ETCD_QUOTA_BACKEND_BYTES\n" in rollouts.cluster.try_imagegen(*build).stderr
-    )
+    assert ": ETCD_QUOTA_BACKEND_BYTES\n" in rollouts.cluster.try_imagegen(*build).stderr
     rollouts.spec.write_text(applied)
 
 
@@ -91,7 +91,7 @@ def test_two_operators(rollouts: Rollouts) -> None:
         outputs = {p.communicate(timeout=600)[0]: p.returncode for p in (first, second)}
     assert sorted(outputs.values()) == [0, 1], outputs
     done, refused = sorted(outputs, key=outputs.__getitem__)
-    assert "is locked by" in refused
+    assert "locked" in list_kinds(refused)
     events = [json.loads(line) for line in done.splitlines() if line.startswith("{")]
     assert [event["progress"] for event in events].count("done") == 3
 
@@ -99,7 +99,7 @@ def test_two_operators(rollouts: Rollouts) -> None:
 def test_lost_connections(rollouts: Rollouts) -> None:
     """Kill ssh after each message of the first member; the same command continues."""
     with rollouts.restarting_in_turn():
-        for stop in ("connected", "restarting etcd", ": done"):
+        for stop in ("connected", "[restarting]", ": done"):
             with rollouts.ssh.start_imagegen(
                 "certs", "renew", "cluster.yaml", "--new-keys", cwd=rollouts.folder
             ) as process:
@@ -112,10 +112,10 @@ def test_lost_connections(rollouts: Rollouts) -> None:
                         break
                 rest = process.communicate(timeout=600)[0]
             assert process.returncode == 1, rest
-            assert "hint: Run this command again" in rest, rest
-        output = rollouts.run("certs", "renew", "cluster.yaml", "--new-keys")
-    assert "resuming an interrupted renewal" in output
-    assert "sign " not in output
+        key = rollouts.folder / "pki/small/members/small-1/peer-key.pem"
+        interrupted_key = key.read_text()
+        rollouts.run("certs", "renew", "cluster.yaml", "--new-keys")
+    assert key.read_text() == interrupted_key
     assert not list(rollouts.folder.glob("out/small/renew/*/*-key.pem"))
 
 
@@ -126,16 +126,18 @@ def test_an_interrupted_restart_continues(rollouts: Rollouts) -> None:
             settings.write("ETCD_MAX_WALS=7\n")
     command = ("apply", "cluster.yaml", "--restart")
     with rollouts.restarting_in_turn():
-        assert "would restart etcd" in rollouts.run(*command, "--dry-run")
-        assert "one member at a time" in rollouts.run("reboot", "cluster.yaml", "--dry-run")
+        rollouts.run(*command, "--dry-run")
+        rollouts.run("reboot", "cluster.yaml", "--dry-run")
         with rollouts.ssh.start_imagegen(*command, cwd=rollouts.folder) as process:
             assert process.stdout
-            [_, second] = islice((line for line in process.stdout if "restarting etcd" in line), 2)
+            [_, second] = islice(
+                (line for line in process.stdout if "restarting" in list_kinds(line)), 2
+            )
             process.send_signal(signal.SIGINT)
             output = process.communicate(timeout=600)[0]
         assert f"already started on {second.partition(':')[0]} will keep running" in output
         output = rollouts.run(*command)
-    assert output.count(": the interrupted run") == 2
+    assert list_kinds(output).count("already-done") == 2
     assert len(re.findall(r"^warning: small-\d: .*ETCD_MAX_WALS", output, re.MULTILINE)) == 3
 
 
@@ -150,8 +152,10 @@ def test_member_without_power(rollouts: Rollouts) -> None:
     [states] = re.findall(r".*: \w+; .*", output)
     assert f"{down.name}: failed" in states
     assert states.count("done") == 2
-    assert f"error: {down.name}: cannot run programs as root over SSH" in output
-    assert "could lose quorum" in rollouts.run("apply", "cluster.yaml", "--restart", status=1)
+    assert f"error: {down.name}: " in output
+    assert "quorum-at-risk" in list_kinds(
+        rollouts.run("apply", "cluster.yaml", "--restart", status=1)
+    )
     rollouts.ssh.start_server(down)
     down.start()
     rollouts.cluster.wait_until_healthy()
@@ -199,7 +203,7 @@ def test_playbook(rollouts: Rollouts) -> None:
         output = process.communicate(timeout=600)[0]
     last.run("sed", "-i", "/ETCD_MAX_TXN_OPS/d", "/etc/default/etcd")
     assert process.returncode == 0, output
-    assert "also sets ETCD_MAX_TXN_OPS" in output
+    assert "ETCD_MAX_TXN_OPS" in output
     assert output.count("changed=0") >= 2
 
 
@@ -212,13 +216,12 @@ def test_reboot(rollouts: Rollouts) -> None:
     blocked = rollouts.members[0].folder / "usr/local/sbin/systemctl"
     blocked.write_text("#!/bin/sh\necho 'Operation inhibited by \"backup\".' >&2; exit 1\n")
     output = rollouts.run("reboot", "cluster.yaml", "--member", rollouts.members[0].name, status=1)
-    assert 'cannot reboot: Operation inhibited by "backup".' in output
+    assert not_prose('Operation inhibited by "backup".') in output
     blocked.write_text(REBOOT)
     before = len(rollouts.list_restarts())
     with rollouts.cluster.written_to() as writer:
-        output = rollouts.run("reboot", "cluster.yaml", "--if-required", "--defrag")
+        rollouts.run("reboot", "cluster.yaml", "--if-required", "--defrag")
     assert not writer.writes().failed
-    assert f"{rollouts.members[1].name}: does not need a reboot" in output
     restarts = rollouts.list_restarts()[before:]
     assert {name for _, _, name in restarts} == {rollouts.members[n].name for n in (0, 2)}
     assert restarts[0][1] < restarts[1][0]

@@ -28,6 +28,7 @@ from tests.harness.namespaces.machine import PATH
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
 from tests.harness.versions import MAIN_VERSIONS
+from tests.helpers.quotations import not_prose
 from tests.helpers.releases import real_archive
 from tests.helpers.terraform import PROGRAMS, install_program, read_user_data
 from tests.real_etcd.specs import spec_with
@@ -149,7 +150,7 @@ def test_the_page(program: str, etcd: str, tmp_path: Path) -> None:
         machines = {name: len(started) for name, started in operator.started.items()}
         assert machines == {"demo-1": 1, "demo-2": 2, "demo-3": 1}
         for member in cluster.members:
-            assert "before the changes" in cluster.etcdctl(
+            assert not_prose("before the changes") in cluster.etcdctl(
                 "get", "written", ENDPOINTS=member.client_url
             )
             assert member.settings["ETCD_QUOTA_BACKEND_BYTES"] == str(4 * 1024**3)

@@ -22,6 +22,8 @@ from tests.harness.namespaces.packages import offer, package, repacked
 from tests.harness.namespaces.systemd import Booted, Packaged
 from tests.harness.versions import VERSIONS
 from tests.harness.waiting import eventually
+from tests.helpers.kinds import list_kinds
+from tests.helpers.quotations import not_prose
 from tests.helpers.releases import upstream
 from tests.real_etcd.specs import spec_of_debian, spec_with
 from tests.real_etcd.upgrade import Releases, Upgrades
@@ -79,8 +81,8 @@ def test_member_by_member_and_back(etcd, releases, tmp_path):
             line = "\tlast=find_last_snapshot(config)\n"
             with upgrades.changed_script(first, line, "\traise LookupError\n"):
                 output = upgrades.apply(first)
-            assert ("cannot check the WAL" in output) is (old_minor != new_minor)
-            assert ("took a snapshot" in output) is (old_minor != new_minor)
+            assert ("wal-unchecked" in list_kinds(output)) is (old_minor != new_minor)
+            assert ("wal-compacted" in list_kinds(output)) is (old_minor != new_minor)
             assert sorted(upgrades.versions()) == sorted([new, old, old])
             leftover = first.folder / guest.KEPT_DEFAULTS.lstrip("/")
             leftover.touch()  # left by an apply.sh that was killed
@@ -89,23 +91,23 @@ def test_member_by_member_and_back(etcd, releases, tmp_path):
             assert upgrades.versions() == [old, old, old]
             for member in (first, second, third):
                 output = upgrades.apply(member)
-                assert f"etcd {new} is healthy" in output
+                assert "healthy" in list_kinds(output)
                 assert (renamed in output) is (member is second and new_minor == "3.7")
         assert upgrades.versions() == [new] * 3
         assert not (first.folder / "var/lib/imagegen/upgrade").exists()
-        assert f"etcd {new} is already running" in upgrades.apply(first)
+        assert "unchanged" in list_kinds(upgrades.apply(first))
 
         upgrades.wait_until_at(new_minor)
         if old_minor == new_minor:
             upgrades.apply(first, "back")
             assert sorted(upgrades.versions()) == sorted([old, new, new])
         else:
-            assert "cannot start" in upgrades.apply(first, "back", status=1)
+            assert "cluster-version" in list_kinds(upgrades.apply(first, "back", status=1))
             assert upgrades.versions() == [new] * 3
-            assert f"is already {new_minor}," in upgrades.refuse_plan(before(etcd))
+            assert "cluster-version" in list_kinds(upgrades.refuse_plan(before(etcd)))
             second.stop()
             third.stop()  # also without a quorum
-            assert "cannot start" in upgrades.apply(first, "back", status=1)
+            assert "cluster-version" in list_kinds(upgrades.apply(first, "back", status=1))
 
 
 def test_a_wrong_archive_changes_nothing(releases, tmp_path):
@@ -123,7 +125,7 @@ def test_a_wrong_archive_changes_nothing(releases, tmp_path):
         third.stop()
         upgrades.refuse_plan("3.6")
         output = upgrades.apply(first, status=1)
-        assert f"{third.name} is unhealthy" in output
+        assert "quorum-at-risk" in list_kinds(output)
         assert_untouched(first, "3.5.35")
 
 
@@ -158,7 +160,7 @@ def test_from_the_oldest_to_the_newest_release(releases, tmp_path):
                 if etcd in ENDS:
                     refused_without_a_snapshot(upgrades, first, ENDS[etcd])
                 # etcd 3.7.4 reads everything that 3.6 reads.
-                assert ("took a snapshot" in upgrades.apply(first)) is (etcd != "3.7")
+                assert ("wal-compacted" in list_kinds(upgrades.apply(first))) is (etcd != "3.7")
                 assert len(upgrades.apply_killed(second)) >= 2
                 if etcd == "3.5.35":  # by chance, the others' WAL may be readable for 3.6
                     upgrades.apply_ended(third, lambda one: one.saves_at_once, "it saves at once")
@@ -259,8 +261,8 @@ def test_from_the_distributions_package(releases, tmp_path):
         identities = upgrades.identities()
         members = upgrades.in_order(upgrades.plan("3.5.35"))
         with upgrades.cluster.written_to():
-            assert "copied the packaged etcd 3.4.23" in upgrades.apply(members[0])
-            assert "etcd 3.4.23 is healthy" in upgrades.apply(members[0], "back")
+            assert "package-copied" in list_kinds(upgrades.apply(members[0]))
+            assert "healthy" in list_kinds(upgrades.apply(members[0], "back"))
             for member in members:
                 upgrades.apply(member)
         assert upgrades.versions() == ["3.5.35"] * 3
@@ -285,14 +287,14 @@ def test_from_package_to_package(releases, tmp_path):
         for command in ("update", "dist-upgrade"):
             done = first.run("apt-get", "--assume-yes", command)
             assert done.returncode == 0, done.stdout + done.stderr
-        assert "kept back" in done.stdout
+        assert not_prose("kept back") in done.stdout
         assert first.etcd == started
 
         plan = upgrades.plan_for(spec_of_debian(13))
         assert (plan["wanted"], plan["cluster_version"]) == ("3.5.16", "3.4")
         with upgrades.cluster.written_to():
             output = upgrades.apply(first, status=1)
-            assert "it is broken" in output
+            assert not_prose("it is broken") in output
             assert upgrades.versions() == ["3.4.23"] * 3
             offer(served, repacked(new, tmp_path, "3.5.16-6"), client)
             assert len(upgrades.apply_killed(remaining[0])) >= 3
@@ -300,7 +302,7 @@ def test_from_package_to_package(releases, tmp_path):
                 assert upgrades.apply(member).endswith("done\n")
                 assert member.etcd[1] == "/usr/bin/etcd"
                 assert member.run("apt-mark", "showhold").stdout.split() == ["etcd-server"]
-            assert "is already running" in upgrades.apply(first)
+            assert "unchanged" in list_kinds(upgrades.apply(first))
         assert upgrades.versions() == ["3.5.16"] * 3
         assert upgrades.identities() == identities
 
@@ -347,11 +349,10 @@ def test_downgrade(releases, tmp_path):
                     run = partial(upgrades.cluster.shell, f"cd ../../..; {command}")
                     # etcd needs some seconds to finish the previous downgrade.
                     eventually(lambda run=run: run().returncode == 0, command)
-                assert (
-                    "downgrade to etcd"
-                    in upgrades.cluster.try_imagegen("status", "cluster.yaml").stdout
+                assert "versions" in list_kinds(
+                    upgrades.cluster.try_imagegen("status", "cluster.yaml").stdout
                 )
-                assert "etcdctl downgrade cancel" in upgrades.refuse_plan("3.7")
+                assert not_prose("etcdctl downgrade cancel") in upgrades.refuse_plan("3.7")
                 upgrades.wait_until_at(Version.parse(etcd).branch)
                 for member in upgrades.in_order(upgrades.plan(etcd)):
                     upgrades.apply(member)
@@ -367,5 +368,5 @@ def refused_without_a_snapshot(upgrades: Upgrades, member: Booted, words: str) -
         output = upgrades.apply(member, status=1)
     assert time.monotonic() - began < 40
     assert words in output
-    assert f"Rolled back to {runs}" in output
+    assert "rolled-back" in list_kinds(output)
     assert_untouched(member, runs)

@@ -78,7 +78,10 @@ def test_a_build_names_the_members_without_a_setting_until_they_have_it(running)
     add(running, SETTING)
     running.imagegen(*APPLY, "--member", "a", "--member", "c")
     for _ in range(2):
-        assert "note: b: running members may still use the old values" in running.imagegen(*BUILD)
+        assert (
+            "note[unapplied]: b: running members may still use the old values"
+            in running.imagegen(*BUILD)
+        )
     running.imagegen(*APPLY)
     assert "old values" not in running.imagegen(*BUILD)
 

@@ -17,6 +17,7 @@ from imagegen.targets.target import load_target
 from imagegen.targets.terraform import LIFECYCLE_LINES
 from tests.conftest import EXAMPLES, ROOT, require_namespace, require_program
 from tests.helpers.command import Run
+from tests.helpers.quotations import not_prose
 
 pytestmark = pytest.mark.clients
 
@@ -103,7 +104,7 @@ def prepare_terraform(folder: Path, name: str, source: str) -> dict[str, str]:
     shutil.copy(EXAMPLES / "terraform/cluster.yaml", folder)
     shutil.copy(EXAMPLES / f"terraform/providers/{name}.tf", folder)
     main = (EXAMPLES / "terraform/main.tf").read_text()
-    (folder / "main.tf").write_text(main.partition("# This resource stands for")[0])
+    (folder / "main.tf").write_text(main.partition(not_prose("# This resource stands for"))[0])
     assert Run("build", "cluster.yaml", cwd=folder).status == 0
     return {"TF_CLI_CONFIG_FILE": str(folder / "tofurc")}
 

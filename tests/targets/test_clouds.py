@@ -42,6 +42,7 @@ from imagegen.targets.target import Payload, PayloadOptions, load_target
 from tests.conftest import EXAMPLES, NOW, make_cluster, require_program
 from tests.documents.rendered import BOTH, RENDERED, built
 from tests.helpers.cloud_init import RELEASES, VERSIONS, merged, run_in
+from tests.helpers.quotations import not_prose
 from tests.pki.keys import rsa_key
 
 SECRETS = ("embed", "split", "external")
@@ -569,7 +570,7 @@ def test_ec2_starts_the_member(example, secrets, aws_environment, tmp_path, requ
     script = write_files(documents, "ec2", tmp_path) / "run-instance"
     snapshots = len(ec2.describe_snapshots(OwnerIds=["self"])["Snapshots"])
     failed = run_script(script, aws_environment | place, "--no-such-option")
-    assert "Unknown options: --no-such-option" in failed.stderr
+    assert not_prose("Unknown options: --no-such-option") in failed.stderr
     # The snapshot with the keys is deleted if the instance does not start.
     assert len(ec2.describe_snapshots(OwnerIds=["self"])["Snapshots"]) == snapshots
 

@@ -39,6 +39,7 @@ from imagegen.targets.target import Payload, load_target
 from imagegen.targets.vsphere import add_redaction
 from tests.conftest import EXAMPLES, ROOT, make_cluster, require_program
 from tests.helpers.cloud_init import VERSIONS, run_in
+from tests.helpers.quotations import not_prose
 from tests.targets.packaging import build_example, documents, package
 
 pytestmark = pytest.mark.programs
@@ -287,7 +288,7 @@ def test_a_data_disk_that_machines_do_not_have(device, is_there):
         return
     [problem] = problems
     assert problem.severity is Severity.WARNING
-    assert problem.what.startswith("on qemu, libvirt, proxmox, kubevirt, ")
+    assert problem.what.startswith(not_prose("on qemu, libvirt, proxmox, kubevirt, "))
     assert device in problem.what
     assert "/dev/disk/by-id/virtio-etcd-data," in problem.hint
 
@@ -553,7 +554,7 @@ def test_the_page_about_libvirt(libvirt, work, image):
     network = "; ".join(c.removeprefix("virsh ") for c in commands if c.startswith("virsh net-"))
     network = network.replace("network.xml", str(work / "network.xml"))
     done = run(require_program("virsh"), "--connect", "test:///default", network)
-    assert "Network etcd started" in done.stdout, done.stderr
+    assert not_prose("Network etcd started") in done.stdout, done.stderr
     assert "imagegen build cluster.yaml" in commands
     build = [sys.executable, "-m", "imagegen", "build", "cluster.yaml"]
     subprocess.run(build, cwd=work, check=True, capture_output=True)

@@ -36,6 +36,7 @@ from imagegen.targets.target import PayloadOptions, load_target
 from tests.conftest import EXAMPLES, NOW, make_cluster, require_program
 from tests.documents.rendered import RENDERED, built
 from tests.helpers.cloud_init import VERSIONS, merged, run_in
+from tests.helpers.quotations import not_prose
 
 pytestmark = pytest.mark.programs
 
@@ -669,7 +670,7 @@ def test_an_unescaped_template_is_evaluated(tmp_path):
     """This shows that the previous test can fail."""
     module = {"output": {"odd": {"value": ["${x}"]}}}
     (tmp_path / "odd.tf.json").write_text(json.dumps(module))
-    assert "Invalid reference" in apply_terraform(tmp_path)["error"]
+    assert not_prose("Invalid reference") in apply_terraform(tmp_path)["error"]
 
 
 def test_one_resource_for_each_member(applied):

@@ -164,7 +164,7 @@ def _check_spec_is_new(path: Path) -> None:
             "Choose another file with -o. If you already adopted this cluster, run: "
             "imagegen status SPEC"
         )
-        raise ImagegenError("already exists", where=str(path), hint=hint)
+        raise ImagegenError("already exists", where=str(path), hint=hint, kind="file-exists")
 
 
 def _check_store_is_new(spec: Spec, record: ClusterRecord, store: Store) -> None:
@@ -175,6 +175,7 @@ def _check_store_is_new(spec: Spec, record: ClusterRecord, store: Store) -> None
                 "already has this cluster",
                 where=str(store.path.with_name(other.cluster)),
                 hint=f"Use the spec with `cluster: {other.cluster}`",
+                kind="already-adopted",
             )
     stored = store.load()
     if stored is None:
@@ -189,7 +190,9 @@ def _check_store_is_new(spec: Spec, record: ClusterRecord, store: Store) -> None
             "To continue the migration, run `imagegen status SPEC` with the spec that `adopt` wrote"
             " earlier. To adopt the cluster again, pass an empty directory with --pki"
         )
-        raise ImagegenError("already has this cluster", where=str(store.path), hint=hint)
+        raise ImagegenError(
+            "already has this cluster", where=str(store.path), hint=hint, kind="already-adopted"
+        )
 
 
 def _list_ca_files(request: AdoptionRequest) -> tuple[CaFiles, CaFiles | None]:

@@ -166,7 +166,9 @@ def _check_port(caller: Caller, name: str, role: Role, url: str) -> Problem | No
         "rejects a test certificate signed by the CA you provided, so it would also reject new"
         " members"
     )
-    return Problem(where=f"{name} {url}", what=message, hint=_REJECTED_HINTS[role])
+    return Problem(
+        where=f"{name} {url}", what=message, hint=_REJECTED_HINTS[role], kind="certificate-rejected"
+    )
 
 
 def has_authentication(caller: Caller, endpoint: str) -> bool:

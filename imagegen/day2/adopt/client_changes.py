@@ -65,9 +65,11 @@ def _check_v2_api(old: OldService) -> Iterator[Problem]:
             f"the v2 store still holds keys, such as {keys[0]!r}. New members will not serve them,"
             " and "
         )
-        yield Problem(where=names, what=f"{message}snapshots do not contain them", hint=hint)
+        yield Problem(
+            where=names, what=f"{message}snapshots do not contain them", hint=hint, kind="v2-keys"
+        )
     elif names:
-        yield create_warning(names, "new members will not serve the v2 API", hint)
+        yield create_warning(names, "new members will not serve the v2 API", hint, kind="v2-api")
 
 
 def _check_client_certificates(
@@ -79,6 +81,7 @@ def _check_client_certificates(
             "clients can connect without a certificate, but new members will require one",
             "Before you migrate, give a certificate to every client, including health checks and "
             f"Prometheus. {_SEE_PASSWORDS}",
+            kind="anonymous-clients",
         )
     elif not any(is_issued_by(item, ca) for item in old.client_chain for ca in cas):
         message = "new members will reject this certificate, because its CA is not in the --ca file"
@@ -96,6 +99,7 @@ def _check_logins(old: OldService) -> Iterator[Problem]:
             " The old members accept such certificates",
             "Before you migrate, give Patroni and other gateway clients a certificate without "
             f"a common name. {_SEE_PASSWORDS}",
+            kind="json-gateway",
         )
     yield create_note(
         "clients with a password",
@@ -147,7 +151,12 @@ def _check_listeners(old: OldService, new: Cluster) -> Iterator[Problem]:
         for url in dict.fromkeys(urls[name]):
             if successor and not _serves(successor, url):
                 hint = f"Before you migrate, point its clients at {successor.client_url}"
-                yield create_warning(name, f"its replacement will not listen on {url!r}", hint)
+                yield create_warning(
+                    name,
+                    f"its replacement will not listen on {url!r}",
+                    hint,
+                    kind="other-client-url",
+                )
 
 
 def _find_configured_member(old: OldService, listen_urls: Sequence[str]) -> str:

@@ -32,7 +32,12 @@ ADD_CA = (
 
 def explain_plain_http(where: str, url: str) -> Problem:
     """Describe a URL without TLS."""
-    return Problem(where=where, what=f"{url} is plain HTTP, but new members use TLS", hint=ADD_TLS)
+    return Problem(
+        where=where,
+        what=f"{url} is plain HTTP, but new members use TLS",
+        hint=ADD_TLS,
+        kind="plain-http",
+    )
 
 
 def explain_missing_key(option: str) -> Problem:
@@ -80,12 +85,14 @@ def _explain_unfinished(member: ListedMember, etcdctl: Sequence[str]) -> Problem
             where=f"member {format_id(member.member_id)} at {', '.join(member.peer_urls)}",
             what="was added, but has never started",
             hint=f"Start it, or undo its addition: `{remove}`",
+            kind="not-started",
         )
     promote = _format_command(etcdctl, "promote", member)
     return Problem(
         where=member.name,
         what="is a learner, so a membership change is still in progress",
         hint=f"Promote it: `{promote}`. Or undo its addition: `{remove}`",
+        kind="learner",
     )
 
 
@@ -116,6 +123,7 @@ def _check_urls(member: ListedMember, etcdctl: Sequence[str]) -> Iterator[Proble
             f"address; etcd does not need a restart. Then run `{update}`. "
             'See "Host names in peer URLs" in '
             "`imagegen docs adopt`",
+            kind="peer-host-name",
         )
 
 

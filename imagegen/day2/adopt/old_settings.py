@@ -169,7 +169,12 @@ def select_settings(
         if problem.severity is Severity.ERROR:
             reasons |= {name: problem.what for name in names if name in fit}
     warnings = [
-        create_warning(f"{path}: {name}", f"was not copied to the spec: {reason}", _suggest(name))
+        create_warning(
+            f"{path}: {name}",
+            f"was not copied to the spec: {reason}",
+            _suggest(name),
+            kind="setting-not-copied",
+        )
         for name, reason in reasons.items()
     ]
     return {name: value for name, value in fit.items() if name not in reasons}, warnings

@@ -54,7 +54,9 @@ def survey_cluster(caller: Caller, endpoint: str) -> Survey:
             status, members = etcd.fetch_status(), etcd.list_members().members
     except DeniedError as error:
         hint = "Pass a user with the role root: --user NAME --password-file FILE"
-        raise ImagegenError(error.problems[0].what, where=endpoint, hint=hint) from None
+        raise ImagegenError(
+            error.problems[0].what, where=endpoint, hint=hint, kind="needs-root-role"
+        ) from None
     except UnreachableError as error:
         if error.cause is Cause.SERVER_CERTIFICATE and uses_auto_tls(endpoint, caller.timeout):
             raise ProblemsError([explain_auto_tls(endpoint)]) from None
@@ -92,7 +94,9 @@ def _check_quorum(etcd: MemberClient, endpoint: str) -> None:
     status, reason = etcd.fetch_status(), "it has no leader"
     if status.is_learner:
         hint = "Wait until it has been promoted, or pass the client URL of a voting member"
-        raise ImagegenError("is a learner, which does not serve reads", where=endpoint, hint=hint)
+        raise ImagegenError(
+            "is a learner, which does not serve reads", where=endpoint, hint=hint, kind="learner"
+        )
     try:
         if status.leader:
             etcd.read_with_quorum()
@@ -106,6 +110,7 @@ def _check_quorum(etcd: MemberClient, endpoint: str) -> None:
         where=endpoint,
         hint="Start the members that are down, or pass the client URL of another member."
         " Membership changes require a quorum",
+        kind="no-quorum",
     )
 
 

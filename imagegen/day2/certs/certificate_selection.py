@@ -134,6 +134,7 @@ def _select_by_owner(
                 hint=_suggest_new_keys(cluster, name)
                 + ". If its machine is gone, remove the member instead, then revoke its"
                 " certificates. See `imagegen member --help`",
+                kind="nothing-to-revoke",
             )
 
 

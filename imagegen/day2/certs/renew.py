@@ -277,7 +277,7 @@ def _renew_token_key(
             " them. Anyone with this key can sign tokens for any user"
         )
         hint = "If a member's keys were stolen, run: imagegen certs renew SPEC --new-keys"
-        return pki, [], [create_warning(TOKEN_KEY, message, hint)]
+        return pki, [], [create_warning(TOKEN_KEY, message, hint, kind="token-key-kept")]
     line = f"tokens with a new {TOKEN_KEY}: clients that use a password will have to log in again"
     return replace(pki, token_key=create_token_key()), [line], []
 

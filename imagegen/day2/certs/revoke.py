@@ -222,6 +222,7 @@ def _find_users(cluster: Cluster, entries: Iterable[RevocationEntry]) -> Iterato
                 hint="First run the script that `imagegen certs renew` wrote for this member. If"
                 " you no longer control the machine, remove the member instead: see `imagegen"
                 " member --help`",
+                kind="certificate-in-use",
             )
     for name in unreachable:
         yield create_warning(

@@ -211,7 +211,9 @@ def _choose_ca(pki: Pki, name: str | None, loaded: LoadedSpec, *, go_on: bool) -
         return rotation.name
     if go_on:
         raise ImagegenError(
-            "no rotation is in progress", hint="To start one, run `imagegen certs rotate-ca SPEC`"
+            "no rotation is in progress",
+            hint="To start one, run `imagegen certs rotate-ca SPEC`",
+            kind="no-rotation",
         )
     if loaded.spec.pki.imports:
         raise ImagegenError(

@@ -71,13 +71,17 @@ def check_old_cluster_stopped(
                     f"is still running at {url}, and would keep serving the old cluster alongside"
                     " the new one"
                 )
-                problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
+                problems.append(
+                    Problem(where=name, what=message, hint=STOP_FIRST, kind="old-cluster-running")
+                )
         elif _is_for_member(certificates[0], name, url):
             message = (
                 f"a server at {url} presents a certificate for this member from a different CA,"
                 " so an old cluster may still be running there"
             )
-            problems.append(Problem(where=name, what=message, hint=STOP_FIRST))
+            problems.append(
+                Problem(where=name, what=message, hint=STOP_FIRST, kind="old-cluster-running")
+            )
     raise_errors(problems)
     notes = []
     if without_data:
@@ -132,6 +136,7 @@ def check_not_running(spec: Spec, store: Store) -> None:
             "`cluster` in the spec, change it back. Otherwise point --pki at the "
             'directory that contains the store, or see "The store is lost" in '
             "`imagegen docs recovery`",
+            kind="store-missing",
         )
 
 

@@ -97,7 +97,9 @@ def fetch_rescued_snapshot(
         host = hosts[name]
         host.connect(say)
         arguments = ("before-restore",) if before_restore else ()
-        result = run_for_result(host, script.path.parent, say, arguments=arguments)
+        result = run_for_result(
+            host, script.path.parent, lambda line, _kind: say(line), arguments=arguments
+        )
         if not (path := result.get("snapshot")):
             raise ImagegenError("the script did not produce a snapshot", where=name, hint=manually)
         pieces = report_pieces(host.read_file(path), say, time.monotonic)

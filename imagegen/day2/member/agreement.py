@@ -35,6 +35,7 @@ def wait_for_agreement(
             where=cluster.name,
             hint="Change the names in the spec back to those in the store:"
             f" {', '.join(record.current_members)}. imagegen identifies members by name",
+            kind="members-differ",
         )
     probe = partial(
         probe_members, expected, who=lambda _: caller, names=tuple(record.current_members)
@@ -86,4 +87,4 @@ def _explain_unsettled(view: ClusterState, expected: ExpectedCluster) -> Imagege
             f" disks are lost, {explain_survivors(view)}"
         )
     state = "has no quorum" if quorum.is_bad else "cannot confirm a quorum"
-    return ImagegenError(f"{state}: {quorum.why}", where=cluster, hint=hint)
+    return ImagegenError(f"{state}: {quorum.why}", where=cluster, hint=hint, kind="quorum-unknown")

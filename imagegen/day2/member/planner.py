@@ -132,6 +132,7 @@ def find_joining_member(
             f"is already in the store's member list, at {recorded.peer_url}",
             where=name,
             hint=suggest_move(moved, members) if name in moved else nothing,
+            kind="already-a-member",
         )
     return _make_planned_member(name, urls[name], cluster, record)
 
@@ -186,7 +187,10 @@ def find_leaving_member(
         names = (member.name or format_id(member.member_id) for member in view.members)
         hint = f"Specify one of its members: {', '.join(names)}"
         raise ImagegenError(
-            "does not match the name or ID of any member of the cluster", where=name, hint=hint
+            "does not match the name or ID of any member of the cluster",
+            where=name,
+            hint=hint,
+            kind="not-a-member",
         )
     return PlannedMember(name=name, peer_url="", known_id=known_id, joined=False)
 

@@ -37,7 +37,7 @@ def find_other_changes(
             member_id = format_id(member.member_id)
             message = f"another change is in progress: member {member_id} {state}"
             hint = f"Finish that change first: {command}. To undo it instead: {undo_command}"
-            yield Problem(where=name, what=message, hint=hint)
+            yield Problem(where=name, what=message, hint=hint, kind="change-in-progress")
 
 
 def find_unique_data(
@@ -155,7 +155,7 @@ def explain_not_lost(view: ClusterState, name: str, member: ListedMember) -> Pro
     corrupt = evidence & {Evidence.CORRUPT, Evidence.SOME_CORRUPT}
     step = Advice.REPLACE_CORRUPT if corrupt else Advice.REPLACE_RUNNING
     hint = give_advice(step, evidence, id=member_id, name=name, otherwise=fallback)
-    return Problem(where=name, what=finding, hint=hint)
+    return Problem(where=name, what=finding, hint=hint, kind="not-lost")
 
 
 def explain_silent_learner(view: ClusterState, learner: ListedMember) -> ImagegenError:
@@ -273,4 +273,5 @@ def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iter
         what=f"{name} would have a quota of {format_size(quota)}, but {reason}",
         hint=f"Set `{setting}` in the spec, then run this command again. You can lower the quota "
         "for all members afterwards with: imagegen apply SPEC",
+        kind="quota-too-small",
     )

@@ -9,6 +9,9 @@ from enum import StrEnum
 
 from imagegen.base.values import frozen
 
+#: If this variable is 1, the progress lines of runs and scripts end with their kind in brackets.
+KINDS_VARIABLE = "IMAGEGEN_KINDS"
+
 
 class Progress(StrEnum):
     """The stages of a change to one member."""
@@ -25,6 +28,8 @@ class MemberEvent:
     member: str
     progress: Progress
     message: str
+    #: A name that stays when the message is reworded. Not every event has one.
+    kind: str = ""
 
     def to_json(self) -> dict[str, str]:
         """Return the event for ``--json``."""

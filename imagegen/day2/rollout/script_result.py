@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from imagegen.base.problems import ImagegenError
+from imagegen.day2.rollout.events import KINDS_VARIABLE
 from imagegen.day2.rollout.ssh import LOST, SshHost
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.output_names import SCRIPT
@@ -21,13 +23,13 @@ RESULT_REQUEST, RESULT_PREFIX = "IMAGEGEN_RESULT=1", "imagegen-result "
 def run_for_result(
     host: SshHost,
     folder: Path,
-    say: Callable[[str], object],
+    say: Callable[[str, str], object],
     *,
     arguments: Sequence[str] = (),
     variables: Sequence[str] = (),
     files: Iterable[Path] = (),
 ) -> ScriptResult:
-    """Run the script in a member's folder, and pass its lines for people to ``say``."""
+    """Run the script in a member's folder, and pass each line and its kind to ``say``."""
     name, lines, results = folder.name, [""], list[ScriptResult]()
 
     def receive(line: str) -> None:
@@ -35,10 +37,11 @@ def run_for_result(
             with suppress(ValueError):  # the connection was lost within this line
                 results.append(json.loads(line.removeprefix(RESULT_PREFIX)))
         else:
-            lines.append(line.removeprefix("imagegen: ").removeprefix(f"{name}: "))
-            say(lines[-1])
+            text, kind = _split_kind(line.removeprefix("imagegen: ").removeprefix(f"{name}: "))
+            lines.append(text)
+            say(text, kind)
 
-    command = (*variables, RESULT_REQUEST, "sh", SCRIPT, *arguments)
+    command = (*variables, RESULT_REQUEST, f"{KINDS_VARIABLE}=1", "sh", SCRIPT, *arguments)
     status = host.run_script(folder, command, receive, files)
     if status == LOST:
         message = (
@@ -49,8 +52,16 @@ def run_for_result(
         raise ImagegenError(message, where=name, hint=hint)
     result = results[-1] if results else _guess_result(lines, status)
     if result["state"] == "failed":
-        raise ImagegenError(result["error"], where=name, hint=result["hint"])
+        raise ImagegenError(
+            result["error"], where=name, hint=result["hint"], kind=result.get("kind", "")
+        )
     return result
+
+
+def _split_kind(line: str) -> tuple[str, str]:
+    if match := re.fullmatch(r"(.*) \[([a-z-]+)\]", line):
+        return match[1], match[2]
+    return line, ""
 
 
 def _guess_result(lines: Sequence[str], status: int) -> ScriptResult:

@@ -97,7 +97,7 @@ class LockedError(SshError):
 
     def __init__(self, name: str, owner: str) -> None:
         hint = "Wait for that imagegen process to finish, then run this command again"
-        super().__init__(f"is locked by {owner}", where=name, hint=hint)
+        super().__init__(f"is locked by {owner}", where=name, hint=hint, kind="locked")
         self.owner = owner
 
 
@@ -269,6 +269,7 @@ class SshHost:
                 hint=f"Allow connections from this machine to port {port}, or set"
                 " `DisableForwarding no` and `AllowTcpForwarding local` for the SSH user in"
                 " sshd_config on the members",
+                kind="no-forwarding",
             )
 
     def _get_own_host(self, host: str) -> str:

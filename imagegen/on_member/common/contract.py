@@ -265,6 +265,7 @@ class ScriptResult(TypedDict):
     state: Literal["done", "waiting", "failed"]
     error: NotRequired[str]
     hint: NotRequired[str]
+    kind: NotRequired[str]
     #: What the member has after `apply`: lines of settings, digests of files, and programs.
     lines: NotRequired[dict[str, str]]
     digests: NotRequired[dict[str, str]]

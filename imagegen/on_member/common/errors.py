@@ -9,9 +9,9 @@ REFUSED, FAILED = 1, 255
 class FailedError(Exception):
     """An error that ends this boot, with a hint for the operator; the next boot tries again."""
 
-    def __init__(self, reason: str, hint: str = "") -> None:
+    def __init__(self, reason: str, hint: str = "", kind: str = "") -> None:
         super().__init__(reason)
-        self.hint = hint
+        self.hint, self.kind = hint, kind
 
 
 class RefusedError(FailedError):

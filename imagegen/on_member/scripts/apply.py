@@ -108,7 +108,7 @@ def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
             continue
         key = keys.get(file.entry["key"]) if file.kind == "certificate" else None
         if not key and not file.is_new:
-            announce(config, f"{file.path} is already in place")
+            announce(config, f"{file.path} is already in place", kind="unchanged")
             continue
         if file.kind == "certificate":
             new_key = key.content if key and key.content else b""

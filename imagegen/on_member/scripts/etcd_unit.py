@@ -113,7 +113,7 @@ class Etcd:
         # etcd has now read the files that earlier scripts installed.
         for path in self.config["until_restart"]:
             Path(path).unlink(missing_ok=True)
-        say(f"etcd {running} is healthy")
+        say(f"etcd {running} is healthy", kind="healthy")
         return running
 
     def wait_until_healthy(self, seconds: int, previous: str | None = None) -> str:

@@ -114,10 +114,10 @@ def check_new_certificate(file: NewFile, staged: dict[str, str], member: str) ->
         )
     if is_issued_earlier(new, installed):
         message = f"{file.path} is newer than the certificate in this script"
-        raise FailedError(message, "use the newest script")
+        raise FailedError(message, "use the newest script", kind="outdated-script")
     if is_revoked(new, file.path.parent.glob("*-crl.der")):
         message = f"the new certificate for {file.path} is revoked"
-        raise FailedError(message, "use the newest script")
+        raise FailedError(message, "use the newest script", kind="outdated-script")
 
 
 def check_new_cas(config: ApplyConfig, files: Sequence[NewFile], tls: dict[str, str]) -> None:

@@ -51,7 +51,11 @@ def rescue(config: ScriptConfig, _folder: Path, before_restore: bool) -> ScriptR
         position = describe_wal(config, wal_files)
         database = copy / DATABASE
         if not recover(config, copy, files, partial(apply_wal, copy, settings, owner)):
-            announce(config, "warning: the snapshot may lack recent writes. Keep this disk")
+            announce(
+                config,
+                "warning: the snapshot may lack recent writes. Keep this disk",
+                kind="incomplete-rescue",
+            )
             position, database = None, data_dir / DATABASE
         contents = read_contents(database)
         snapshot = write_snapshot_file(database, parent, config["member"])
@@ -82,7 +86,11 @@ def describe_wal(config: ScriptConfig, wal_files: Sequence[Path]) -> LogPosition
     """Return where a WAL ends, if it is readable. Warn if a part of it is not."""
     if wal_files and has_unread_data(wal_files[-1]):
         message = f"{wal_files[-1].name} has data after its last intact record"
-        announce(config, f"warning: {message}, so the snapshot may lack writes. Keep this disk")
+        announce(
+            config,
+            f"warning: {message}, so the snapshot may lack writes. Keep this disk",
+            kind="damaged-wal",
+        )
     with suppress(LookupError, ValueError, TypeError):
         term, index = find_last_entry(wal_files)
         return {"cluster_id": f"{read_wal_owner(wal_files[0])[1]:x}", "term": term, "index": index}
@@ -130,7 +138,9 @@ def read_contents(database: Path) -> Contents:
         with open_without_links(database) as file:
             contents = Contents(file)
     except ValueError as problem:
-        raise FailedError(f"the database is damaged: {problem}", hint) from None
+        raise FailedError(
+            f"the database is damaged: {problem}", hint, kind="damaged-database"
+        ) from None
     if contents.keys == 0:
         raise FailedError("the database does not have any keys", hint)
     return contents

@@ -83,12 +83,13 @@ class Restart:
             f"{other['name']} ({other['peer_url']}) {finding}: {reason}. Restarting another member"
             " could lose quorum",
             hint,
+            kind="quorum-at-risk",
         )
 
     def run(self) -> bool:
         """Restart etcd, and wait until it is healthy. Return False if it needs the others first."""
         self.check_others()
-        announce(self.config, f"restarting etcd: {self.command}")
+        announce(self.config, f"restarting etcd: {self.command}", kind="restarting")
         if not self._run_command():
             reason = "its log is not available"
             with suppress(FailedError, OSError):
@@ -101,7 +102,10 @@ class Restart:
             raise FailedError(f"etcd is unhealthy: {trouble}", "check its log and rerun the script")
         self.forget()
         waiting = "is waiting for the other members: run their scripts now, then rerun this one"
-        announce(self.config, f"etcd {waiting if trouble else 'is healthy'}")
+        if trouble:
+            announce(self.config, f"etcd {waiting}", kind="waiting-for-members")
+        else:
+            announce(self.config, "etcd is healthy", kind="healthy")
         return not trouble
 
     def _run_command(self) -> bool:
@@ -116,5 +120,7 @@ class Restart:
         if self._run_command():
             self.forget()
             announce(
-                self.config, f"restored {settings}; etcd is running with the previous settings"
+                self.config,
+                f"restored {settings}; etcd is running with the previous settings",
+                kind="settings-reverted",
             )

@@ -39,11 +39,11 @@ def run_script(command: Callable[[Any, Path, bool], ScriptResult], option: str =
         check_machine(config)
         result = command(config, Path(folder).absolute(), bool(arguments))
     except (FailedError, NotYetError, OSError) as failure:
-        hint = getattr(failure, "hint", "")
+        hint, kind = getattr(failure, "hint", ""), getattr(failure, "kind", "")
         with suppress(OSError):
-            sys.stderr.write(f"imagegen: {config['member']}: {failure}\n")
+            sys.stderr.write(f"imagegen: {config['member']}: {failure}{format_kind(kind)}\n")
             sys.stderr.write(f"hint: {hint}\n" if hint else "")
-        result = {"state": "failed", "error": str(failure), "hint": hint}
+        result = {"state": "failed", "error": str(failure), "hint": hint, "kind": kind}
     if os.environ.get("IMAGEGEN_RESULT"):
         with suppress(OSError):
             print("imagegen-result", json.dumps(result), flush=True)
@@ -59,15 +59,17 @@ def check_machine(config: ScriptConfig) -> None:
         raise FailedError(
             f"this script is for {member}, but this machine's host name is {host}",
             f"run it on {member}. If this is {member}, rename it: hostnamectl hostname {member}",
+            kind="wrong-machine",
         )
     settings = Path(config["settings"])
     if not re.search(rf"^ETCD_NAME=[\"']?{member}[\"']?$", settings.read_text(), re.MULTILINE):
-        raise FailedError(f"ETCD_NAME in {settings} is not {member}")
+        raise FailedError(f"ETCD_NAME in {settings} is not {member}", kind="wrong-machine")
     # In an adopted cluster, the machine of an old member can have the same names.
     if config.get("token", "") not in settings.read_text():
         raise FailedError(
             f"this is an old member's machine: {settings} has a different cluster token",
             "run this script on the new machine",
+            kind="wrong-machine",
         )
 
 
@@ -83,12 +85,19 @@ def is_forced() -> bool:
     return os.environ.get("IMAGEGEN_FORCE") == "1"
 
 
-def say(text: str) -> None:
+def format_kind(kind: str) -> str:
+    """Return the end of a line that names its kind, if a program has asked for kinds."""
+    if kind and os.environ.get("IMAGEGEN_KINDS") == "1":
+        return f" [{kind}]"
+    return ""
+
+
+def say(text: str, kind: str = "") -> None:
     """Print a line for the operator. Ignore the error if the SSH connection was closed."""
     with suppress(OSError):
-        print(f"imagegen: {text}", flush=True)
+        print(f"imagegen: {text}{format_kind(kind)}", flush=True)
 
 
-def announce(config: ScriptConfig, text: str) -> None:
+def announce(config: ScriptConfig, text: str, kind: str = "") -> None:
     """Print a line with the name of the member."""
-    say(f"{config['member']}: {text}")
+    say(f"{config['member']}: {text}", kind)

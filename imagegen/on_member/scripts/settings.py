@@ -90,4 +90,4 @@ def report_unknown_settings(config: ApplyConfig) -> None:
                 "which is not in the spec. To unset it, delete that line and run: "
                 "sh apply.sh restart"
             )
-        announce(config, f"warning: {path} also sets {name}, {advice}")
+        announce(config, f"warning: {path} also sets {name}, {advice}", kind="unmanaged-setting")

@@ -68,7 +68,7 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
         release = str(config["install"]["version"])
     try:
         if release == running and not packages and (packages is None or not etcd.read_link()):
-            say(f"etcd {running} is already running")
+            say(f"etcd {running} is already running", kind="unchanged")
         else:
             check_conditions(etcd, running, release)
             if packages is None:
@@ -141,7 +141,7 @@ def switch(etcd: Etcd, running: str, release: str, packages: list[str] | None) -
         link(etcd.releases / "previous", running)
         install_packages(etcd, packages)
         etcd.select_package()
-    say(f"restarting etcd: {release} replaces {running}")
+    say(f"restarting etcd: {release} replaces {running}", kind="restarting")
     try:
         etcd.restart(release)
     except FailedError as trouble:
@@ -150,6 +150,7 @@ def switch(etcd: Etcd, running: str, release: str, packages: list[str] | None) -
         raise FailedError(
             f"etcd {release} did not start: {trouble}. Rolled back to {running}",
             "fix the cause, then run this script again; the cluster can run mixed versions for now",
+            kind="rolled-back",
         ) from None
 
 
@@ -160,7 +161,8 @@ def revert(etcd: Etcd, release: str, previous: str | None) -> None:
             cluster = etcd.get_cluster_version(member["peer_url"])
             if parse_version(cluster)[1] > parse_version(release)[1]:
                 raise FailedError(
-                    f"etcd {release} cannot start because the cluster version is {cluster}"
+                    f"etcd {release} cannot start because the cluster version is {cluster}",
+                    kind="cluster-version",
                 )
     etcd.select_release(release, before=previous)
     say(f"returning to etcd {release}")

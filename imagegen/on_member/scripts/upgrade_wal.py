@@ -28,7 +28,10 @@ def prepare_wal(etcd: Etcd, running: str, release: str) -> None:
             if time.monotonic() > end:
                 raise FailedError(f"etcd {running} did not take a snapshot within {PATIENCE} s")
             time.sleep(0.2)
-    say(f"etcd {running} took a snapshot, so etcd {release} can now read the WAL")
+    say(
+        f"etcd {running} took a snapshot, so etcd {release} can now read the WAL",
+        kind="wal-compacted",
+    )
     check_others(etcd)
 
 
@@ -37,7 +40,7 @@ def can_read_wal(etcd: Etcd, release: str, *, after_snapshot: bool = False) -> b
     try:
         entry = find_unreadable(etcd.config, release)
     except ValueError as problem:
-        say(f"cannot check the WAL: {problem}")
+        say(f"cannot check the WAL: {problem}", kind="wal-unchecked")
         return after_snapshot
     if entry and not after_snapshot:
         say(f"etcd {release} cannot read this member's WAL: it contains {entry}")

@@ -49,7 +49,7 @@ def test_running_cluster_is_not_replaced(built, role, port):
     with serving(built / "pki/c/members/b" / role, "127.99.7.2", port):
         run = Run(*NEW_CLUSTER, cwd=built)
         assert run.status == 1
-        assert "error: b: " in run.err
+        assert "error[old-cluster-running]: b: " in run.err
         assert f"https://127.99.7.2:{port}" in run.err
         assert "--offline" in run.err
         assert "error: a" not in run.err
@@ -88,7 +88,7 @@ def test_cluster_of_a_lost_store_is_noticed(built, tmp_path_factory):
         for _ in range(2):
             run = Run(*NEW_CLUSTER, cwd=built)
             assert run.status == 1
-            assert "error: a: a server at https://127.99.7.1:2380" in run.err
+            assert "error[old-cluster-running]: a: a server at https://127.99.7.1:2380" in run.err
             shutil.rmtree(built / "pki", ignore_errors=True)
             shutil.rmtree(built / "out", ignore_errors=True)
 

@@ -17,6 +17,7 @@ from tests.conftest import make_cluster, require_program
 from tests.harness.namespaces.machine import Machine
 from tests.harness.namespaces.sshd import create_key
 from tests.harness.waiting import eventually
+from tests.helpers.quotations import not_prose
 
 pytestmark = pytest.mark.programs
 
@@ -206,7 +207,10 @@ def test_the_lock_of_an_own_run_that_has_ended_is_awaited(client):
 
 def test_sudo_that_asks_for_a_password(server, client):
     server.allow_sudo("")
-    with open_hosts("u") as hosts, pytest.raises(SshError, match="password is required") as caught:
+    with (
+        open_hosts("u") as hosts,
+        pytest.raises(SshError, match=not_prose("password is required")) as caught,
+    ):
         hosts["a"].connect()
     server.allow_sudo("NOPASSWD:")
     assert "sudo without a password" in caught.value.problems[0].hint

@@ -28,6 +28,8 @@ from imagegen.inspection.seed.write_files import decode_content
 
 # The only variable that etcd and its clients get from the test's environment, without proxies.
 PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+#: The environment of commands. Tests check the kinds of messages instead of their words.
+ENVIRONMENT = {"PATH": PATH, "IMAGEGEN_KINDS": "1"}
 # Directories that each machine has for itself: for the seed's files and for etcd's data.
 OWN_DIRECTORIES = ("etc", "var/lib")
 #: Seconds for a step that takes a few on an idle machine.
@@ -107,7 +109,7 @@ class Machine:
         """Run a command on this machine, and return its output and exit status."""
         return subprocess.run(
             self.inside(*command),
-            input=stdin, capture_output=True, text=True, timeout=timeout, env={"PATH": PATH},
+            input=stdin, capture_output=True, text=True, timeout=timeout, env=ENVIRONMENT,
             check=False,
         )  # fmt: skip
 
@@ -265,7 +267,7 @@ class Member(Machine):
             *("env", f"IMAGEGEN_RESTART={restart}", *wrapper, "sh", str(script), *arguments),
         )
         with subprocess.Popen(
-            command, env={"PATH": PATH}, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+            command, env=ENVIRONMENT, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
         ) as process:
             end = time.monotonic() + PATIENCE
             # In this thread, because the kernel kills etcd with the thread that started it.

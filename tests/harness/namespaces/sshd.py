@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.conftest import ROOT, require_program
 from tests.harness.namespaces.cluster import NamespaceCluster
-from tests.harness.namespaces.machine import PATH, Machine
+from tests.harness.namespaces.machine import ENVIRONMENT, PATH, Machine
 from tests.harness.waiting import eventually
 
 _SERVER = """\
@@ -80,7 +80,7 @@ class Ssh:
         path = f"{self.folder}/bin:{PATH}"
         return subprocess.Popen(
             self.cluster.operator.inside(*wrapper, *command),
-            env={"PATH": path, "PYTHONPATH": str(ROOT), "HOME": str(self.folder)},
+            env=ENVIRONMENT | {"PATH": path, "PYTHONPATH": str(ROOT), "HOME": str(self.folder)},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         )  # fmt: skip
 

@@ -19,10 +19,11 @@ from imagegen.lab import machine as lab
 from tests.harness.virtual.host import BootError, T, TimedOutError, run, wait_for
 from tests.harness.virtual.image import Image
 from tests.harness.virtual.network import Network
+from tests.helpers.quotations import not_prose
 
 #: MiB for each machine.
 MEMORY = 512
-CRASH = re.compile(r"Kernel panic|Oops:|Out of memory: Killed process")
+CRASH = re.compile(not_prose(r"Kernel panic|Oops:|Out of memory: Killed process"))
 #: QEMU's options for the guest agent, whose socket is in the machine's folder.
 AGENT_OPTIONS = (
     *("-device", "virtio-serial-pci"),
@@ -142,7 +143,7 @@ class GuestAgent:
         except AgentSilentError:
             raise
         except BootError as error:
-            if "No such file" in str(error):
+            if not_prose("No such file") in str(error):
                 return None
             raise
         try:

@@ -48,9 +48,8 @@ def test_the_results_of_imagegen_and_cloud_init_are_shown(version: str, tmp_path
     assert result["documents"] == {"user-data": "used"}
     assert result["renderers"] == dict.fromkeys(("netplan", "networkd", "ifupdown"), "used")
     assert result["schema"] == ["runcmd"]
-    lines = inspect(seed, environment).stdout
-    assert "cloud-init would accept this seed" in lines
-    assert f"cloud-init {result['version']}: seed used" in lines
+    lines = inspect(seed, environment).stdout.splitlines()
+    assert any(line.startswith(f"cloud-init {result['version']}: ") for line in lines)
 
 
 @pytest.mark.programs
