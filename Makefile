@@ -128,8 +128,9 @@ fuzz-short: $(VENV)/.fuzz  ## fuzz each target for 40 seconds
 docs: venv  ## write the generated pages in docs/
 	$(BIN)/python -m tests.docs
 
-bench: venv  ## compare the speed with a shell script of cfssl, envsubst and cloud-localds
-	$(BIN)/python -m tests.bench --report out/bench/report.json --plot out/bench/speed.svg
+bench: venv  ## compare the speed with a shell script of cfssl, envsubst and cloud-localds, and with AGAINST=CHECKOUT
+	$(BIN)/python -m tests.bench --report out/bench/report.json --plot out/bench/speed.svg \
+	  $(if $(AGAINST),--against $(AGAINST))
 
 # JSON reports are in out/boot/.
 BOOT = $(BIN)/python -m tests.machines --report out/boot/$@.json

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+from importlib import import_module
+
 from imagegen._version import __version__
 
 # Defined here, because importing typing is slow: Ctrl-C would show a traceback until then.
@@ -141,8 +143,6 @@ _SOURCES = {
 
 def __getattr__(name: str) -> Any:
     """Import a public name on first use, so that ``imagegen --help`` stays fast."""
-    from importlib import import_module
-
     if name not in _SOURCES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     module, source_name = _SOURCES[name]

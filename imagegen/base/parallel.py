@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ProcessPoolExecutor
 from signal import SIG_BLOCK, SIG_IGN, SIG_UNBLOCK, SIGINT, pthread_sigmask, signal
 from typing import TypeVar
 
@@ -21,9 +22,6 @@ def map_parallel(
     if jobs <= 1 or len(items) <= 1:
         yield from map(work, items)
         return
-    # Imported here, because the import takes 10 ms and most commands do not need it.
-    from concurrent.futures import Future, ProcessPoolExecutor
-
     # Process the first item here, so that workers inherit the filled caches, such as templates.
     first, *remaining = items
     yield work(first)

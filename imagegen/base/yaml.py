@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, cast
 
 import yaml
@@ -107,13 +108,18 @@ def format_yaml_scalar(value: object) -> str:
 
 def format_yaml_word(value: object) -> str:
     """Format a value like `format_yaml_scalar`, but without quotes if no parser needs them."""
-    is_plain = (
-        isinstance(value, str)
-        and _PLAIN.fullmatch(value)
-        and not re.search(r":( |$)| #", value)
-        and load_trusted_yaml(value) == value  # false for words such as yes or null
+    if isinstance(value, str) and _is_plain(value):
+        return value
+    return format_yaml_scalar(value)
+
+
+@lru_cache  # all members have the same paths and commands
+def _is_plain(text: str) -> bool:
+    return bool(
+        _PLAIN.fullmatch(text)
+        and not re.search(r":( |$)| #", text)
+        and load_trusted_yaml(text) == text  # false for words such as yes or null
     )
-    return str(value) if is_plain else format_yaml_scalar(value)
 
 
 def _format_key(value: object) -> str:

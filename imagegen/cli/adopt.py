@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 from shlex import quote
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -13,15 +13,15 @@ from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, parse_now, read_passphrase, read_password
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 from imagegen.cli.parameters import format_command
-
-if TYPE_CHECKING:
-    from imagegen.day2.adopt.adoption import Adoption, AdoptionRequest
-    from imagegen.live.client import Caller
+from imagegen.day2.adopt import adoption as adopting
+from imagegen.day2.adopt.adoption import Adoption, AdoptionRequest
+from imagegen.day2.member.safety import suggest_pinning
+from imagegen.etcd.ids import format_id
+from imagegen.live.client import Caller, PasswordLogin
+from imagegen.specification.setting_types import HOST_LABEL, LABEL
 
 
 def _check_name(name: str) -> str:
-    from imagegen.specification.setting_types import HOST_LABEL, LABEL
-
     if not re.fullmatch(LABEL, name):
         raise typer.BadParameter(HOST_LABEL.hint)
     return name
@@ -83,8 +83,6 @@ def adopt(
 
     Afterwards, `imagegen status` shows the next step. See `imagegen docs adopt`.
     """
-    from imagegen.day2.adopt import adoption as adopting
-
     adopting.check_endpoint(endpoint)  # first, because a cluster without TLS has no files to pass
     if peer_ca_key and not peer_ca:
         raise typer.BadParameter("--peer-ca-key requires --peer-ca")
@@ -119,9 +117,7 @@ def _create_caller(
     key: Path | None,
     user: str | None,
     password_file: Path | None,
-) -> "Caller":
-    from imagegen.live.client import Caller, PasswordLogin
-
+) -> Caller:
     if not (ca and cert and key):
         raise typer.BadParameter(
             "--ca, --cert and --key are required. For a cluster without a CA, see `imagegen docs "
@@ -135,10 +131,7 @@ def _create_caller(
     return Caller(ca=ca, certificate=cert, key=key, login=login)
 
 
-def _print_cluster(adoption: "Adoption", spec_path: Path) -> None:
-    from imagegen.day2.member.safety import suggest_pinning
-    from imagegen.etcd.ids import format_id
-
+def _print_cluster(adoption: Adoption, spec_path: Path) -> None:
     spec, members = adoption.spec, adoption.record.adopted_members.values()
     print_message(
         f"{spec.cluster}: {format_count(len(members), 'member')}, cluster ID "
@@ -158,7 +151,7 @@ def _print_cluster(adoption: "Adoption", spec_path: Path) -> None:
 
 
 def _print_next_steps(
-    adoption: "Adoption", request: "AdoptionRequest", password_file: Path | None
+    adoption: Adoption, request: AdoptionRequest, password_file: Path | None
 ) -> None:
     login: list[object] = []
     if adoption.has_authentication:

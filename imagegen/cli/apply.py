@@ -8,6 +8,8 @@ from imagegen.cli import parameters
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
+from imagegen.cli.rollout import open_rollout, print_rebuild
+from imagegen.day2.apply import apply_settings, describe_apply
 from imagegen.documents.output_names import SCRIPT
 
 
@@ -32,8 +34,6 @@ def apply(
     To see first what has changed since the last build, run `imagegen diff`. For certificates,
     CAs and etcd releases, use `imagegen certs` and `imagegen upgrade`.
     """
-    from imagegen.day2.apply import apply_settings, describe_apply
-
     check_ssh_options(ssh, yes or dry_run, as_json)
     if restart and not ssh:
         raise typer.BadParameter("--restart requires --ssh")
@@ -59,8 +59,6 @@ def apply(
     for name in delivery.members:
         print_message(f"wrote {delivery.directory / name / SCRIPT}")
     if ssh:
-        from imagegen.cli.rollout import open_rollout, print_rebuild
-
         task = describe_apply(options, restart=restart)
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(task, delivery.directory, delivery.members, restart=restart)

@@ -1,7 +1,7 @@
 """``imagegen auth``: etcd's users and permissions, from the spec."""
 
 import sys
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -9,9 +9,13 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
-
-if TYPE_CHECKING:
-    from imagegen.day2.authentication import AccessPlan
+from imagegen.day2.authentication import (
+    AccessPlan,
+    apply_authentication,
+    disable_authentication,
+    plan_authentication,
+    rotate_password,
+)
 
 
 def plan(
@@ -22,8 +26,6 @@ def plan(
     now: parameters.Now = None,
 ) -> None:
     """Show how etcd's users and permissions differ from the spec. Nothing is changed."""
-    from imagegen.day2.authentication import plan_authentication
-
     loaded, options = load_spec_and_options(spec, now)
     caller = choose_caller(user, password_file)
     made = plan_authentication(loaded.spec, pki, now=options.now, who=caller)
@@ -52,12 +54,10 @@ def apply(
     If clients without permissions would lose access to all keys, it names them and asks first.
     If this is interrupted, run it again: it continues after the last change.
     """
-    from imagegen.day2.authentication import apply_authentication
-
     loaded, options = load_spec_and_options(spec, now)
     caller = choose_caller(user, password_file)
 
-    def announce(made: "AccessPlan") -> None:
+    def announce(made: AccessPlan) -> None:
         _print_plan(made)
         if not (yes or made.is_enabled):
             _confirm_loss_of_access(made)
@@ -82,8 +82,6 @@ def disable(
 
     Users and their permissions remain, so that `auth apply` can enable it again.
     """
-    from imagegen.day2.authentication import disable_authentication
-
     loaded, _ = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)
     was_enabled = disable_authentication(loaded.spec, pki, who=caller)
@@ -107,8 +105,6 @@ def rotate(
     etcd rejects the old password at once, so copy the new one to the client's program directly
     afterwards.
     """
-    from imagegen.day2.authentication import rotate_password
-
     loaded, options = load_spec_and_options(
         spec, now=now, output=output, pki=pki, templates=templates
     )
@@ -116,7 +112,7 @@ def rotate(
         print_message(f"wrote {path}")
 
 
-def _confirm_loss_of_access(made: "AccessPlan") -> None:
+def _confirm_loss_of_access(made: AccessPlan) -> None:
     clients = list(made.without_access)
     if made.may_lock_out_old_clients:
         clients.append("any client that predates `imagegen adopt` and is not in the spec")
@@ -129,7 +125,7 @@ def _confirm_loss_of_access(made: "AccessPlan") -> None:
     typer.confirm(f"{message}. Continue?", abort=True, err=True)
 
 
-def _print_plan(made: "AccessPlan") -> None:
+def _print_plan(made: AccessPlan) -> None:
     print_problems(made.problems)
     print_message(f"authentication is {'enabled' if made.is_enabled else 'disabled'}")
     for number, change in enumerate(made.changes, 1):

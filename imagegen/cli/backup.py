@@ -12,7 +12,12 @@ from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_table
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.data.backup import choose_backup, list_backups, restore_backup
+from imagegen.day2.data.backup_request import request_backup
 from imagegen.documents.guest import BACKUP_PROGRAM
+from imagegen.etcd.ids import format_id
+from imagegen.store.store import Store
 
 COLUMNS = ("ID", "CREATED (UTC)", "CLUSTER ID", "MEMBER", "REVISION", "SIZE", "RESTORED AS A TEST")
 
@@ -23,8 +28,6 @@ def list_(spec: parameters.Spec) -> None:
     This uses the restic on this machine. Clusters that had the same name earlier have another
     cluster ID.
     """
-    from imagegen.day2.data.backup import list_backups
-
     loaded, _ = load_spec_and_options(spec, None)
     print_table(
         COLUMNS,
@@ -57,9 +60,6 @@ def now(
     pki: parameters.Pki = PKI,
 ) -> None:
     """Make a backup now on one of the members, even if a recent one exists."""
-    from imagegen.cli.rollout import open_rollout
-    from imagegen.day2.data.backup_request import request_backup
-
     if not ssh:
         raise typer.BadParameter(
             f"--ssh is required. Alternatively, run `{BACKUP_PROGRAM} now` as root on a member"
@@ -82,10 +82,6 @@ def restore(
 
     This uses the restic on this machine, and does not change the running cluster.
     """
-    from imagegen.day2.data.backup import choose_backup, list_backups, restore_backup
-    from imagegen.etcd.ids import format_id
-    from imagegen.store.store import Store
-
     loaded, _ = load_spec_and_options(spec, None)
     stored = Store(pki, loaded.spec.cluster).load()
     cluster_id = format_id(stored.record.cluster_id) if stored else None

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 from urllib.parse import urlsplit
 
 import typer
@@ -18,16 +18,21 @@ from imagegen.cli import parameters
 from imagegen.cli.build_report import print_build_report, select_content_changes
 from imagegen.cli.hints import complete_problems, select_spec
 from imagegen.cli.inputs import OUT, PKI, parse_now, read_passphrase
+from imagegen.cli.machine_steps import Build
+from imagegen.cli.next_steps import format_next_steps
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.progress import show_progress
+from imagegen.day2.data.old_cluster_check import check_old_cluster_stopped
+from imagegen.inputs.load import LoadedSpec, load_specs
+from imagegen.inputs.options import Options, Start
 from imagegen.inputs.remembered import Remembered
 from imagegen.media.encodings import Encoding
+from imagegen.output.build import BuiltCluster, FailedBuild, build_fleet
+from imagegen.output.session import Session
+from imagegen.output.start import choose_start
+from imagegen.specification.setting_types import URL
 from imagegen.specification.software import Software
-
-if TYPE_CHECKING:
-    from imagegen.inputs.load import LoadedSpec
-    from imagegen.inputs.options import Options, Start
-    from imagegen.output.build import BuiltCluster, FailedBuild
+from imagegen.targets.target import PayloadOptions
 
 
 def build(
@@ -116,10 +121,6 @@ def build(
 
     The store remembers the options that determine the seeds, and later commands repeat them.
     """
-    from imagegen.inputs.load import load_specs
-    from imagegen.inputs.options import Options
-    from imagegen.targets.target import PayloadOptions
-
     if offline and not new_cluster:
         raise ImagegenError("--offline requires --new-cluster")
     options = Options(
@@ -159,11 +160,9 @@ def build(
 
 
 def _build_and_report(
-    loaded: "list[LoadedSpec]", options: "Options", jobs: int, *, quiet: bool, verbose: bool
-) -> "tuple[list[BuiltCluster], list[FailedBuild]]":
+    loaded: list[LoadedSpec], options: Options, jobs: int, *, quiet: bool, verbose: bool
+) -> tuple[list[BuiltCluster], list[FailedBuild]]:
     """Build the clusters, and report each one when it is done. Return results and failures."""
-    from imagegen.output.build import FailedBuild, build_fleet
-
     results, failures = [], []
     printed: set[Problem] = set()
     built = show_progress(build_fleet(loaded, options, jobs=jobs), len(loaded), "clusters")
@@ -179,12 +178,9 @@ def _build_and_report(
 
 
 def _print_next_steps(
-    results: "list[BuiltCluster]", loaded: "list[LoadedSpec]", options: "Options", *, verbose: bool
+    results: list[BuiltCluster], loaded: list[LoadedSpec], options: Options, *, verbose: bool
 ) -> None:
     """Print what to do with the clusters whose files were written."""
-    from imagegen.cli.machine_steps import Build
-    from imagegen.cli.next_steps import format_next_steps
-
     specs = {item.spec.cluster: item for item in loaded}
     written = [result for result in results if select_content_changes(result.changes) or verbose]
     if options.dry_run:
@@ -216,7 +212,7 @@ def _warn_if_not_ignored(*roots: Path) -> None:
             print_problems([create_warning(str(root), message, hint)])
 
 
-def _print_failures(failures: "list[FailedBuild]", clusters: int) -> None:
+def _print_failures(failures: list[FailedBuild], clusters: int) -> None:
     """Print which clusters were not built and why, with complete commands in the hints."""
     sys.stdout.flush()
     for failed in failures:
@@ -227,11 +223,9 @@ def _print_failures(failures: "list[FailedBuild]", clusters: int) -> None:
 
 
 def _check_old_clusters_stopped(
-    loaded: "list[LoadedSpec]", options: "Options", *, has_run: bool
+    loaded: list[LoadedSpec], options: Options, *, has_run: bool
 ) -> None:
     """Raise an error if members of any of the old clusters still answer."""
-    from imagegen.day2.data.old_cluster_check import check_old_cluster_stopped
-
     problems: list[Problem] = []
     for item in loaded:
         select_spec(item.path)
@@ -255,11 +249,8 @@ def _announce_requests(urls: Iterable[str]) -> None:
 
 
 def _read_start(
-    loaded: "list[LoadedSpec]", options: "Options", path: Path | None, bump: int | None
-) -> "Start":
-    from imagegen.output.session import Session
-    from imagegen.output.start import choose_start
-
+    loaded: list[LoadedSpec], options: Options, path: Path | None, bump: int | None
+) -> Start:
     if path is None:
         raise ImagegenError("--bump-revision requires --from-snapshot")
     if not options.new_cluster or options.members or len(loaded) != 1:
@@ -274,8 +265,6 @@ def _read_start(
 
 
 def _check_seed_url(url: str | None) -> str | None:
-    from imagegen.specification.setting_types import URL
-
     # cloud-init appends file names to the URL, and splits the boot argument at each ";".
     if url and (not re.fullmatch(str(URL.pattern), url) or re.search("[?#;]", url)):
         raise ImagegenError(

@@ -3,23 +3,23 @@
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from imagegen.base.problems import Problem
 from imagegen.base.wording import format_count
 from imagegen.cli.output import print_message, print_notes, print_problems, print_table
+from imagegen.cluster.cluster import Cluster
+from imagegen.cluster.hardware import list_mac_addresses
+from imagegen.etcd.ids import format_id
+from imagegen.output.artifacts import FileChanges
+from imagegen.output.build import BuiltCluster
+from imagegen.pki.model import CLIENT_CA, ONE_CA, PEER_CA
 
 #: Fields of :class:`~imagegen.output.artifacts.FileChanges`.
 CHANGES = ("added", "changed", "removed")
 
-if TYPE_CHECKING:
-    from imagegen.cluster.cluster import Cluster
-    from imagegen.output.artifacts import FileChanges
-    from imagegen.output.build import BuiltCluster
-
 
 def print_build_report(
-    built: "BuiltCluster",
+    built: BuiltCluster,
     printed: Collection[Problem],
     *,
     quiet: bool,
@@ -47,16 +47,13 @@ def print_build_report(
     _print_changes(built.directory, changes, dry_run=dry_run)
 
 
-def select_content_changes(changes: "FileChanges") -> "FileChanges":
+def select_content_changes(changes: FileChanges) -> FileChanges:
     """Return the changes without those that only correct a mode."""
     changed = tuple(name for name in changes.changed if name not in changes.modes)
     return replace(changes, changed=changed, modes=())
 
 
-def _print_members(cluster: "Cluster") -> None:
-    from imagegen.cluster.hardware import list_mac_addresses
-    from imagegen.etcd.ids import format_id
-
+def _print_members(cluster: Cluster) -> None:
     identity = cluster.identity
     members = format_count(len(cluster.members) + len(identity.adopted), "member")
     # The ID of an adopted cluster does not come from the token in its store.
@@ -71,7 +68,7 @@ def _print_members(cluster: "Cluster") -> None:
     print_table(("MEMBER", "ID", "CLIENT URL", "MAC"), rows)
 
 
-def _print_changes(directory: Path, changes: "FileChanges", *, dry_run: bool) -> None:
+def _print_changes(directory: Path, changes: FileChanges, *, dry_run: bool) -> None:
     if not changes:
         print_message(f"{directory}: up to date, nothing written")
     if changes.modes:
@@ -84,7 +81,7 @@ def _print_changes(directory: Path, changes: "FileChanges", *, dry_run: bool) ->
         print_message(f"{directory}: files {counts}")
 
 
-def _count_modes(changes: "FileChanges") -> str:
+def _count_modes(changes: FileChanges) -> str:
     return format_count(len(changes.modes), "file or directory", "files and directories")
 
 
@@ -99,15 +96,13 @@ def summarize_notes(problems: Iterable[Problem], *, is_first: bool) -> Iterator[
 
 def _summarize_certificates(notes: Sequence[str]) -> str:
     """Return one line about new certificates: their number, and the origin of each new CA."""
-    from imagegen.pki.model import CLIENT_CA, ONE_CA, PEER_CA
-
     names = (CLIENT_CA, ONE_CA, PEER_CA)
     authorities = [note.split(", ")[0] for note in notes if note.split(":")[0] in names]
     new = format_count(len(notes) - len(authorities), "new certificate")
     return "; ".join((new, *authorities))
 
 
-def format_changed_files(changes: "FileChanges") -> Iterator[str]:
+def format_changed_files(changes: FileChanges) -> Iterator[str]:
     """Yield a line for each file that a build adds, changes or removes."""
     content = select_content_changes(changes)
     for verb in CHANGES:

@@ -7,6 +7,7 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.inputs import read_passphrase, read_spec
+from imagegen.pki.request import create_request
 
 
 def request(
@@ -28,8 +29,6 @@ def request(
     Let your company's CA sign it, and name the result in pki.imports. A request for the present key
     keeps the CA's name, so it renews that CA.
     """
-    from imagegen.pki.request import create_request
-
     text = create_request(
         read_spec(spec),
         spec.parent,

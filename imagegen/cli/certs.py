@@ -6,7 +6,7 @@ import sys
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -15,13 +15,19 @@ from imagegen.cli import parameters
 from imagegen.cli.hints import REBUILD, complete_problems
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options, parse_now
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
+from imagegen.cli.rollout import open_rollout, print_rebuild
+from imagegen.day2.certs import renew as renewal
+from imagegen.day2.certs import revoke as revocation
+from imagegen.day2.certs.certificate_selection import RevocationRequest
+from imagegen.day2.certs.certificates import StoredCertificate, list_certificates
+from imagegen.day2.certs.handover import Handover
+from imagegen.day2.certs.renew import RenewalPlan
+from imagegen.day2.certs.revoke import RevocationPlan
 from imagegen.documents.output_names import CLIENT, SCRIPT
-
-if TYPE_CHECKING:
-    from imagegen.day2.certs.certificates import StoredCertificate
-    from imagegen.day2.certs.renew import RenewalPlan
-    from imagegen.day2.certs.revoke import RevocationPlan
-    from imagegen.inputs.options import Options
+from imagegen.inputs.load import load_specs
+from imagegen.inputs.options import Options
+from imagegen.pki.pem import name_certificate_file
+from imagegen.store.store import Store
 
 COLUMNS = ("CERTIFICATE", "COMMON NAME", "EXPIRES", "DAYS", "SERIAL", "ISSUER", "")
 
@@ -53,12 +59,6 @@ def list_(
     Exit status 1 means that a certificate that is in use has expired. A client's certificate in the
     build output also counts, because the client gets a newer one only with the next build.
     """
-    from imagegen.day2.certs.certificates import list_certificates
-    from imagegen.day2.certs.handover import Handover
-    from imagegen.inputs.load import load_specs
-    from imagegen.inputs.options import Options
-    from imagegen.store.store import Store
-
     options = Options(now=parse_now(now), pki=pki)
     rows: list[dict[str, Any]] = []
     problems: list[Problem] = []
@@ -94,7 +94,7 @@ def list_(
         raise typer.Exit(1)
 
 
-def _format_row(item: "StoredCertificate") -> tuple[str, ...]:
+def _format_row(item: StoredCertificate) -> tuple[str, ...]:
     remarks = []
     if item.revoked:
         remarks.append(f"revoked {item.revoked:%Y-%m-%d}")
@@ -159,8 +159,6 @@ def renew(
     Without --member and --client, this renews all certificates. It also renews a CA that has
     expired or will expire within 60 days; the CA keeps its key.
     """
-    from imagegen.day2.certs import renew as renewal
-
     check_ssh_options(ssh, yes or dry_run, as_json)
     if publish and (ssh or new_keys or directory):
         raise typer.BadParameter(
@@ -199,8 +197,6 @@ def renew(
     if plan.members:
         print_message(f"wrote {plan.directory}")
     if ssh and plan.members:
-        from imagegen.cli.rollout import open_rollout, print_rebuild
-
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(renewal.describe_renewal(request), plan.directory, plan.members)
         print_rebuild()
@@ -208,9 +204,7 @@ def renew(
         _print_steps_after_renewal(plan, options)
 
 
-def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
-    from imagegen.pki.pem import name_certificate_file
-
+def _print_renewal(plan: RenewalPlan, pki: Path) -> None:
     print_problems(plan.problems)
     if plan.continues:
         print_message(
@@ -235,7 +229,7 @@ def _print_renewal(plan: "RenewalPlan", pki: Path) -> None:
     sys.stdout.flush()
 
 
-def _print_published(plan: "RenewalPlan", options: "Options") -> None:
+def _print_published(plan: RenewalPlan, options: Options) -> None:
     """Print what has changed, or nothing, so that cron sends mail only after a change."""
     if plan.signed:
         print_problems(plan.problems)
@@ -254,7 +248,7 @@ A CA was renewed, but members read CAs only at startup. Next, generate the scrip
   imagegen certs renew SPEC --before 0""")
 
 
-def _print_steps_after_renewal(plan: "RenewalPlan", options: "Options") -> None:
+def _print_steps_after_renewal(plan: RenewalPlan, options: Options) -> None:
     order = ""
     if plan.ended:
         order = """
@@ -316,9 +310,6 @@ def revoke(
 
     With --serial and --certificate, you can also revoke certificates that are not in the store.
     """
-    from imagegen.day2.certs import revoke as revocation
-    from imagegen.day2.certs.certificate_selection import RevocationRequest
-
     check_ssh_options(ssh, yes or dry_run, as_json)
     request = RevocationRequest(
         clients=tuple(client or ()),
@@ -351,8 +342,6 @@ def revoke(
         print_message(f"saved the revocations in {options.pki / plan.cluster.name}")
     print_message(f"wrote {plan.directory}")
     if ssh:
-        from imagegen.cli.rollout import open_rollout, print_rebuild
-
         names = [member.name for member in plan.cluster.members]
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.run_scripts(revocation.describe_revocation(request), plan.directory, names)
@@ -371,7 +360,7 @@ def _parse_serial(text: str) -> int:
     return int(digits, 16)
 
 
-def _print_revocation(plan: "RevocationPlan") -> None:
+def _print_revocation(plan: RevocationPlan) -> None:
     print_problems(plan.problems)
     for entry in plan.entries:
         verb = "revoke" if entry in plan.added else "already revoked:"
@@ -385,7 +374,7 @@ def _print_revocation(plan: "RevocationPlan") -> None:
     sys.stdout.flush()
 
 
-def _print_steps_after_revocation(plan: "RevocationPlan", options: "Options") -> None:
+def _print_steps_after_revocation(plan: RevocationPlan, options: Options) -> None:
     client_note = ""
     if plan.own:
         client_note = f"""

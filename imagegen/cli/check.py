@@ -13,6 +13,7 @@ from imagegen.cli import parameters
 from imagegen.cli.hints import complete_problems
 from imagegen.cli.inputs import parse_now
 from imagegen.cli.output import print_message, print_problems
+from imagegen.inspection.path_check import find_problems
 
 
 def check(
@@ -47,8 +48,6 @@ def check(
 
 def _check_path(path: Path, now: str | None, jobs: int) -> Sequence[Problem]:
     """Return the problems of a path. An error is one of them, so that other paths are checked."""
-    from imagegen.inspection.path_check import find_problems
-
     try:
         with explain_os_errors(path):
             return find_problems(path, now=parse_now(now), jobs=jobs)

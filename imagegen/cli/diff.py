@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -14,10 +14,8 @@ from imagegen.cli.hints import select_output
 from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
 from imagegen.documents.output_names import MANIFEST
-
-if TYPE_CHECKING:
-    from imagegen.output.changes import Change
-    from imagegen.output.comparison import Comparison
+from imagegen.output.changes import Change, ChangeEffect
+from imagegen.output.comparison import Comparison, compare_cluster
 
 
 def diff(
@@ -41,8 +39,6 @@ def diff(
     This compares the output of the last build with what a new build with the same options
     would write.
     """
-    from imagegen.output.comparison import compare_cluster
-
     loaded, options = load_spec_and_options(
         spec,
         now,
@@ -68,9 +64,7 @@ def diff(
         raise typer.Exit(2)
 
 
-def _print_comparison(comparison: "Comparison", members: int) -> None:
-    from imagegen.output.changes import ChangeEffect
-
+def _print_comparison(comparison: Comparison, members: int) -> None:
     for name in comparison.removed_members:
         print_message(f"{name}: no longer a member; `imagegen build --force` removes its files")
     members_by_change: dict[Change, list[str]] = {}
@@ -89,7 +83,7 @@ def _print_comparison(comparison: "Comparison", members: int) -> None:
         print_message(line)
 
 
-def _format_change(change: "Change", members: str) -> Iterator[str]:
+def _format_change(change: Change, members: str) -> Iterator[str]:
     subject = f"{change.what} ({members})" if members else change.what
     if "\n" in change.after:
         yield f"  {subject}"

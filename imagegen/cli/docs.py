@@ -1,5 +1,6 @@
 """``imagegen docs``: list, print and search the pages of the manual."""
 
+import pydoc
 import shutil
 import sys
 import textwrap
@@ -68,8 +69,6 @@ def _print_contents(width: int) -> None:
 def _print_long_text(text: str) -> None:
     """Print a text. If it does not fit on the terminal, use the user's pager."""
     if sys.stdout.isatty() and text.count("\n") >= shutil.get_terminal_size().lines:
-        import pydoc
-
         pydoc.pager(f"{text}\n")
     else:
         print(text)

@@ -1,8 +1,4 @@
-"""The entry point of the command line, and how it reports errors.
-
-Each command imports what it needs inside its function, so that ``imagegen --help`` and shell
-completion do not wait for cryptography and Jinja.
-"""
+"""The entry point of the command line, and how it reports errors."""
 
 import gc
 import os
@@ -14,6 +10,7 @@ from typing import Annotated
 import typer
 
 from imagegen._version import __version__
+from imagegen.base.commit import describe_commit
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.cli.commands import COMMANDS, HEADINGS
 from imagegen.cli.groups import make_group_class
@@ -68,8 +65,6 @@ def _open_closed_streams() -> None:
 
 def _print_version(requested: bool) -> None:
     if requested:
-        from imagegen.base.commit import describe_commit
-
         source = describe_commit()
         print(f"imagegen {__version__}{f' ({source})' if source else ''}")
         raise typer.Exit

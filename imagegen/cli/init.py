@@ -10,6 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
+from imagegen.base.files import open_new_file
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -19,7 +20,11 @@ from imagegen.base.problems import (
 )
 from imagegen.cli.output import print_message, print_problems
 from imagegen.cli.parameters import format_command
+from imagegen.inputs.pinned_files import format_install_section, pin_file
+from imagegen.output.client_files import CLIENT_NAMES, EXAMPLE_URL, check_kubeadm_minimum
+from imagegen.specification.read import parse_spec
 from imagegen.specification.software import Software
+from imagegen.specification.starter import build_starter_spec
 
 #: Files with public keys in ~/.ssh, the preferred type first.
 KEYS = ("id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub")
@@ -97,10 +102,6 @@ def init(
     Without options, it asks for the most important settings if it runs on a terminal. It then adds
     your own SSH key to the spec.
     """
-    from imagegen.base.files import open_new_file
-    from imagegen.output.client_files import CLIENT_NAMES
-    from imagegen.specification.starter import build_starter_spec
-
     site: dict[str, Any] = {
         "cluster": cluster,
         "members": members,
@@ -120,8 +121,6 @@ def init(
             arguments += [f"--{name.replace('_', '-')}", str(answer)] if answer else []
     install = ""
     if etcd:
-        from imagegen.inputs.pinned_files import format_install_section, pin_file
-
         install = format_install_section([pin_file(path) for path in etcd], bundle=False)
     text = build_starter_spec(
         **site,
@@ -178,8 +177,6 @@ def _ask(question: str, name: str, site: dict[str, Any]) -> Any:
 
 
 def _parse_answer(name: str, text: str, site: dict[str, Any]) -> Any:
-    from imagegen.specification.starter import build_starter_spec
-
     if name == "for":
         if text not in ("none", *Software):
             raise ImagegenError(f"{text!r} is not kubeadm, patroni or none")
@@ -264,9 +261,6 @@ def _read_public_keys(path: Path) -> list[str]:
 
 def _require_kubeadm_minimum(text: str, arguments: Sequence[str]) -> None:
     """Raise an error if kubeadm would reject the etcd version of the new spec."""
-    from imagegen.output.client_files import EXAMPLE_URL, check_kubeadm_minimum
-    from imagegen.specification.read import parse_spec
-
     spec, _ = parse_spec(text, source="imagegen init")
     for problem in check_kubeadm_minimum(spec):
         command = format_command("init", *arguments, "--etcd", EXAMPLE_URL.rpartition("/")[2])

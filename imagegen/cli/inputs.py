@@ -7,20 +7,18 @@ from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import typer
 
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors
 from imagegen.base.timestamps import parse_timestamp
 from imagegen.cli.output import print_problems
-
-if TYPE_CHECKING:
-    from imagegen.inputs.load import LoadedSpec
-    from imagegen.inputs.options import Options
-    from imagegen.live.client import CallerFactory
-    from imagegen.specification.model import Spec
-    from imagegen.specification.secrets import Secrets
+from imagegen.inputs.load import LoadedSpec, load_specs, read_spec_text
+from imagegen.inputs.options import Options
+from imagegen.live.client import CallerFactory, caller_as, create_caller
+from imagegen.specification.model import Spec
+from imagegen.specification.read import parse_spec
+from imagegen.specification.secrets import Secrets
 
 #: The defaults of --pki and --output.
 PKI = Path("pki")
@@ -62,18 +60,15 @@ def load_spec_and_options(
     templates: Path | None = None,
     members: tuple[str, ...] = (),
     targets: tuple[str, ...] | None = None,
-    secrets: "Secrets | None" = None,
+    secrets: Secrets | None = None,
     reissue: bool = False,
     dry_run: bool = False,
-) -> "tuple[LoadedSpec, Options]":
+) -> tuple[LoadedSpec, Options]:
     """Read a spec, and return it with the options of this run.
 
     Warnings that are errors for new seeds are printed here, because not every command prints the
     warnings about its spec.
     """
-    from imagegen.inputs.load import load_specs
-    from imagegen.inputs.options import Options
-
     options = Options(
         passphrase=read_passphrase(ca_passphrase_file),
         ca_signer=ca_signer,
@@ -93,11 +88,8 @@ def load_spec_and_options(
     return replace(loaded, problems=unprinted), options
 
 
-def read_spec(path: Path, *, quiet: bool = False) -> "Spec":
+def read_spec(path: Path, *, quiet: bool = False) -> Spec:
     """Return a spec, without reading the files that it imports."""
-    from imagegen.inputs.load import read_spec_text
-    from imagegen.specification.read import parse_spec
-
     spec, warnings = parse_spec(read_spec_text(path), source=str(path))
     if not quiet:
         _warn_of_seed_errors(warnings)
@@ -120,13 +112,11 @@ def check_ssh_options(ssh: bool, yes: bool, as_json: bool = False) -> None:
         raise typer.BadParameter("without a terminal, --ssh requires --yes")
 
 
-def choose_caller(user: str | None, password_file: Path | None) -> "CallerFactory":
+def choose_caller(user: str | None, password_file: Path | None) -> CallerFactory:
     """Return a factory for the client that connects to a running cluster.
 
     Without ``user`` it uses the store's client certificate.
     """
-    from imagegen.live.client import caller_as, create_caller
-
     if user is not None:
         return caller_as(user, read_password(password_file))
     if password_file:

@@ -11,6 +11,9 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.output import print_message, print_notes
+from imagegen.inspection.seed.cloud_init_runner import ask_cloud_init
+from imagegen.inspection.seed.inspect import inspect_source, read_seed_file
+from imagegen.inspection.seed.source import parse_source, read_source, read_stream
 
 
 def inspect(
@@ -45,9 +48,6 @@ def inspect(
     the effects of commands, packages and URLs. Exit status 1 means that cloud-init would reject
     the seed, or could not start one of its scripts.
     """
-    from imagegen.inspection.seed.inspect import inspect_source, read_seed_file
-    from imagegen.inspection.seed.source import parse_source, read_source, read_stream
-
     name = "standard input"
     source = (
         parse_source(read_stream(sys.stdin.buffer, source=name), source=name)
@@ -60,8 +60,6 @@ def inspect(
     report = inspect_source(source)
     verdict = None
     if with_cloud_init:
-        from imagegen.inspection.seed.cloud_init_runner import ask_cloud_init
-
         verdict = ask_cloud_init(source)
     if as_json:
         extra = {"cloud_init": asdict(verdict)} if verdict else {}

@@ -13,18 +13,28 @@ from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
 from shlex import join
-from typing import TYPE_CHECKING, Annotated, Literal, TextIO
+from typing import Annotated, Literal, TextIO
 
 import typer
 
+from imagegen.base.files import replace_file
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, load_spec_and_options, parse_duration
 from imagegen.cli.output import print_message
 from imagegen.cli.progress import show_steps, show_waiting
-
-if TYPE_CHECKING:
-    from imagegen.lab.lab import LabOptions
+from imagegen.lab.debian_image import RELEASES, get_image_path, make_image
+from imagegen.lab.drills import DrillResult, run_drill
+from imagegen.lab.lab import (
+    LabOptions,
+    check_lab_requirements,
+    open_running_lab,
+    remove_lab,
+    start_lab,
+)
+from imagegen.lab.programs import require_programs
+from imagegen.lab.virtualization import OWN
+from imagegen.specification.distributions import CLOUD_INIT, CODENAMES
 
 LAB = Path("lab")
 #: Image URLs by distribution; see the directory listings on these servers. An unreleased version
@@ -99,9 +109,6 @@ def up(
     The machines have the spec's addresses on an isolated LAN. When they are healthy, this prints
     the output of `imagegen status`. `imagegen lab down` deletes the lab and all its data.
     """
-    from imagegen.lab.lab import LabOptions, check_lab_requirements, start_lab
-    from imagegen.lab.virtualization import OWN
-
     seconds = parse_duration(wait)
     loaded, options = load_spec_and_options(
         spec, now, ca_passphrase_file, ca_signer=ca_signer, pki=pki, templates=templates
@@ -141,10 +148,8 @@ def up(
         raise typer.Exit(1)
 
 
-def _prepare_image(options: "LabOptions", progress: TextIO) -> "LabOptions":
+def _prepare_image(options: LabOptions, progress: TextIO) -> LabOptions:
     """Return the options with an existing image file; create a Debian image if necessary."""
-    from imagegen.lab.debian_image import RELEASES, get_image_path, make_image
-
     if options.image.is_file():
         return options
     if (release := str(options.image)) not in RELEASES:
@@ -174,9 +179,6 @@ def images(as_json: parameters.Json = False) -> None:
 
     Check a downloaded image against SHA512SUMS or SHA256SUMS in the same directory.
     """
-    from imagegen.lab.virtualization import OWN
-    from imagegen.specification.distributions import CLOUD_INIT, CODENAMES
-
     urls = {}
     for name in sorted(CLOUD_INIT):
         distribution, _, number = name.partition("-")
@@ -192,8 +194,6 @@ def images(as_json: parameters.Json = False) -> None:
 
 def status(as_json: parameters.Json = False, directory: parameters.LabDirectory = LAB) -> None:
     """Check the health of the lab's cluster, as `imagegen status` does."""
-    from imagegen.lab.lab import open_running_lab
-
     arguments = ["--json"] if as_json else []
     raise typer.Exit(_run(open_running_lab(directory).build_imagegen_command("status", *arguments)))
 
@@ -206,9 +206,6 @@ def etcdctl(
     directory: parameters.LabDirectory = LAB,
 ) -> None:
     """Run etcdctl against the lab's cluster, with its client certificate."""
-    from imagegen.lab.lab import open_running_lab
-    from imagegen.lab.programs import require_programs
-
     lab = open_running_lab(directory)
     require_programs(["etcdctl"])
     raise typer.Exit(_run(lab.build_etcdctl_command(*arguments)))
@@ -223,9 +220,6 @@ def ssh(
     directory: parameters.LabDirectory = LAB,
 ) -> None:
     """Log in to a machine of the lab over SSH, with a key that the spec authorises."""
-    from imagegen.lab.lab import open_running_lab
-    from imagegen.lab.programs import require_programs
-
     lab = open_running_lab(directory)
     require_programs(["ssh"])
     address = lab.members[lab.get_machine(name.rpartition("@")[2]).name]["address"]
@@ -241,8 +235,6 @@ def ssh(
 
 def console(name: parameters.MemberName, directory: parameters.LabDirectory = LAB) -> None:
     """Show a machine's console output so far, and connect to the console. Ctrl-] leaves it."""
-    from imagegen.lab.lab import open_running_lab
-
     machine = open_running_lab(directory).get_machine(name)
     print(machine.read_console(), end="", flush=True)
     if not sys.stdin.isatty():
@@ -288,10 +280,6 @@ def drill(
     acknowledged before the failure must still be there afterwards. Exit status 1 means that a
     check failed.
     """
-    from imagegen.base.files import replace_file
-    from imagegen.lab.drills import DrillResult, run_drill
-    from imagegen.lab.lab import open_running_lab
-
     lab = open_running_lab(directory)
     results: list[DrillResult] = []
     for name in names:
@@ -316,6 +304,4 @@ def drill(
 
 def down(directory: parameters.LabDirectory = LAB) -> None:
     """Stop the lab, and delete its machines, disks and copies of private keys."""
-    from imagegen.lab.lab import remove_lab
-
     remove_lab(directory)

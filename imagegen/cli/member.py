@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -13,13 +13,16 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.build_report import summarize_notes
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, parse_duration
+from imagegen.cli.machine_steps import Build
+from imagegen.cli.next_steps import format_steps_for_new_member
 from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_problems
-
-if TYPE_CHECKING:
-    from imagegen.day2.member.change import JoinResult
-    from imagegen.day2.member.planner import MembershipPlan
-    from imagegen.inputs.load import LoadedSpec
-    from imagegen.inputs.options import Options
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.member import send_keys as sending
+from imagegen.day2.member.change import JoinResult, add_member, remove_member, replace_member
+from imagegen.day2.member.planner import MembershipPlan, StepKind
+from imagegen.etcd.ids import format_id
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
 
 PromotionOption = Annotated[
     str | None,
@@ -58,8 +61,6 @@ def replace(
     writes its new seed. Boot the new machine from that seed, then run the command again to
     promote the member. With --wait, one run does both.
     """
-    from imagegen.day2.member.change import replace_member
-
     seconds = parse_duration(wait) if wait else 0
     member_id = _parse_member_id(lost)
     loaded, options = load_spec_and_options(
@@ -112,8 +113,6 @@ def add(
     This adds the member as a learner (without a vote) and writes its seed. Boot the machine from
     that seed, then run the command again to promote the member. With --wait, one run does both.
     """
-    from imagegen.day2.member.change import add_member
-
     seconds = parse_duration(wait) if wait else 0
     loaded, options = load_spec_and_options(
         spec,
@@ -143,7 +142,7 @@ def add(
 
 
 def _print_result(
-    result: "JoinResult", loaded: "LoadedSpec", options: "Options", wait: str | None
+    result: JoinResult, loaded: LoadedSpec, options: Options, wait: str | None
 ) -> None:
     """Print what is left to do. Raise an error if the member was not promoted within ``wait``."""
     name = result.plan.subject.name
@@ -159,11 +158,8 @@ def _print_result(
 
 
 def _print_steps(
-    result: "JoinResult", loaded: "LoadedSpec", options: "Options", *, is_waiting: bool
+    result: JoinResult, loaded: LoadedSpec, options: Options, *, is_waiting: bool
 ) -> None:
-    from imagegen.cli.machine_steps import Build
-    from imagegen.cli.next_steps import format_steps_for_new_member
-
     assert result.built  # tells mypy that the seed was written
     subject = result.plan.subject
     build = Build(result.built, loaded, dataclasses.replace(options, members=(subject.name,)))
@@ -192,9 +188,6 @@ def send_keys(
     the secrets for backups, and the programs that did not fit into user-data. You can repeat it:
     members that have their keys are not changed.
     """
-    from imagegen.cli.rollout import open_rollout
-    from imagegen.day2.member import send_keys as sending
-
     seconds = parse_duration(wait)
     members = tuple(dict.fromkeys(member or ()))
     loaded, options = load_spec_and_options(
@@ -215,11 +208,9 @@ def _parse_member_id(text: str | None) -> int | None:
 
 
 def _print_written(
-    loaded: "LoadedSpec", options: "Options", wait: str | None, result: "JoinResult"
+    loaded: LoadedSpec, options: Options, wait: str | None, result: JoinResult
 ) -> None:
     """Print where the member's seed is, the warnings of its build, and what ``wait`` waits for."""
-    from imagegen.day2.member.planner import StepKind
-
     built = result.built
     assert built is not None  # tells mypy that the seed was written
     print_problems(summarize_notes(built.problems, is_first=True))
@@ -246,8 +237,6 @@ def remove(
     now: parameters.Now = None,
 ) -> None:
     """Remove a member from the cluster, by name or ID. It does not have to be in the spec."""
-    from imagegen.day2.member.change import remove_member
-
     loaded, options = load_spec_and_options(spec, now, pki=pki, dry_run=dry_run)
     caller = choose_caller(user, password_file)
     announce = partial(_print_plan, "remove")
@@ -256,7 +245,7 @@ def remove(
     print_message(DRY_RUN if dry_run else removed)
 
 
-def _suggest_cleanup(plan: "MembershipPlan", spec: Path) -> str:
+def _suggest_cleanup(plan: MembershipPlan, spec: Path) -> str:
     """Return what to do with the machine of a removed member, and with its entry in the spec."""
     subject = plan.subject
     if not subject.is_adopted:
@@ -271,7 +260,7 @@ def _suggest_cleanup(plan: "MembershipPlan", spec: Path) -> str:
     )
 
 
-def _print_plan(verb: str, plan: "MembershipPlan") -> None:
+def _print_plan(verb: str, plan: MembershipPlan) -> None:
     """Print the steps, and how many members may fail while they are taken."""
     view, subject = plan.view, plan.subject
     print_message(f"{subject.name}: {verb}")
@@ -295,10 +284,7 @@ def _print_plan(verb: str, plan: "MembershipPlan") -> None:
     )
 
 
-def _format_steps(plan: "MembershipPlan") -> Iterator[str]:
-    from imagegen.day2.member.planner import StepKind
-    from imagegen.etcd.ids import format_id
-
+def _format_steps(plan: MembershipPlan) -> Iterator[str]:
     names = {member.member_id: member.name for member in plan.view.members}
     for step in plan.steps:
         number = format_id(step.member_id)

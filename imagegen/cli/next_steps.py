@@ -20,6 +20,7 @@ from imagegen.documents.output_names import (
     MONITORING,
     get_member_folder,
 )
+from imagegen.output.key_files import find_key_files
 from imagegen.pki.model import DEFAULT_CLIENT
 from imagegen.specification.software import Software
 from imagegen.store.record import MemberAdded, MemberPromoted
@@ -104,8 +105,6 @@ def _join_lines(*lines: str) -> str:
 
 
 def _format_for_running(build: Build) -> str:
-    from imagegen.output.key_files import find_key_files
-
     key_files = find_key_files(build.built.directory, build.written)
     joining = _list_joining_members(build)
     steps = [

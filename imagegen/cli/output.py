@@ -11,6 +11,7 @@ from typing import TextIO
 
 from imagegen.base.problems import Problem, select_warnings
 from imagegen.cli.hints import complete_commands
+from imagegen.cli.terminal import format_for_terminal
 
 #: The last line of a dry run.
 DRY_RUN = "dry run: nothing was changed"
@@ -25,8 +26,6 @@ def print_message(
     """
     file, text = file or sys.stdout, complete_commands(text)
     if file.isatty():
-        from imagegen.cli.terminal import format_for_terminal
-
         text = format_for_terminal(text, file, wrap=wrap)
     print(text, file=file, flush=flush)
 

@@ -1,19 +1,16 @@
 """``imagegen packer``: export Packer files for golden images."""
 
 from imagegen.cli import parameters
+from imagegen.output.golden_image import export_packer_files, write_build_seed
 
 
 def export(directory: parameters.ExportDirectory) -> None:
     """Copy the Packer files to a directory. Its README.md explains how to build an image."""
-    from imagegen.output.golden_image import export_packer_files
-
     for path in export_packer_files(directory):
         print(path)
 
 
 def seed(directory: parameters.ExportDirectory) -> None:
     """Write the seed that a Packer build boots from, with a user and a temporary SSH key."""
-    from imagegen.output.golden_image import write_build_seed
-
     for path in write_build_seed(directory):
         print(path)

@@ -9,16 +9,15 @@ import sys
 from collections.abc import Iterator
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli.inputs import PKI, read_spec
+from imagegen.specification import model
 from imagegen.specification.secrets import Secrets
-
-if TYPE_CHECKING:
-    from imagegen.specification import model
+from imagegen.targets.target import list_targets, load_target
 
 
 def format_command(*words: object, pki: Path = PKI) -> str:
@@ -29,8 +28,6 @@ def format_command(*words: object, pki: Path = PKI) -> str:
 
 def complete_targets(incomplete: str) -> list[str]:
     """Return the matching names of targets."""
-    from imagegen.targets.target import list_targets
-
     return [name for name in list_targets() if name.startswith(incomplete)]
 
 
@@ -46,7 +43,7 @@ def complete_clients(ctx: typer.Context, incomplete: str) -> list[str]:
     return [name for name in names if name.startswith(incomplete)]
 
 
-def _read_typed_specs(ctx: typer.Context) -> "Iterator[model.Spec]":
+def _read_typed_specs(ctx: typer.Context) -> Iterator[model.Spec]:
     # Click does not parse arguments while the option before the cursor lacks its value.
     paths = ctx.params.get("spec") or ctx.params.get("specs") or ctx.args
     for path in [paths] if isinstance(paths, str | Path) else paths:
@@ -135,8 +132,6 @@ PasswordFile = Annotated[
 
 def check_targets(names: list[str] | None) -> list[str] | None:
     """Return the names unchanged if each is a target; otherwise report wrong usage."""
-    from imagegen.targets.target import load_target
-
     for name in names or ():
         try:
             load_target(name)

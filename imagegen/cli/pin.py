@@ -5,7 +5,8 @@ from typing import Annotated
 
 import typer
 
-from imagegen.base.problems import ImagegenError, Problem
+from imagegen.base.problems import ImagegenError, Problem, raise_errors
+from imagegen.inputs.pinned_files import PinnedFile, format_install_section, pin_file
 
 
 def pin(
@@ -30,9 +31,6 @@ def pin(
     that members install the file you have here. Check that the file is genuine: compare its
     digest with the one published by the etcd project.
     """
-    from imagegen.base.problems import raise_errors
-    from imagegen.inputs.pinned_files import PinnedFile, format_install_section, pin_file
-
     pinned: list[PinnedFile] = []
     problems: list[Problem] = []
     for path in files:

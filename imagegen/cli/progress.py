@@ -7,6 +7,12 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import TextIO, TypeVar
 
+from rich.console import Console
+from rich.live import Live
+from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
+
+from imagegen.cli.terminal import colour_text, escape_controls
+
 Item = TypeVar("Item")
 
 #: The usual duration of a first boot, for messages. The page on benchmarks has the measurements.
@@ -33,9 +39,6 @@ def show_progress(items: Iterable[Item], total: int, noun: str) -> Iterator[Item
 
 @contextmanager
 def _show_bar(done: int, total: int, noun: str) -> Iterator[None]:
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress
-
     sys.stdout.flush()
     bar = Progress(
         BarColumn(),
@@ -59,11 +62,6 @@ def show_steps(file: TextIO) -> Iterator[Callable[[str], None]]:
     if not sys.stderr.isatty():
         yield lambda step: _print_with_time(step, file)
         return
-    from rich.console import Console
-    from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
-
-    from imagegen.cli.terminal import escape_controls
-
     columns = SpinnerColumn(), TimeElapsedColumn(), TextColumn("{task.description}", markup=False)
     with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
         task = progress.add_task("", total=None)
@@ -77,11 +75,6 @@ def show_waiting(file: TextIO) -> Iterator[Callable[[Iterable[str], Iterable[str
     On a terminal, the table is updated in place. Otherwise, new lines are printed to ``file``.
     """
     if sys.stderr.isatty():
-        from rich.console import Console
-        from rich.live import Live
-
-        from imagegen.cli.terminal import colour_text
-
         started = time.monotonic()
         with Live(console=Console(stderr=True), transient=True) as live:
 

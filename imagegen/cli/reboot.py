@@ -9,6 +9,9 @@ import typer
 from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, check_ssh_options, choose_caller, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
+from imagegen.cli.rollout import open_rollout
+from imagegen.cluster.adopted import note_skipped_members
+from imagegen.day2.reboot import reboot_members
 
 
 def reboot(
@@ -44,10 +47,6 @@ def reboot(
     becomes the leader. The next reboot waits until the member is healthy again. After an
     interruption, run it again: it continues with the other machines.
     """
-    from imagegen.cli.rollout import open_rollout
-    from imagegen.cluster.adopted import note_skipped_members
-    from imagegen.day2.reboot import reboot_members
-
     if not ssh:
         raise typer.BadParameter(
             "--ssh is required, because imagegen reboots the machines over SSH"

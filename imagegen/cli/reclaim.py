@@ -7,6 +7,7 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, choose_caller, read_spec
+from imagegen.day2.data.reclaim import reclaim_space
 
 
 def reclaim(
@@ -27,7 +28,5 @@ def reclaim(
     an old revision must read its keys again. A member does not answer while it defragments;
     another member becomes the leader before that.
     """
-    from imagegen.day2.data.reclaim import reclaim_space
-
     caller = choose_caller(user, password_file)
     reclaim_space(read_spec(spec), pki, keep=keep, who=caller, say=partial(print, flush=True))

@@ -10,7 +10,11 @@ from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, load_spec_and_options
 from imagegen.cli.output import print_notes, print_problems
+from imagegen.documents.render import render_node
+from imagegen.inputs.options import resolve_document_secrets
 from imagegen.media.encodings import Encoding, encode_document
+from imagegen.output.prepare import prepare_without_signing
+from imagegen.output.session import Session
 
 #: Matches a private key, even if the whole text is on one line.
 _KEY = re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----\s*).*?(\s*-----END )", re.DOTALL)
@@ -26,7 +30,10 @@ def render(
     document: Annotated[
         Literal["user-data", "meta-data", "network-config"], typer.Option(help="Document to print.")
     ] = "user-data",
-    encoding: Annotated[Encoding, typer.Option(help="Encoding of the output.")] = Encoding.PLAIN,
+    encoding: Annotated[
+        Encoding | None,
+        typer.Option(help="Encode the output, and use the compact form of user-data."),
+    ] = None,
     secrets: parameters.KeyDelivery = None,
     pki: parameters.Pki = PKI,
     templates: parameters.Templates = None,
@@ -41,11 +48,6 @@ def render(
     On a terminal, private keys are hidden and programs are shortened. No file is changed, not even
     in the store.
     """
-    from imagegen.documents.render import render_node
-    from imagegen.inputs.options import resolve_document_secrets
-    from imagegen.output.prepare import prepare_without_signing
-    from imagegen.output.session import Session
-
     loaded, options = load_spec_and_options(
         spec,
         now,
@@ -67,7 +69,9 @@ def render(
         prepared.pki,
         session.templates,
         secrets=resolve_document_secrets(loaded.spec, session.choose_options(member)),
+        compact=encoding is not None,
     )
+    encoding = encoding or Encoding.PLAIN
     data = documents.files()[document]
     holds_keys = b"PRIVATE KEY-----" in data
     if sys.stdout.isatty() and holds_keys and not show_secrets:

@@ -1,7 +1,4 @@
-"""Change members over SSH: show the plan and the progress, and ask before the first change.
-
-Commands import this module only with --ssh, because it needs the code for running clusters.
-"""
+"""Change members over SSH: show the plan and the progress, and ask before the first change."""
 
 import json
 import os

@@ -4,7 +4,7 @@ import sys
 from collections.abc import Collection
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -13,13 +13,15 @@ from imagegen.cli import parameters
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.certs import rotate_ca as rotation
+from imagegen.day2.certs.rotate_ca import STEPS, RotationPlan
 from imagegen.documents.output_names import CLIENT, SCRIPT
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.output.session import Session
 from imagegen.specification.software import Software
-
-if TYPE_CHECKING:
-    from imagegen.day2.certs.rotate_ca import RotationPlan
-    from imagegen.inputs.load import LoadedSpec
-    from imagegen.inputs.options import Options
+from imagegen.store.store import Store
 
 #: What clients need after each step, before the next one.
 _CLIENT_TASKS = {
@@ -81,8 +83,6 @@ def rotate_ca(
     The first run starts step 1. Later runs show the current step, or start the next one with
     --next. Each step says what clients need before the next one.
     """
-    from imagegen.day2.certs import rotate_ca as rotation
-
     check_ssh_options(ssh, yes or dry_run, as_json)
     if peer and client:
         raise ImagegenError(
@@ -112,8 +112,6 @@ def rotate_ca(
         announce=partial(_print_step, ssh=ssh),
     )
     if ssh:
-        from imagegen.cli.rollout import open_rollout
-
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             saved = partial(_print_saved, options=options)
             plan = rotation.rotate_over_ssh(rollout, take_step, go_on=go_on, saved=saved)
@@ -123,18 +121,14 @@ def rotate_ca(
     _print_next_steps(plan, loaded, options, ssh)
 
 
-def _ask_whether_clients_are_ready(loaded: "LoadedSpec", options: "Options") -> None:
+def _ask_whether_clients_are_ready(loaded: LoadedSpec, options: Options) -> None:
     """Ask before a step that cuts off clients, because imagegen can check only the members."""
-    from imagegen.store.store import Store
-
     pki = Store(options.pki, loaded.spec.cluster).load_existing().pki
     if pki.rotation and pki.rotation.name == pki.ca.name and pki.rotation.step in _QUESTIONS:
         typer.confirm(_QUESTIONS[pki.rotation.step], abort=True, err=True)
 
 
-def _print_step(plan: "RotationPlan", ssh: bool) -> None:
-    from imagegen.day2.certs.rotate_ca import STEPS
-
+def _print_step(plan: RotationPlan, ssh: bool) -> None:
     print_problems(plan.problems)
     if plan.step is None:
         return
@@ -146,7 +140,7 @@ def _print_step(plan: "RotationPlan", ssh: bool) -> None:
     sys.stdout.flush()
 
 
-def _print_scripts(plan: "RotationPlan") -> None:
+def _print_scripts(plan: RotationPlan) -> None:
     restart = " Each script restarts etcd."
     if plan.step == 2:
         restart = (
@@ -170,18 +164,14 @@ def _print_scripts(plan: "RotationPlan") -> None:
         )
 
 
-def _print_saved(plan: "RotationPlan", options: "Options") -> None:
+def _print_saved(plan: RotationPlan, options: Options) -> None:
     if plan.moved:
         print_message(f"saved this step in {options.pki / plan.cluster.name}")
     if plan.step:
         print_message(f"wrote {plan.directory}")
 
 
-def _print_next_steps(
-    plan: "RotationPlan", loaded: "LoadedSpec", options: "Options", ssh: bool
-) -> None:
-    from imagegen.output.session import Session
-
+def _print_next_steps(plan: RotationPlan, loaded: LoadedSpec, options: Options, ssh: bool) -> None:
     if plan.step is None:
         store = options.pki / plan.cluster.name
         print_message(

@@ -7,6 +7,7 @@ from typing import Annotated, Self
 import typer
 
 from imagegen.base.package_files import load_schema
+from imagegen.specification.reference import format_spec_reference, spec_schema
 
 
 class SchemaName(StrEnum):
@@ -50,13 +51,9 @@ def schema(
     describe a member's result.json, and what each command prints with --json.
     """
     if markdown:
-        from imagegen.specification.reference import format_spec_reference
-
         print(format_spec_reference(), end="")
         return
     if document is SchemaName.SPEC:
-        from imagegen.specification.reference import spec_schema
-
         content = spec_schema()
     else:
         content = load_schema(document.file)

@@ -14,6 +14,12 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, read_spec
 from imagegen.cli.output import print_message, print_table
+from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
+from imagegen.day2.data.snapshot import save_snapshot
+from imagegen.day2.rollout.ssh import describe_owner
+from imagegen.etcd.ids import format_id
+from imagegen.inputs.rescues import list_rescues
+from imagegen.inputs.snapshot import read_storage_version
 
 SnapshotFile = Annotated[Path, typer.Argument(metavar="FILE", help="File to write.")]
 
@@ -39,10 +45,6 @@ def save(
     The snapshot comes from a member that is not the leader, if there is one. The file contains
     everything that clients have written, but none of imagegen's private keys.
     """
-    from imagegen.day2.data.snapshot import save_snapshot
-    from imagegen.etcd.ids import format_id
-    from imagegen.inputs.snapshot import read_storage_version
-
     loaded, _ = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)
     saved = save_snapshot(
@@ -93,9 +95,6 @@ def rescue(
     result is damaged or has no keys. With --ssh, imagegen compares the files that you rescue from
     several members into one directory, and says which one to use.
     """
-    from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
-    from imagegen.day2.rollout.ssh import describe_owner
-
     if file.exists():
         raise ImagegenError(
             "already exists", where=str(file), hint="choose another file", kind="file-exists"
@@ -125,8 +124,6 @@ Next, run this command again with --ssh, or follow these steps:
 
 def _print_rescues(file: Path) -> None:
     """Print which file to use, if the directory has several rescues of this cluster."""
-    from imagegen.inputs.rescues import list_rescues
-
     if len(rescues := list_rescues(file)) > 1:
         rows = ((str(p), r.member, str(r.term), str(r.index)) for p, r in rescues.items())
         print_table(("FILE", "MEMBER", "TERM", "INDEX"), rows)

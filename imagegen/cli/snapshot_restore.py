@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -14,15 +14,24 @@ from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
-from imagegen.day2.data.restore_review import RestoreRequest, drop_token
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.data.restore import (
+    RestoreScripts,
+    prepare_restore,
+    restore_over_ssh,
+    save_running_data,
+)
+from imagegen.day2.data.restore_review import (
+    RestoreRequest,
+    RestoreReview,
+    drop_token,
+    review_restore,
+)
 from imagegen.documents.output_names import SCRIPT
 from imagegen.etcd.ids import format_id
-
-if TYPE_CHECKING:
-    from imagegen.day2.data.restore import RestoreScripts
-    from imagegen.day2.data.restore_review import RestoreReview
-    from imagegen.inputs.load import LoadedSpec
-    from imagegen.inputs.options import Options
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.live.client import create_caller
 
 
 def _parse_cluster_id(text: str) -> str:
@@ -57,10 +66,6 @@ def restore(
     delete it, and a cluster that still answers is saved beside FILE first. Until every member has
     the snapshot, the same command continues the restore.
     """
-    from imagegen.day2.data.restore import prepare_restore, save_running_data
-    from imagegen.day2.data.restore_review import review_restore
-    from imagegen.live.client import create_caller
-
     if not (yes or dry_run or sys.stdin.isatty()):
         raise typer.BadParameter("without a terminal, this command requires --yes")
     loaded, options = load_spec_and_options(
@@ -86,12 +91,8 @@ def restore(
 
 
 def _restore_over_ssh(
-    loaded: "LoadedSpec", options: "Options", request: RestoreRequest, *, yes: bool
+    loaded: LoadedSpec, options: Options, request: RestoreRequest, *, yes: bool
 ) -> None:
-    from imagegen.cli.rollout import open_rollout
-    from imagegen.day2.data.restore import restore_over_ssh
-    from imagegen.day2.data.restore_review import review_restore
-
     with open_rollout(drop_token(loaded), options, yes=True, as_json=False) as rollout:
         review = review_restore(loaded, options, request, rollout.who)
         _show_and_ask(review, yes=yes)
@@ -107,7 +108,7 @@ def _restore_over_ssh(
     _print_client_steps(loaded)
 
 
-def _show_and_ask(review: "RestoreReview", *, yes: bool) -> None:
+def _show_and_ask(review: RestoreReview, *, yes: bool) -> None:
     """Print the snapshot beside the running cluster, and what is lost. Then ask."""
     snapshot, contents = review.start.snapshot, review.contents
     print_message(f"{snapshot.path}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
@@ -132,7 +133,7 @@ def _format_row(
     return name, str(revision), "?" if keys is None else str(keys), ", ".join(members)
 
 
-def _describe_loss(review: "RestoreReview") -> str:
+def _describe_loss(review: RestoreReview) -> str:
     names = ", ".join(review.members)
     if review.continues and not names:
         return (
@@ -160,7 +161,7 @@ def _describe_loss(review: "RestoreReview") -> str:
     return text
 
 
-def _print_next_steps(scripts: "RestoreScripts", review: "RestoreReview") -> None:
+def _print_next_steps(scripts: RestoreScripts, review: RestoreReview) -> None:
     for name in review.members:
         print_message(f"wrote {scripts.directory / name / SCRIPT}")
     file = review.start.snapshot.path
@@ -174,7 +175,7 @@ Next:
        imagegen status SPEC --wait 10m""")
 
 
-def _print_client_steps(loaded: "LoadedSpec") -> None:
+def _print_client_steps(loaded: LoadedSpec) -> None:
     if loaded.spec.authentication:
         print_message(
             "The restored cluster will have the snapshot's users and passwords. Compare them with"

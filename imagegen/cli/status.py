@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -20,12 +20,17 @@ from imagegen.cli.hints import select_spec
 from imagegen.cli.inputs import OUT, PKI, choose_caller, parse_duration, read_spec
 from imagegen.cli.output import format_table, print_message, print_problems
 from imagegen.cli.progress import show_waiting
-
-if TYPE_CHECKING:
-    from imagegen.live.client import CallerFactory
-    from imagegen.live.cluster_state import ClusterState, Facts
-    from imagegen.live.expected import ExpectedCluster
-    from imagegen.live.report import StatusReport
+from imagegen.day2.data.backup import add_backup_ages
+from imagegen.day2.status import add_clients, check_status, compare_data, load_expected
+from imagegen.etcd.ids import format_id
+from imagegen.live.client import CallerFactory
+from imagegen.live.cluster_state import ClusterState, Facts, describe_error
+from imagegen.live.expected import ExpectedCluster
+from imagegen.live.findings import runs
+from imagegen.live.findings.data import describe_data
+from imagegen.live.findings.performance import format_duration, format_size, get_quota
+from imagegen.live.hash_check import HASHED_SIZE
+from imagegen.live.report import StatusReport, accept_loss, count_days_left, save_observation
 
 #: Seconds between two checks while waiting.
 CHECK_INTERVAL = 2.0
@@ -125,23 +130,16 @@ def _summarize(clusters: int, unhealthy: list[str], unknown: list[str]) -> str:
     return "; ".join((*parts, f"healthy: {healthy} of {clusters} clusters"))
 
 
-def _load_cluster(spec: Path, pki: Path) -> "ExpectedCluster":
+def _load_cluster(spec: Path, pki: Path) -> ExpectedCluster:
     """Return the cluster as its spec and its store describe it."""
-    from imagegen.day2.status import load_expected
-
     parsed = read_spec(spec)  # load_spec fails if an imported certificate has expired
     expected = load_expected(parsed, pki)
     print_problems(expected.stored.warnings)
     return expected
 
 
-def _accept_loss(
-    expected: "ExpectedCluster", pki: Path, caller: "CallerFactory"
-) -> "ExpectedCluster":
+def _accept_loss(expected: ExpectedCluster, pki: Path, caller: CallerFactory) -> ExpectedCluster:
     """Record that the operator accepts a loss of data, and return the cluster without it."""
-    from imagegen.live.expected import ExpectedCluster
-    from imagegen.live.report import accept_loss, save_observation
-
     if expected.data_loss is None:  # only `imagegen status` records a loss of data
         save_observation(_check_once(expected, caller), pki)
         expected = ExpectedCluster.load(expected.cluster.spec, pki)
@@ -149,8 +147,8 @@ def _accept_loss(
 
 
 def _check_until_healthy(
-    expected: "ExpectedCluster", caller: "CallerFactory", deadline: float | None
-) -> "StatusReport":
+    expected: ExpectedCluster, caller: CallerFactory, deadline: float | None
+) -> StatusReport:
     """Check the cluster until it is healthy or the deadline is near; once, without a deadline."""
     if deadline is None:
         return _check_once(expected, caller)
@@ -163,47 +161,35 @@ def _check_until_healthy(
             time.sleep(CHECK_INTERVAL)
 
 
-def _check_once(expected: "ExpectedCluster", caller: "CallerFactory") -> "StatusReport":
-    from imagegen.day2.status import check_status
-
+def _check_once(expected: ExpectedCluster, caller: CallerFactory) -> StatusReport:
     return check_status(expected, clock=partial(datetime.now, UTC), who=caller)
 
 
 def _complete_report(
-    report: "StatusReport", spec: Path, output: Path, caller: "CallerFactory", *, compare_all: bool
-) -> "StatusReport":
+    report: StatusReport, spec: Path, output: Path, caller: CallerFactory, *, compare_all: bool
+) -> StatusReport:
     """Add the checks that are not repeated while waiting: data, clients and backups."""
-    from imagegen.day2.data.backup import add_backup_ages
-    from imagegen.day2.status import add_clients, compare_data
-    from imagegen.live.hash_check import HASHED_SIZE
-
     report = compare_data(report, who=caller, hashed_size=math.inf if compare_all else HASHED_SIZE)
     report = add_clients(report, output)
     return add_backup_ages(report, spec, os.environ)
 
 
-def _save_observation(report: "StatusReport", pki: Path) -> None:
+def _save_observation(report: StatusReport, pki: Path) -> None:
     """Save the report's counters and members in the store, for the next check."""
-    from imagegen.live.report import save_observation
-
     try:
         save_observation(report, pki)
     except ImagegenError as error:
         print_message(f"warning: cannot save this status in the store: {error}", file=sys.stderr)
 
 
-def _format_line(report: "StatusReport") -> str:
+def _format_line(report: StatusReport) -> str:
     states = ", ".join(f"{probe.name} {report.state_of(probe)}" for probe in report.view.probes)
     kinds = ", ".join(dict.fromkeys(finding.kind for finding in report.findings))
     return f"{report.known.cluster.name}: {states}; {kinds or 'healthy'}"
 
 
-def print_report(report: "StatusReport", *, verbose: bool = False) -> None:
+def print_report(report: StatusReport, *, verbose: bool = False) -> None:
     """Print the tables, the result and the problems, or only the cause if no member answers."""
-    from imagegen.etcd.ids import format_id
-    from imagegen.live.findings import runs
-    from imagegen.live.findings.data import describe_data
-
     print_problems((item for item in report.findings if item.kind == runs.KIND), file=sys.stdout)
     findings = [item for item in report.findings if item.kind != runs.KIND]
     others = [item for item in findings if item.kind not in ("unreachable", "quorum-unknown")]
@@ -223,7 +209,7 @@ def print_report(report: "StatusReport", *, verbose: bool = False) -> None:
     print_problems((*findings, *notes), file=sys.stdout)
 
 
-def _format_quorum(view: "ClusterState") -> str:
+def _format_quorum(view: ClusterState) -> str:
     """Return how many members serve, and how many a quorum needs."""
     serving, needed = len(view.serving), view.quorum_size
     return (
@@ -233,10 +219,8 @@ def _format_quorum(view: "ClusterState") -> str:
     )
 
 
-def _print_unreachable(report: "StatusReport") -> None:
+def _print_unreachable(report: StatusReport) -> None:
     """Print a line for each member, and what prevents imagegen from reaching them."""
-    from imagegen.live.cluster_state import describe_error
-
     probes = report.view.probes
     for probe in probes:
         print_message(f"{probe.name}: unreachable at {probe.client_url}")
@@ -247,20 +231,18 @@ def _print_unreachable(report: "StatusReport") -> None:
     print_problems([problem], file=sys.stdout)
 
 
-def format_tables(report: "StatusReport") -> "Iterator[str]":
+def format_tables(report: StatusReport) -> Iterator[str]:
     """Yield the lines of two tables: the members' states, and their performance."""
     yield from format_table(STATE_COLUMNS, _list_states(report))
     yield ""
     yield from format_table(PERFORMANCE_COLUMNS, _list_performance(report))
 
 
-def _list_states(report: "StatusReport") -> "Iterator[tuple[str, ...]]":
+def _list_states(report: StatusReport) -> Iterator[tuple[str, ...]]:
     """Yield the rows of the first table: the cluster, then each member.
 
     The last cell has the days until the first of the member's certificates expires.
     """
-    from imagegen.live.report import count_days_left
-
     view = report.view
     yield _shorten(report.known.cluster.name), report.health, *_format_facts(view.facts), ""
     for probe in view.probes:
@@ -271,7 +253,7 @@ def _list_states(report: "StatusReport") -> "Iterator[tuple[str, ...]]":
         yield _shorten(probe.name), report.state_of(probe), *facts, first
 
 
-def _format_facts(facts: "Facts") -> tuple[str, ...]:
+def _format_facts(facts: Facts) -> tuple[str, ...]:
     """Return one word for each fact, in the order of STATE_COLUMNS."""
     marks = {"good": "yes", "bad": "NO", "unknown": "?"}
     alarms = facts.alarms
@@ -284,9 +266,7 @@ def _format_facts(facts: "Facts") -> tuple[str, ...]:
     )
 
 
-def _list_performance(report: "StatusReport") -> "Iterator[tuple[str, ...]]":
-    from imagegen.live.findings.performance import format_duration, format_size, get_quota
-
+def _list_performance(report: StatusReport) -> Iterator[tuple[str, ...]]:
     for probe in report.view.probes:
         status, metrics = probe.status, probe.metrics
         if status is None:

@@ -4,7 +4,7 @@ import json
 import sys
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -13,10 +13,12 @@ from imagegen.cli import parameters
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import PKI, load_spec_and_options, parse_now, read_passphrase, read_spec
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
-
-if TYPE_CHECKING:
-    from imagegen.pki.model import Pki
-    from imagegen.store.history import Generation
+from imagegen.etcd.ids import format_id
+from imagegen.pki.model import Pki
+from imagegen.store.backup import restore_backup, write_backup
+from imagegen.store.history import Generation, list_generations, restore_generation
+from imagegen.store.passphrase import change_passphrase
+from imagegen.store.store import Store
 
 FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="Backup file, or - for a pipe.")]
 PIPE = Path("-")
@@ -27,9 +29,6 @@ def history(
     spec: parameters.Spec, pki: parameters.Pki = PKI, as_json: parameters.Json = False
 ) -> None:
     """List the generations (saved states) of a store. See also `imagegen store use`."""
-    from imagegen.store.history import list_generations
-    from imagegen.store.store import Store
-
     generations = list_generations(Store(pki, read_spec(spec).cluster))
     if as_json:
         print(json.dumps([generation.to_json() for generation in generations], indent=2))
@@ -37,9 +36,7 @@ def history(
         print_table(COLUMNS, map(_format_row, generations))
 
 
-def _format_row(generation: "Generation") -> tuple[str, ...]:
-    from imagegen.etcd.ids import format_id
-
+def _format_row(generation: Generation) -> tuple[str, ...]:
     remark = "  (in use)" if generation.current else ""
     if not generation.has_keys:
         remark = "  (without its private keys)"
@@ -70,11 +67,8 @@ def use(
     This copies the old state to a new generation, so you can undo it. Revoked certificates stay
     revoked, and the store keeps what it has recorded about the running cluster.
     """
-    from imagegen.etcd.ids import format_id
-    from imagegen.store.history import restore_generation
-    from imagegen.store.store import Store
 
-    def add_keys(keys: "Pki") -> "Pki":
+    def add_keys(keys: Pki) -> Pki:
         if all(authority.can_sign for authority in keys.authorities):
             return keys
         loaded, _ = load_spec_and_options(spec, now, ca_passphrase_file, ca_signer=ca_signer)
@@ -124,8 +118,6 @@ def backup(
     The file also has the files that the specs name, such as imported certificates. It contains
     private keys, including those of the CAs that imagegen has created. `tar xzf` unpacks it.
     """
-    from imagegen.store.backup import write_backup
-
     if file == PIPE and sys.stdout.isatty():
         raise typer.BadParameter("cannot write a backup to a terminal", param_hint="FILE")
     result = write_backup(
@@ -158,8 +150,6 @@ def restore(
     If a spec or one of its files differs from the backup, the backup's version is written beside
     it. Exit status 1 means that an existing store differs from the backup.
     """
-    from imagegen.store.backup import restore_backup
-
     result = restore_backup(Path("/dev/stdin") if file == PIPE else file, pki, directory=directory)
     spec_files = result.spec_files
     for path in (*(pki / cluster for cluster in result.restored), *spec_files.written):
@@ -191,9 +181,6 @@ def passphrase(
     Pass the present passphrase with --ca-passphrase-file. If the command is interrupted, run it
     again with the same passphrases. The keys of members and clients are never encrypted.
     """
-    from imagegen.store.passphrase import change_passphrase
-    from imagegen.store.store import Store
-
     if remove and new_passphrase_file:
         raise typer.BadParameter("--remove cannot be combined with --new-passphrase-file")
     store = Store(pki, read_spec(spec).cluster)

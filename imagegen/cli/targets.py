@@ -1,16 +1,14 @@
 """``imagegen targets``: list the platforms that a build supports."""
 
 import json
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.output import print_message, print_table
 from imagegen.cli.parameters import check_targets
-
-if TYPE_CHECKING:
-    from imagegen.targets.target import Target
+from imagegen.targets.target import Target, list_targets
 
 
 def targets(
@@ -26,8 +24,6 @@ def targets(
     as_json: parameters.Json = False,
 ) -> None:
     """List the platforms that `build --target` supports, or show their details."""
-    from imagegen.targets.target import list_targets
-
     platforms = [t for t in list_targets().values() if not names or t.name in names]
     if as_json:
         print(json.dumps([target.to_json() for target in platforms], indent=2))
@@ -53,5 +49,5 @@ def targets(
             print_message(f"  not verified: {target.unverified}")
 
 
-def _describe_proof(target: "Target") -> str:
+def _describe_proof(target: Target) -> str:
     return "no known way" if target.dead_end else target.proof

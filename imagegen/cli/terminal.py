@@ -1,7 +1,4 @@
-"""Prepare text for a terminal: make control characters visible, wrap it and colour it.
-
-Import this module only if there is a terminal, because rich slows down the start of a command.
-"""
+"""Prepare text for a terminal: make control characters visible, wrap it and colour it."""
 
 import re
 from collections.abc import Iterator

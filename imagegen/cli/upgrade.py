@@ -4,18 +4,19 @@ import json
 import sys
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
+from imagegen.base.problems import raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, choose_caller, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
+from imagegen.cli.rollout import open_rollout, print_rebuild
+from imagegen.day2 import upgrade as upgrading
+from imagegen.day2.upgrade import UpgradePlan
 from imagegen.documents.output_names import BUNDLE_DISC
-
-if TYPE_CHECKING:
-    from imagegen.day2.upgrade import UpgradePlan
 
 
 def upgrade(
@@ -46,9 +47,6 @@ def upgrade(
     problem must be fixed first, it reports this and writes no script. Before an upgrade from 3.5
     to 3.6 it also makes etcd save its member list again.
     """
-    from imagegen.base.problems import raise_errors
-    from imagegen.day2 import upgrade as upgrading
-
     check_ssh_options(ssh, yes or dry_run)
     if via and not ssh:
         raise typer.BadParameter("--via requires --ssh")
@@ -67,8 +65,6 @@ def upgrade(
         if not as_json:
             print_message(DRY_RUN)
     elif ssh:
-        from imagegen.cli.rollout import open_rollout, print_rebuild
-
         with open_rollout(loaded, options, caller, yes=yes, as_json=as_json) as rollout:
             plan = plan_upgrade(who=rollout.who)
             announce(plan)
@@ -88,11 +84,11 @@ def upgrade(
             _print_next_steps(plan)
 
 
-def _print_json(plan: "UpgradePlan") -> None:
+def _print_json(plan: UpgradePlan) -> None:
     print(json.dumps(plan.to_json(), indent=2), flush=True)
 
 
-def _print_plan(plan: "UpgradePlan") -> None:
+def _print_plan(plan: UpgradePlan) -> None:
     print_problems(plan.problems)
     install = plan.cluster.spec.install
     newest = "" if install.release_version or install.pinned_etcd_version else " or newer"
@@ -111,7 +107,7 @@ def _print_plan(plan: "UpgradePlan") -> None:
     sys.stdout.flush()
 
 
-def _print_next_steps(plan: "UpgradePlan") -> None:
+def _print_next_steps(plan: UpgradePlan) -> None:
     bundle = ""
     if plan.cluster.spec.install.mode == "bundle":
         bundle = (

@@ -25,6 +25,7 @@ from imagegen.base.values import frozen
 from imagegen.cluster.adopted import note_skipped_members
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2.rollout.health import check_health, list_errors
+from imagegen.day2.rollout.old_scripts import render_old_upgrade_script
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import firstboot_config, guest
 from imagegen.documents.contents import MachineSources, render_etcd_dropin, render_etcd_unit
@@ -359,8 +360,6 @@ def render_upgrade_script(cluster: Cluster, member: Member, templates: Templates
     sources = MachineSources(cluster=cluster, member=member, templates=templates)
     config = build_upgrade_config(cluster, member, templates)
     if templates.has_old_programs:
-        from imagegen.day2.rollout.old_scripts import render_old_upgrade_script
-
         text = render_old_upgrade_script(sources, config)
     else:
         purpose = f"etcd {cluster.spec.install.release_version or 'from the package repositories'}"

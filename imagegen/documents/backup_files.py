@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import fields
 from pathlib import PurePosixPath
 from shlex import quote
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from imagegen.base.problems import Problem, create_note
@@ -16,10 +15,8 @@ from imagegen.documents import guest
 from imagegen.documents.contents import Sources
 from imagegen.documents.readback import parse_unit
 from imagegen.etcd.ids import format_id
+from imagegen.on_member.common.contract import BackupConfig
 from imagegen.specification.model import BackupSpec
-
-if TYPE_CHECKING:
-    from imagegen.on_member.common.contract import BackupConfig
 
 #: The path of each secret file on the members, by its setting.
 SECRETS: Mapping[str, str] = {

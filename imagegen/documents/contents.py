@@ -7,7 +7,6 @@ import posixpath
 from collections.abc import Iterator, Mapping
 from dataclasses import field
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
 
 from cryptography import x509
 
@@ -20,12 +19,10 @@ from imagegen.documents.program import join_program
 from imagegen.documents.readback import parse_hosts, parse_unit
 from imagegen.documents.templates import Templates
 from imagegen.etcd.variables import list_named_files
+from imagegen.pki.model import Pki
 from imagegen.pki.pem import convert_crl_to_der
 from imagegen.specification.model import AptSource, DataDisk
 from imagegen.specification.secrets import Secrets
-
-if TYPE_CHECKING:
-    from imagegen.pki.model import Pki
 
 #: Values for the unit of an upstream release.
 ETCD_SERVICE = {
@@ -46,6 +43,18 @@ class MachineSources:
     secrets: str = Secrets.EMBED
     #: Whether the programs travel beside user-data, because they do not fit into it.
     separates_programs: bool = False
+    #: Whether user-data must be small: without comments, and with shortened programs.
+    is_compact: bool = False
+
+    @property
+    def seed_templates(self) -> Templates:
+        """Return the templates for user-data and its scripts, whose comments are optional."""
+        return self.templates.drop_comments() if self.is_compact else self.templates
+
+    @property
+    def shortens_programs(self) -> bool:
+        """Tell whether the programs must be small. Beside user-data, they have no size limit."""
+        return self.is_compact and not self.separates_programs
 
     @property
     def embeds_keys(self) -> bool:
@@ -100,7 +109,7 @@ def render_command(entry: str, sources: Sources) -> str:
     """Return the program that a timer starts, by its entry point in `imagegen.on_member`."""
     if sources.templates.has_old_programs:
         return sources.templates.text({"backup": "backup.py", "renewal": "renew.py"}[entry])
-    return join_program(entry)
+    return join_program(entry, is_short=sources.shortens_programs)
 
 
 def compose_etcd_settings(cluster: Cluster, member: Member, pki: Pki) -> Mapping[str, str]:
@@ -206,7 +215,9 @@ def render_firstboot_unit(sources: Sources) -> str | None:
 
 def render_loader(sources: Sources) -> str | None:
     """Return the program that installs the other programs, if user-data does not contain them."""
-    return join_program("loader") if sources.separates_programs else None
+    if not sources.separates_programs:
+        return None
+    return join_program("loader", is_short=sources.is_compact)
 
 
 def render_loader_dropin(sources: Sources) -> str | None:

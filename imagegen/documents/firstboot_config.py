@@ -7,30 +7,31 @@ import json
 import re
 from collections.abc import Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from textwrap import indent
+from typing import Any
 
 from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.cloud_config import list_private_files
 from imagegen.documents.contents import Sources
+from imagegen.documents.old_programs import render_old_firstboot
 from imagegen.documents.program import OPTIONAL, join_program
 from imagegen.etcd.ids import format_id
 from imagegen.media.iso_writer import DISC_LIMIT
 from imagegen.media.nocloud import LABELS
+from imagegen.on_member.common.contract import (
+    FirstBootConfig,
+    Identity,
+    Installation,
+    OptionalSettings,
+    SnapshotSource,
+)
 from imagegen.pki.pem import describe_certificate
 from imagegen.specification.model import Install
 from imagegen.specification.secrets import Secrets
 
-if TYPE_CHECKING:
-    from imagegen.on_member.common.contract import (
-        FirstBootConfig,
-        Identity,
-        Installation,
-        OptionalSettings,
-        SnapshotSource,
-    )
-
+_LONGEST_VALUE = 80
 #: Names that the kernel gives to disks in the order in which it finds them.
 _KERNEL_NAME = re.compile(r"/dev/(nvme\d+n\d+|(s|v|xv)d[a-y])$")
 
@@ -41,10 +42,8 @@ def render_program(sources: Sources) -> str | None:
         return None
     optional = OPTIONAL if sources.is_running else select_modules(_compose_config(sources))
     if sources.templates.has_old_programs:
-        from imagegen.documents.old_programs import render_old_firstboot
-
         return render_old_firstboot(sources, optional)
-    return join_program("firstboot", optional)
+    return join_program("firstboot", optional, is_short=sources.shortens_programs)
 
 
 def render_config(sources: Sources) -> str | None:
@@ -62,6 +61,8 @@ def render_config(sources: Sources) -> str | None:
             }
             for path, data in sources.programs.items()
         ]
+    if sources.is_compact:
+        return json.dumps(config, separators=(",", ":")) + "\n"
     return _format_json(config)
 
 
@@ -75,9 +76,14 @@ def _compose_config(sources: Sources) -> FirstBootConfig:
 
 
 def _format_json(config: Mapping[str, Any]) -> str:
-    """Format a JSON object with one key per line, which is shorter than full indentation."""
-    lines = ",\n".join(f" {json.dumps(key)}: {json.dumps(value)}" for key, value in config.items())
-    return f"{{\n{lines}\n}}\n"
+    """Format a JSON object with one key per line, and indent only the values that are too long."""
+    entries = []
+    for key, value in config.items():
+        text = json.dumps(value)
+        if len(text) > _LONGEST_VALUE:
+            text = json.dumps(value, indent=1)
+        entries.append(indent(f"{json.dumps(key)}: {text}", " "))
+    return "{\n" + ",\n".join(entries) + "\n}\n"
 
 
 def _hash_file(data: bytes) -> str:
@@ -185,14 +191,12 @@ def compose_tls_config(cluster: Cluster) -> dict[str, str]:
 
 def select_modules(config: FirstBootConfig) -> frozenset[str]:
     """Return the optional modules of first boot that a member with this configuration needs."""
-    files = config["install"].get("files", [])
     needed = {
         "alone": not config["others"],
         "data_disk": config["data_disk"],
         "disk_order": "skip" in (config["data_disk"] or {}),
         "keys": config["keys"]["secrets"] != Secrets.EMBED,
-        "packages": config["install"]["packages"] or any(file.get("package") for file in files),
-        "release": files,
+        "release": config["install"].get("files"),
         "scrub": config["after_boot"] == "scrub",
         "snapshot": config["snapshot"],
     }

@@ -7,6 +7,8 @@ import re
 from collections.abc import Iterable
 
 PROGRAM = "/usr/local/lib/imagegen/firstboot"
+INSTALL_SCRIPT = "/usr/local/lib/imagegen/install-etcd.sh"
+START_SCRIPT = "/usr/local/lib/imagegen/start-etcd.sh"
 CONFIG = "/etc/imagegen/member.json"
 STATE_DIRECTORY = "/var/lib/imagegen"
 RESULT = f"{STATE_DIRECTORY}/result.json"

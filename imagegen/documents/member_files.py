@@ -15,7 +15,14 @@ from typing import Any
 
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
-from imagegen.documents import backup_files, contents, firstboot_config, guest, renewal_files
+from imagegen.documents import (
+    backup_files,
+    contents,
+    etcd_commands,
+    firstboot_config,
+    guest,
+    renewal_files,
+)
 from imagegen.documents.contents import Sources
 from imagegen.media.encodings import Encoding, encode_document
 
@@ -75,6 +82,11 @@ class MemberFile:
         """Tell whether the content is secret: hidden from other users, and not in scripts."""
         return self.mode.endswith("00")
 
+    @property
+    def is_program(self) -> bool:
+        """Tell whether this is one of imagegen's programs, which travel compressed."""
+        return self.encoding == "gz+b64"
+
     def is_in_user_data(self, sources: Sources) -> bool:
         """Tell whether user-data contains this file. Otherwise it travels beside it."""
         if self.path in guest.SEPARATE_PROGRAMS:
@@ -101,7 +113,7 @@ class RenderedFile:
     @property
     def encoded(self) -> str:
         """Return the content as it is encoded in user-data or in a script."""
-        if self.file.encoding == "gz+b64":
+        if self.file.is_program:
             return _compress(self.data)
         return (base64.b64encode(self.data) if self.file.encoding else self.data).decode()
 
@@ -149,12 +161,13 @@ def _add_contents(sources: Sources, files: Sequence[RenderedFile]) -> Sources:
 
 
 def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
-    """Yield every file that a member may have, in the order in which cloud-init writes them."""
+    """Yield every file that a member may have. User-data has this order, but programs last."""
     yield from _list_certificates(cluster)
     yield from _list_keys(cluster)
     yield from _list_crls(cluster)
     yield from _list_system_files(cluster)
     yield from _list_image_overrides(cluster)
+    yield from _list_scripts()
     yield from _list_units(cluster)
     yield from _list_backup_files()
     yield from _list_renewal_files()
@@ -281,6 +294,20 @@ def _list_image_overrides(cluster: Cluster) -> Iterator[MemberFile]:
     )
     own_paths = {file["path"] for file in cluster.spec.extra_user_data.get("write_files") or ()}
     return (file for file in files if file.path not in own_paths)
+
+
+def _list_scripts() -> Iterator[MemberFile]:
+    script = partial(MemberFile, requires=Requires.NEW_MACHINE)
+    yield script(
+        path=guest.INSTALL_SCRIPT,
+        description="the script that installs etcd",
+        render=partial(etcd_commands.render_script, etcd_commands.INSTALL),
+    )
+    yield script(
+        path=guest.START_SCRIPT,
+        description="the script that starts etcd",
+        render=partial(etcd_commands.render_script, etcd_commands.START),
+    )
 
 
 def _list_units(cluster: Cluster) -> Iterator[MemberFile]:

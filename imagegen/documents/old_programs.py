@@ -72,10 +72,12 @@ def render_old_firstboot(sources: Sources, optional: frozenset[str]) -> str:
     source, cluster = sources.templates.text(FIRSTBOOT), sources.cluster
     if sources.is_running:
         return prepare_firstboot(source)
+    install = cluster.spec.install
     copies = optional & {"release", "snapshot"}
     others = {
         "second": len(cluster.others(sources.member)) == 1,
         "copies": copies,
+        "packages": install.apt_packages or install.pinned_packages or cluster.spec.backup,
         "discs": copies or sources.secrets == Secrets.SPLIT,
         "backup": cluster.spec.backup,
         "tokens": cluster.spec.authentication,

@@ -1,48 +1,74 @@
 """Join modules of `imagegen.on_member` into the one file that runs on a member.
 
-The hook that builds the wheel also uses this module, so it imports only the standard library.
+A program has two forms: the real source, and a shortened one for user-data with a size limit.
 """
 
 from __future__ import annotations
 
-import json
+import re
 import zlib
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from functools import cache
 from pathlib import Path
 
 from imagegen._version import __version__
+from imagegen.documents.short_names import shorten_global_names, shorten_local_names
+from imagegen.documents.shorten import shorten
 
 PACKAGE = "imagegen.on_member"
 SOURCES = Path(__file__).parents[1] / "on_member"
-#: In a wheel: each shortened module by the checksum of its source. Shortening them would take a
-#: quarter of a build's time.
-SHORTENED = SOURCES / "shortened.json"
 #: Modules that a program gets only on request, although other modules import them.
-OPTIONAL = frozenset(
-    {"alone", "data_disk", "disk_order", "keys", "packages", "release", "scrub", "snapshot"}
-)
-#: The entry point of the program in every seed. Only its modules get short names.
-FIRST_BOOT = "firstboot"
+OPTIONAL = frozenset({"alone", "data_disk", "disk_order", "keys", "release", "scrub", "snapshot"})
 #: The module with the types of configurations and results, which no program needs.
 CONTRACT = "contract"
 #: Imports that only annotations need.
-_FOR_ANNOTATIONS = ("from __future__ ", "from collections.abc ", "from typing import Any")
+_FOR_ANNOTATIONS = ("from collections.abc ", "from typing import Any")
+_FUTURE_IMPORT = "from __future__ import annotations\n"
+#: An import from another module of the package, with that module's name.
+_OWN_IMPORT = re.compile(rf"^\n?from {PACKAGE}\.\w+\.(\w+) import (?:\([^)]*\)|.*)\n", re.MULTILINE)
 #: With -I, Python ignores the directories and the PYTHON variables of the user who starts it.
-_HEAD = f"#!/usr/bin/python3 -I\n# imagegen {__version__}; with comments: imagegen/on_member\n"
+_INTERPRETER = "#!/usr/bin/python3 -I"
 
 
 @cache
-def join_program(entry: str, optional: frozenset[str] = OPTIONAL) -> str:
-    """Return the program of an entry point, with these optional modules."""
-    read = read_module_for_seed if entry == FIRST_BOOT else read_module
-    modules = [read(name) for name in list_modules(entry, optional)]
-    lines = [line for module in modules for line in module.splitlines(keepends=True)]
-    imports = {line for line in lines if _is_import(line)}
-    needed = [
-        line for line in imports if not line.startswith((f"from {PACKAGE}.", *_FOR_ANNOTATIONS))
-    ]
-    return "".join((_HEAD, *sorted(needed), *(line for line in lines if line not in imports)))
+def join_program(entry: str, optional: frozenset[str] = OPTIONAL, *, is_short: bool = False) -> str:
+    """Return the program of an entry point, with these optional modules.
+
+    Its second line has the checksum of the whole source, which is the same for all forms, and that
+    of the remaining lines. By these, a script recognizes an intact copy of its own program.
+    """
+    names = list_modules(entry, optional)
+    body = _join_shortened(names) if is_short else _join_sources(names)
+    source = _join_sources(list_modules(entry))
+    checksums = f"source {zlib.crc32(source.encode()):x}, file {zlib.crc32(body.encode()):x}"
+    return f"{_INTERPRETER}\n# imagegen {__version__}; {checksums}\n{body}"
+
+
+def _join_sources(names: Iterable[str]) -> str:
+    sections = [_FUTURE_IMPORT]
+    for name in names:
+        path = list_sources()[name].relative_to(SOURCES.parents[1])
+        sections.append(f"# --- {path} ---\n{_read_for_joining(name)}")
+    return "\n\n".join(sections)
+
+
+def _join_shortened(names: Iterable[str]) -> str:
+    """Join shortened modules, with each import only once. Such an import has exactly one line."""
+    lines = "".join(map(_shorten_module, names)).splitlines(keepends=True)
+    imports = {line for line in lines if line.startswith(("import ", "from "))}
+    needed = sorted(line for line in imports if not line.startswith(_FOR_ANNOTATIONS))
+    code = (line for line in lines if line not in imports)
+    return shorten_global_names("".join((*needed, *code)))
+
+
+@cache
+def _shorten_module(name: str) -> str:
+    return shorten_local_names(shorten(_read_for_joining(name)))
+
+
+def _read_for_joining(name: str) -> str:
+    """Return a module without the imports that would fail in the middle of one file."""
+    return _OWN_IMPORT.sub("", read_module(name)).replace(f"\n{_FUTURE_IMPORT}", "")
 
 
 def list_modules(entry: str, optional: Collection[str] = OPTIONAL) -> list[str]:
@@ -52,18 +78,12 @@ def list_modules(entry: str, optional: Collection[str] = OPTIONAL) -> list[str]:
     def add(name: str) -> None:
         if name in (*modules, CONTRACT) or (name in OPTIONAL and name not in optional):
             return
-        for line in read_module(name).splitlines():
-            if line.startswith(f"from {PACKAGE}."):
-                add(line.removeprefix(f"from {PACKAGE}.").partition(" ")[0].rpartition(".")[2])
+        for imported in _OWN_IMPORT.findall(read_module(name)):
+            add(imported)
         modules.append(name)
 
     add(entry)
     return modules
-
-
-def _is_import(line: str) -> bool:
-    """Tell whether a line is an import at the top level. Shortened, each has exactly one line."""
-    return line.startswith(("import ", "from "))
 
 
 @cache
@@ -74,41 +94,5 @@ def list_sources() -> dict[str, Path]:
 
 @cache
 def read_module(name: str) -> str:
-    """Return a module without comments, docstrings and annotations."""
-    source = list_sources()[name].read_text(encoding="utf-8")
-    if short := _load_shortened().get(_compute_checksum(source)):
-        return short
-    from imagegen.documents.shorten import shorten
-
-    return shorten(source)
-
-
-@cache
-def read_module_for_seed(name: str) -> str:
-    """Return a module as `read_module` does, but with short names for local variables."""
-    source = read_module(name)
-    if short := _load_shortened().get(_compute_checksum(source)):
-        return short
-    from imagegen.documents.short_names import shorten_local_names
-
-    return shorten_local_names(source)
-
-
-def shorten_all_modules() -> str:
-    """Return the content of SHORTENED."""
-    shortened = {
-        path.read_text(encoding="utf-8"): read_module(name) for name, path in list_sources().items()
-    }
-    shortened |= {
-        read_module(name): read_module_for_seed(name) for name in list_modules(FIRST_BOOT)
-    }
-    return json.dumps({_compute_checksum(source): short for source, short in shortened.items()})
-
-
-@cache
-def _load_shortened() -> dict[str, str]:
-    return json.loads(SHORTENED.read_text(encoding="utf-8")) if SHORTENED.exists() else {}
-
-
-def _compute_checksum(source: str) -> str:
-    return f"{len(source)}-{zlib.crc32(source.encode()):08x}"
+    """Return the source of a module."""
+    return list_sources()[name].read_text(encoding="utf-8")

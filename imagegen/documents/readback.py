@@ -15,6 +15,13 @@ from imagegen.base.problems import ImagegenError
 
 #: The hint for templates whose result lacks something.
 COMPARE = "compare your template with the built-in one: imagegen templates export DIR"
+#: cloud-init's defaults for the keys of a file in write_files.
+FILE_DEFAULTS = {"owner": "root:root", "permissions": "0644"}
+
+
+def drop_file_defaults(file: Mapping[str, Any]) -> dict[str, Any]:
+    """Return an entry of write_files without the keys that only repeat a default."""
+    return {key: value for key, value in file.items() if (key, value) not in FILE_DEFAULTS.items()}
 
 
 def check_rendered(
@@ -57,11 +64,11 @@ def _compare_files(actual: Any, expected_files: list[dict[str, str]]) -> Iterato
         return
     counts = Counter(str(file.get("path")) for file in actual)
     expected_counts = Counter(file["path"] for file in expected_files)
-    entries = set(map(_freeze, actual))
+    entries = {_freeze(drop_file_defaults(file)) for file in actual}
     for file in expected_files:
         # Do not show the content, because it may be a private key.
         path = file["path"]
-        if _freeze(file) not in entries:
+        if _freeze(drop_file_defaults(file)) not in entries:
             yield f"write_files: {path} is missing or different"
         if counts[path] > expected_counts[path]:
             yield f"write_files contains {path} more than once"

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING
 
 from imagegen._version import __version__
 from imagegen.base.problems import ImagegenError, raise_errors
@@ -32,11 +31,9 @@ from imagegen.documents.plain_config import (
     compose_steps,
 )
 from imagegen.documents.templates import Templates
+from imagegen.pki.model import Pki
 from imagegen.specification.model import APPENDED
 from imagegen.specification.secrets import Secrets
-
-if TYPE_CHECKING:
-    from imagegen.pki.model import Pki
 
 
 def render_node(
@@ -47,10 +44,12 @@ def render_node(
     *,
     secrets: str = Secrets.EMBED,
     separate_programs: bool = False,
+    compact: bool = False,
 ) -> NodeDocuments:
     """Render the documents of one member. ``secrets`` is a value of :class:`Secrets`.
 
-    With ``separate_programs``, user-data has only the digests of imagegen's programs.
+    With ``separate_programs``, user-data has only the digests of imagegen's programs. With
+    ``compact``, it is as small as possible: it lacks comments, and its programs are shortened.
     """
     check_plain_support(cluster.spec, f"secrets: {secrets}")
     sources = Sources(
@@ -60,6 +59,7 @@ def render_node(
         templates=templates,
         secrets=secrets,
         separates_programs=separate_programs and not cluster.spec.is_plain,
+        is_compact=compact,
     )
     files = render_member_files(sources)
     if len({item.path for item in files}) < len(files):
@@ -84,18 +84,21 @@ def render_node(
 def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
     """Render the cloud-config that writes ``files`` and starts etcd, with ``extra_user_data``."""
     cluster, member = sources.cluster, sources.member
+    files = sorted(files, key=lambda item: item.file.is_program)  # readable files come first
     entries = [item.to_write_files_entry(is_plain=cluster.spec.is_plain) for item in files]
     extra = normalize_extra_user_data(cluster.spec)
+    steps: dict[str, list[str]] = {}
     if cluster.spec.is_plain:
         if cluster.identity.restored and not cluster.joined(member):
             check_plain_support(cluster.spec, "--from-snapshot")
         template = "user-data-plain.yaml.j2"
-        config = compose_plain_config(cluster, member, entries)
+        steps = compose_steps(sources)
+        config = compose_plain_config(cluster, member, entries, steps)
         extra.pop("packages", None)  # `config` already contains these packages
     else:
         template = "user-data.yaml.j2"
         config = compose_cloud_config(cluster, member, entries)
-    user_data = sources.templates.render_checked(
+    user_data = sources.seed_templates.render_checked(
         template,
         load_trusted_yaml,
         merge_extra_user_data(config, extra),
@@ -103,7 +106,8 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
         member=member,
         version=__version__,
         secrets=sources.secrets,
-        steps=compose_steps(cluster.spec),
+        steps=steps,
+        descriptions={item.path: _format_comment(item.file.description) for item in files},
         keys_label=guest.get_keys_label(member.instance_id),
         config={"users": [], "ssh_authorized_keys": [], "bootcmd": []} | config,
         extra={key: extra.get(key, []) for key in APPENDED}
@@ -115,6 +119,12 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
             hint="add this line to the template; without it, cloud-init ignores the whole document",
         )
     return user_data
+
+
+def _format_comment(description: str) -> str:
+    if description.startswith("etcd"):  # this name is never capitalized
+        return f"{description}."
+    return f"{description[0].upper()}{description[1:]}."
 
 
 def _render_meta_data(cluster: Cluster, member: Member, templates: Templates) -> str:

@@ -1,27 +1,49 @@
-"""Give the local variables of Python functions names of one letter.
+"""Give the variables and functions of a Python program names of one or two letters.
 
-This saves about 400 bytes of a compressed seed, for which EC2 and Linode have very little room.
-Functions, parameters and all other names stay, so that a traceback still leads to the source.
+This saves about 700 bytes of a compressed seed. Without them, seeds that are one document on EC2
+and Linode would no longer fit. Classes, methods and parameters keep their names.
 """
 
 from __future__ import annotations
 
 import ast
+import re
 import symtable
-from collections.abc import Iterator
-from string import ascii_letters
+from collections.abc import Container, Iterator, Mapping
+from itertools import product
+from string import ascii_letters, ascii_lowercase, ascii_uppercase
+
+
+def shorten_global_names(source: str) -> str:
+    """Return a whole program in which the functions and constants are renamed."""
+    tree = ast.parse(source)
+    functions = [node for node in tree.body if isinstance(node, ast.FunctionDef)]
+    uses, fixed = _list_uses(tree), set(_list_other_forms(tree, ignored=functions))
+    constants = [use.id for use in uses if use.id.isupper() and not use.col_offset]
+    names = [name for name in (*constants, *(f.name for f in functions)) if name not in fixed]
+    pairs = map("".join, product(ascii_uppercase, ascii_lowercase))
+    unused = (pair for pair in pairs if not re.search(rf"\b{pair}\b", source))
+    new_names = dict(zip(names, unused, strict=False))
+    lines = source.encode().splitlines(keepends=True)
+    _rename_uses(lines, uses, new_names)
+    renamed = b"".join(lines).decode()
+    return re.sub(r"(?m)(?<=^def )\w+", lambda old: new_names.get(old[0], old[0]), renamed)
 
 
 def shorten_local_names(source: str) -> str:
     """Return a module in which the local variables are renamed."""
-    lines = source.encode().splitlines(keepends=True)  # ast counts bytes
+    lines = source.encode().splitlines(keepends=True)
     for function in _list_functions(ast.parse(source)):
-        new_names = _choose_names(function)
-        uses = [node for node in _list_uses(function) if node.id in new_names]
-        for use in reversed(uses):
+        _rename_uses(lines, _list_uses(function), _choose_names(function))
+    return b"".join(lines).decode()
+
+
+def _rename_uses(lines: list[bytes], uses: list[ast.Name], new_names: Mapping[str, str]) -> None:
+    """Change the lines in place. They are bytes, because ast counts columns in bytes."""
+    for use in reversed(uses):
+        if use.id in new_names:
             line, name = lines[use.lineno - 1], new_names[use.id].encode()
             lines[use.lineno - 1] = line[: use.col_offset] + name + line[use.end_col_offset :]
-    return b"".join(lines).decode()
 
 
 def _list_functions(parent: ast.Module | ast.ClassDef) -> Iterator[ast.FunctionDef]:
@@ -51,12 +73,19 @@ def _choose_names(function: ast.FunctionDef) -> dict[str, str]:
 def _list_fixed_names(function: ast.FunctionDef) -> Iterator[str]:
     """Yield the names that are not local, or that also appear in another form than as a use."""
     yield from _list_globals(symtable.symtable(ast.unparse(function), function.name, "exec"))
-    for node in ast.walk(function):
+    yield from _list_other_forms(function)
+
+
+def _list_other_forms(parent: ast.AST, ignored: Container[ast.AST] = ()) -> Iterator[str]:
+    """Yield the names that appear where `_rename_uses` cannot change them."""
+    for node in ast.walk(parent):
+        if node in ignored:
+            continue
         if isinstance(node, ast.JoinedStr):  # before Python 3.12, their positions are not exact
             yield from (use.id for use in _list_uses(node))
         elif isinstance(node, ast.arg):
             yield node.arg
-        elif isinstance(node, ast.Nonlocal):
+        elif isinstance(node, ast.Global | ast.Nonlocal):
             yield from node.names
         elif name := getattr(node, "asname", None) or getattr(node, "name", None):
             yield name

@@ -5,20 +5,29 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Mapping
+from copy import copy
 from functools import cache, lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import yaml
+from jinja2 import (
+    ChoiceLoader,
+    DictLoader,
+    Environment,
+    FunctionLoader,
+    StrictUndefined,
+    TemplateError,
+    TemplateSyntaxError,
+)
+from jinja2.sandbox import SandboxedEnvironment
 
 from imagegen.base.package_files import TEMPLATES, export_files, find_shipped_directory
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors, raise_errors
 from imagegen.base.yaml import DUMPER, format_yaml_scalar, format_yaml_word
 from imagegen.documents.env_file import quote_env
-from imagegen.documents.readback import COMPARE, check_rendered
-
-if TYPE_CHECKING:
-    from jinja2 import Environment
+from imagegen.documents.readback import COMPARE, check_rendered, drop_file_defaults
+from imagegen.documents.released_templates import is_released
 
 _SHIPPED = find_shipped_directory(TEMPLATES)
 #: All shipped templates; a user's directory may replace any of them.
@@ -36,6 +45,13 @@ def format_yaml_text(value: str, indent: int) -> str:
         return format_yaml_scalar(value)
     # Blank lines stay empty.
     return "|" + re.sub(r"\n(?!\n)", "\n" + " " * indent, f"\n{value[:-1]}")
+
+
+def format_yaml_command(command: str) -> str:
+    """Format shell commands as an entry of `bootcmd` or `runcmd`."""
+    if "\n" in command:
+        return format_yaml_text(command, 4)
+    return format_yaml_word(command)
 
 
 def _is_literal(value: str) -> bool:
@@ -66,6 +82,7 @@ class Templates:
     def __init__(self, directory: Path | None = None) -> None:
         """Load the shipped set, with replacements from ``directory``."""
         self._replacements: dict[str, str] = {}
+        self._has_comments = True
         if directory is None:
             return
         if not directory.is_dir():
@@ -76,7 +93,7 @@ class Templates:
         problems = []
         for path in sorted(directory.iterdir()):
             if path.name in (*NAMES, *OLD_PROGRAMS):
-                self._replacements[path.name] = _read_text(path)
+                self._replace(path.name, _read_text(path))
             elif path.name not in ("README.md", "__pycache__") and path.name[0] != ".":
                 message = "is not a known template name, so the file would be ignored"
                 hint = f"rename or remove it; templates are: {', '.join(NAMES)}"
@@ -87,7 +104,19 @@ class Templates:
     def from_texts(cls, replacements: Mapping[str, str]) -> Templates:
         """Create the shipped set with these replacements, by their names."""
         templates = cls()
-        templates._replacements.update(replacements)
+        for name, text in replacements.items():
+            templates._replace(name, text)
+        return templates
+
+    def _replace(self, name: str, text: str) -> None:
+        """Use a file of the user. Ignore an unchanged export, which would only hold back fixes."""
+        if name not in NAMES or not (text == read_shipped(name) or is_released(name, text)):
+            self._replacements[name] = text
+
+    def drop_comments(self) -> Templates:
+        """Return the same set without the comment lines of shipped templates, to save space."""
+        templates = copy(self)
+        templates._has_comments = False
         return templates
 
     @property
@@ -102,10 +131,8 @@ class Templates:
 
     def render(self, name: str, **values: object) -> str:
         """Render a template."""
-        from jinja2 import TemplateError, TemplateSyntaxError
-
         try:
-            environment = _create_environment(tuple(self._replacements.items()))
+            environment = _create_environment(tuple(self._replacements.items()), self._has_comments)
             return environment.get_template(name).render(**values)
         except (TemplateError, TypeError, yaml.representer.RepresenterError) as error:
             line = f":{error.lineno}" if isinstance(error, TemplateSyntaxError) else ""
@@ -146,34 +173,41 @@ def read_shipped(name: str) -> str:
     return _read_text((_FROZEN if name in OLD_PROGRAMS else _SHIPPED) / name)
 
 
-@lru_cache(maxsize=4)
-def _create_environment(replacements: tuple[tuple[str, str], ...]) -> Environment:
-    """Create the environment that all clusters share, so that each template is compiled once."""
-    from jinja2 import ChoiceLoader, DictLoader, Environment, FunctionLoader, StrictUndefined
+def _read_without_comments(name: str) -> str:
+    """Return a shipped template without comment lines and empty lines, except for its title."""
+    title, end, rest = read_shipped(name).rpartition("{% endblock title %}\n")
+    return title + end + re.sub(r"(?m)^ *(# .*)?\n", "", rest)
 
+
+@lru_cache(maxsize=4)
+def _create_environment(
+    replacements: tuple[tuple[str, str], ...], has_comments: bool
+) -> Environment:
+    """Create the environment that all clusters share, so that each template is compiled once."""
     create: type[Environment] = Environment
     if replacements:  # a spec can name them, and must not be able to run code on this machine
-        from jinja2.sandbox import SandboxedEnvironment
-
         create = SandboxedEnvironment
+    read = read_shipped if has_comments else _read_without_comments
     # Do not escape for HTML: each value passes through the filter for its own format.
     environment = create(
-        loader=ChoiceLoader([DictLoader(dict(replacements)), FunctionLoader(read_shipped)]),
+        loader=ChoiceLoader([DictLoader(dict(replacements)), FunctionLoader(read)]),
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,
         keep_trailing_newline=True,
         auto_reload=False,
-        optimized=False,  # the optimizer takes longer than it saves in a cluster of usual size
     )
     environment.filters.update(
         yaml=format_yaml_scalar,
         yaml_word=format_yaml_word,
         yaml_text=format_yaml_text,
+        yaml_command=format_yaml_command,
+        without_defaults=drop_file_defaults,
         yaml_block=format_yaml_block,
         env=quote_env,
         unit=_escape_unit_word,
         shell=shlex.quote,
+        shell_words=shlex.join,
         here_document=_check_here_document,
     )
     return environment

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Mapping
+from difflib import get_close_matches
+from ipaddress import ip_address
 
 from imagegen.etcd.variables import (
     BOOLEANS,
@@ -54,8 +57,6 @@ def check_variable(name: str, value: str, version: Version) -> list[tuple[str, s
 
 
 def _suggest_variable(name: str) -> str:
-    from difflib import get_close_matches  # a slow import that is rarely needed
-
     guesses = get_close_matches(get_variable_name(name), SETTINGS, n=1, cutoff=0.8)
     return f"did you mean {guesses[0]}?" if guesses else "remove it: etcd would ignore it"
 
@@ -159,8 +160,6 @@ def split_urls(value: str) -> list[tuple[str, str, str]]:
 
 def is_loopback(host: str) -> bool | None:
     """Return whether the host is a loopback address; None if it is a host name."""
-    from ipaddress import ip_address  # a slow import that is rarely needed
-
     if host == "localhost":
         return True
     try:
@@ -177,8 +176,6 @@ _LOG_ROTATION = {
 
 
 def _is_log_rotation(value: str) -> bool:
-    import json  # imported here, because only one setting needs it
-
     try:
         options = json.loads(value)
     except ValueError:

@@ -33,9 +33,11 @@ from imagegen.documents.path_conflicts import (
 )
 from imagegen.etcd.advisories import check_release
 from imagegen.etcd.variable_combinations import check_settings
+from imagegen.inputs.backup_secrets import read_backup_secrets
 from imagegen.inputs.options import Options
 from imagegen.inputs.pinned_files import check_bundle
 from imagegen.media.encodings import get_file_text
+from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import ImportedPki
 from imagegen.specification.first_boot import PLAIN_LIMITS
 from imagegen.specification.model import Spec
@@ -133,8 +135,6 @@ def load_spec(
     imported: ImportedPki | None = None
     problems: Sequence[Problem] = ()
     if spec.pki.imports:  # a spec without that section does not load its modules
-        from imagegen.pki.imported_certificates import read_imports
-
         imported, problems = read_imports(
             spec,
             path.parent,
@@ -173,8 +173,6 @@ def _read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], Sequ
     """Read the secrets of `backup`. A spec without that section does not load their module."""
     if spec.backup is None:
         return {}, ()
-    from imagegen.inputs.backup_secrets import read_backup_secrets
-
     return read_backup_secrets(spec, folder)
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 import struct
+import tarfile
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -67,8 +68,6 @@ def pin_file(path: Path) -> PinnedFile:
 
 def _check_archive(path: Path, architecture: str) -> None:
     """Check that the archive is complete, has upstream's layout, and has programs for this CPU."""
-    import tarfile  # Imported here, because the import is slow and few builds need it.
-
     top = path.name.removesuffix(".tar.gz")
     headers: dict[str, bytes] = {}
     try:

@@ -19,6 +19,7 @@ from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.base.values import frozen
 from imagegen.etcd.versions import Version
 from imagegen.media.iso_writer import DISC_LIMIT
+from imagegen.on_member.common.database import Database
 
 #: Size in bytes of the hash at the end.
 TRAILER = hashlib.sha256().digest_size
@@ -102,8 +103,6 @@ def read_storage_version(path: Path) -> Version | None:
     Raises:
         OSError: the file cannot be read.
     """
-    from imagegen.on_member.common.database import Database  # few builds need it
-
     with path.open("rb") as file, suppress(ValueError):
         if value := dict(Database(file).list_items(b"meta")).get(b"storageVersion"):
             return Version.parse(value.decode())

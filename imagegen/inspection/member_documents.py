@@ -194,6 +194,9 @@ class MemberDocuments:
             del required_lines[guest.PROGRAM]
             required_lines[guest.LOADER] = ("#!",)
             required_lines[guest.LOADER_DROPIN] = (f"ExecStart={guest.LOADER} ",)
+        for script in (guest.INSTALL_SCRIPT, guest.START_SCRIPT):
+            if script in self.files.get(guest.CONFIG, ""):  # older seeds do not have scripts
+                required_lines[script] = ()
         if self.is_plain:
             gate = self.config["tls"]["peer_key"]
             required_lines = {guest.ETCD_DROPIN: (f"ConditionPathExists={gate}",)}
@@ -207,11 +210,7 @@ class MemberDocuments:
                     yield make_error(self.where, f"{path} is missing the line {line}")
         unit = "etcd.service" if self.is_plain else guest.FIRSTBOOT_UNIT.rpartition("/")[2]
         commands = self.document.get("runcmd")
-        # Version 0.1.0 used start instead of restart.
-        words = [["systemctl", verb, "--no-block", unit] for verb in ("restart", "start")]
-        if not isinstance(commands, list) or not any(
-            command in commands or " ".join(command) in commands for command in words
-        ):
+        if not isinstance(commands, list) or not any(_starts(item, unit) for item in commands):
             yield make_error(self.where, f"runcmd does not start {unit}")
         name = self.config["member"]
         if (hostname := self.document.get("hostname")) != name:
@@ -389,6 +388,14 @@ def _compute_ids(settings: Mapping[str, str]) -> dict[str, str]:
     ids = {member: compute_member_id([url], token) for member, url in urls.items()}
     own_id = {"member_id": format_id(ids[name])} if name in ids else {}
     return own_id | {"cluster_id": format_id(compute_cluster_id([*ids.values()]))}
+
+
+def _starts(command: object, unit: str) -> bool:
+    """Tell whether an entry of `runcmd`, which is a script or a list of words, starts a unit."""
+    if isinstance(command, list):
+        command = " ".join(map(str, command))
+    pattern = rf"^systemctl (re)?start --no-block {re.escape(unit)}$"
+    return bool(re.search(pattern, str(command), re.MULTILINE))
 
 
 def _derive_config(settings: Mapping[str, str]) -> dict[str, Any]:

@@ -22,5 +22,6 @@ This has three consequences, which tests check:
   only inside functions, and only if the configuration asks for its feature.
 
 A small spec must fit into the 16,384 bytes of EC2 and Linode without the loader, so each line of
-`firstboot` and its imports counts. Comments, docstrings and annotations do not: they are removed.
+`firstboot` and its imports counts. Comments, docstrings and annotations do not: the short
+form of the program lacks them.
 """

@@ -23,7 +23,7 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.member_files import FileKind, MemberFile, Requires, list_member_files
-from imagegen.documents.readback import parse_hosts, parse_unit
+from imagegen.documents.readback import FILE_DEFAULTS, parse_hosts, parse_unit
 from imagegen.output.seed_summary import PRIVATE_KEY, get_label
 from imagegen.pki.pem import describe_certificate
 from imagegen.store.last_build import LastBuild, SeedSummary
@@ -110,8 +110,13 @@ def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iter
         before, after = old.files.get(path, ""), new.files.get(path, "")
         if not _has_same_content(path, before, after):
             yield from _compare_file(cluster, path, before, after)
-        elif (attributes := old.attributes.get(path, "")) != new.attributes.get(path, ""):
-            yield _create_change(path, attributes, new.attributes.get(path, ""), ignored)
+        elif (attributes := _get_attributes(old, path)) != _get_attributes(new, path):
+            yield _create_change(path, attributes, _get_attributes(new, path), ignored)
+
+
+def _get_attributes(seed: SeedSummary, path: str) -> str:
+    """Return a file's owner, mode and other attributes, whether or not the seed names defaults."""
+    return json.dumps(FILE_DEFAULTS | _parse_json(seed.attributes.get(path, "")), sort_keys=True)
 
 
 def compare_settings(name: str, old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[Change]:

@@ -88,7 +88,7 @@ def check_served_software(
     if Software.KUBEADM in served:
         yield from check_kubeadm_minimum(cluster.spec)
     clients = {f"{CLIENT}/{software}": CLIENT_NAMES[software] for software in served}
-    if cluster.spec.renewal or cluster.spec.backup:
+    if cluster.spec.renewal or cluster.spec.backup or cluster.spec.is_plain:
         clients[MONITORING] = PROMETHEUS_CLIENT
     for folder, name in clients.items():
         if name not in pki.clients:

@@ -18,7 +18,7 @@ from imagegen.output.session import Session
 from imagegen.pki.issue import issue_pki
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.limits import check_size, needs_separate_programs
+from imagegen.targets.limits import check_size, has_room, needs_separate_programs
 from imagegen.targets.target import Payload, Target, choose_secrets_by_target, load_target
 
 
@@ -44,16 +44,19 @@ class MemberPackager:
     ) -> None:
         self._prepared, self._member = prepared, member
         self._options, self._templates, self._bundle = options, templates, bundle
-        self._rendered: dict[tuple[str, bool], NodeDocuments] = {}
+        self._rendered: dict[tuple[str, bool, bool], NodeDocuments] = {}
         spec = prepared.cluster.spec
         self._chosen_secrets = resolve_secrets(spec, options)
         self.secrets_by_target = choose_secrets_by_target(
             resolve_targets(spec, options), self._chosen_secrets
         )
 
-    def render(self, secrets: str, *, separate_programs: bool = False) -> NodeDocuments:
+    def render(
+        self, secrets: str, *, compact: bool = False, separate_programs: bool = False
+    ) -> NodeDocuments:
         """Return the documents for one way of the private keys."""
-        if (secrets, separate_programs) not in self._rendered:
+        form = secrets, compact, separate_programs
+        if form not in self._rendered:
             documents = render_node(
                 self._prepared.cluster,
                 self._member,
@@ -61,21 +64,26 @@ class MemberPackager:
                 self._templates,
                 secrets=secrets,
                 separate_programs=separate_programs,
+                compact=compact,
             )
-            self._rendered[secrets, separate_programs] = replace(documents, bundle=self._bundle)
-        return self._rendered[secrets, separate_programs]
+            self._rendered[form] = replace(documents, bundle=self._bundle)
+        return self._rendered[form]
 
     def package(self, target: Target, secrets: Secrets) -> TargetPackage:
-        """Return the payload for a target, without the programs if they do not fit.
+        """Return the payload in the first form that fits: readable, compact, or without programs.
 
         An operator who asks for embedded keys wants one document, and gets it or an error.
         """
-        whole = self._pack(target, self.render(secrets))
+        if not target.has_unknown_limit:
+            readable = self._pack(target, self.render(secrets))
+            if has_room(target, readable.payload):
+                return readable
+        whole = self._pack(target, self.render(secrets, compact=True))
         if self._chosen_secrets == Secrets.EMBED:
             return whole
         if not needs_separate_programs(target, whole.documents, whole.payload):
             return whole
-        return self._pack(target, self.render(secrets, separate_programs=True))
+        return self._pack(target, self.render(secrets, compact=True, separate_programs=True))
 
     def _pack(self, target: Target, documents: NodeDocuments) -> TargetPackage:
         payload = target.package(documents, self._options.payload)

@@ -1,4 +1,4 @@
-"""Files for Prometheus and Grafana, if the spec asks the members for metrics."""
+"""Files for Prometheus and Grafana."""
 
 from __future__ import annotations
 
@@ -27,8 +27,9 @@ FILES = frozenset(
 
 
 def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Iterator[Artifact]:
-    """Render the files; none without renewal and backups, or if all members are adopted."""
-    if not (cluster.members and (cluster.spec.renewal or cluster.spec.backup)):
+    """Render the files; a guarded spec asks for them with its timers, which a plain one lacks."""
+    spec = cluster.spec
+    if not (cluster.members and (spec.renewal or spec.backup or spec.is_plain)):
         return
     credentials = pki.client_credentials
     client = credentials.get(PROMETHEUS_CLIENT) or credentials.get(DEFAULT_CLIENT)

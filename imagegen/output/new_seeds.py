@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from imagegen.base.problems import Problem
 from imagegen.base.values import frozen
@@ -16,16 +15,16 @@ from imagegen.documents.member_files import (
     list_member_files,
 )
 from imagegen.documents.template_faults import get_program_version
+from imagegen.output import unapplied
+from imagegen.output.changes import FIRST_START, Change
 from imagegen.output.packaging import PackagedMembers
 from imagegen.output.prepare import PreparedCluster
 from imagegen.output.seed_summary import get_digest, read_settings
 from imagegen.output.session import Session
+from imagegen.output.unapplied import list_unapplied
 from imagegen.store.last_build import SeedSummary
 from imagegen.store.received import Certainty, Delivery, Received, compute_digest
 from imagegen.store.record import ClusterRecord
-
-if TYPE_CHECKING:
-    from imagegen.output.changes import Change
 
 
 @frozen
@@ -126,9 +125,6 @@ def _describe_unused(
     last: SeedSummary | None,
     new: SeedSummary,
 ) -> NewSeed:
-    from imagegen.output.changes import FIRST_START  # not for a first build
-    from imagegen.output.unapplied import list_unapplied
-
     unapplied = list_unapplied(earlier, delivery.settings, last)
     return NewSeed(
         member_id=member.member_id,
@@ -142,8 +138,6 @@ def _describe_unused(
 def note_running_members(seeds: Sequence[NewSeed]) -> Iterator[Problem]:
     """Yield notes on the settings of new seeds that reach only new machines."""
     if unused := [seed for seed in seeds if seed.is_unused]:
-        from imagegen.output import unapplied
-
         changes = [change for seed in unused for change in seed.unapplied]
         yield from unapplied.note_unapplied(changes)
         yield from unapplied.note_unchangeable(changes)

@@ -49,6 +49,7 @@ from imagegen.output.monitoring import FILES, render_monitoring
 from imagegen.output.prepare import PreparedCluster
 from imagegen.output.seed_summary import summarize_client_files, summarize_seed
 from imagegen.output.session import OutputFiles, Session
+from imagegen.output.terraform_module import check_module
 from imagegen.specification.secrets import Secrets
 from imagegen.store.last_build import BuiltMember, LastBuild, SeedSummary
 from imagegen.targets.capabilities import check_capabilities
@@ -187,8 +188,6 @@ def _check_terraform(
 ) -> Iterator[Problem]:
     """Check the Terraform module, if this build or an earlier one has written it."""
     if (directory / TERRAFORM).is_dir() or any(a.path.parts[0] == TERRAFORM for a in artifacts):
-        from imagegen.output.terraform_module import check_module
-
         yield from check_module(cluster, selected, artifacts, directory)
 
 

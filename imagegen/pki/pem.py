@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import NameOID
 
 from imagegen.base.values import frozen
+from imagegen.pki.key_encryption import encrypt_key
 from imagegen.specification.setting_types import Address
 
 San: TypeAlias = str | Address
@@ -208,8 +209,6 @@ def convert_crl_to_der(crl_pem: str) -> bytes:
 def encode_private_key(key: PrivateKey, passphrase: bytes | None = None) -> str:
     """Encode a private key as PKCS#8 in PEM."""
     if passphrase:
-        from imagegen.pki.key_encryption import encrypt_key
-
         plain = key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
         return encrypt_key(plain, passphrase)
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()

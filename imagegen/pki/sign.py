@@ -18,6 +18,7 @@ from cryptography.x509.oid import NameOID
 from imagegen.base.problems import ImagegenError
 from imagegen.pki import pem
 from imagegen.pki.chain import build_chain, is_self_issued
+from imagegen.pki.external_key import open_key
 from imagegen.pki.model import (
     BACKDATED,
     CLIENT_CA,
@@ -57,8 +58,6 @@ class Signer:
         name, text = self.authority.name, self.authority.key_pem
         file = pem.name_key_file(name)
         if text is None and (external := self.authority.external_key):
-            from imagegen.pki.external_key import open_key
-
             return open_key(external, self.certificate.public_key(), self._passphrase)
         if text is None:
             message = f"cannot sign: the private key of {name} is missing"

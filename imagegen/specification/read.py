@@ -21,6 +21,7 @@ from imagegen.specification.checks import (
 from imagegen.specification.document_reader import compose_yaml
 from imagegen.specification.draft import Draft, SettingProblem
 from imagegen.specification.model import FORMAT, MemberSpec, Spec
+from imagegen.specification.rewrites import suggest_rewrite
 from imagegen.specification.schema import Section, SpecReader, convert_lines
 from imagegen.specification.yaml_nodes import Path
 
@@ -123,6 +124,4 @@ def read_spec(text: str, *, source: str) -> tuple[Spec, SpecReader]:
 
 
 def _suggest_rewrite(root: yaml.Node, path: Path, node: yaml.Node) -> str:
-    from imagegen.specification.rewrites import suggest_rewrite  # a valid spec does not need it
-
     return suggest_rewrite(root, path, node)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping
+from difflib import get_close_matches
+from unicodedata import normalize
 
 import yaml
 
@@ -106,9 +108,6 @@ def explain_duplicate(
 
 def find_nearest(word: str, words: Iterable[str]) -> str:
     """Return the known word that is most similar, or an empty string."""
-    from difflib import get_close_matches  # a slow import that is rarely needed
-    from unicodedata import normalize
-
     # Input methods for Chinese and Japanese write full-width letters, which NFKC replaces.
     return next(iter(get_close_matches(normalize("NFKC", word), list(words), n=1)), "")
 

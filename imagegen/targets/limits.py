@@ -25,6 +25,12 @@ SMALLEST_ALGORITHM = "ecdsa-p256"
 Measure: TypeAlias = Callable[[Target, Secrets, Spec], int]
 
 
+def has_room(target: Target, payload: Payload) -> bool:
+    """Tell whether a payload is well below the platform's limit, if there is one."""
+    limit = payload.limit or target.limit
+    return limit is None or payload.counted_size <= limit.bytes * (1 - SIZE_WARNING_MARGIN)
+
+
 def needs_separate_programs(target: Target, documents: NodeDocuments, payload: Payload) -> bool:
     """Tell whether a payload exceeds the limit, and has programs that it could do without."""
     limit = payload.limit or target.limit
@@ -46,7 +52,7 @@ def check_size(
     With ``measure``, the hint lists alternatives with their measured sizes.
     """
     limit, where = payload.limit or target.limit, f"{documents.member.name}: target {target.name}"
-    if limit is None or payload.counted_size <= limit.bytes * (1 - SIZE_WARNING_MARGIN):
+    if limit is None or has_room(target, payload):
         return
     is_too_large = payload.counted_size > limit.bytes
     if alternative := limit.get_alternative(documents.secrets):

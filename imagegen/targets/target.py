@@ -149,6 +149,8 @@ class Target:
     instructions: str
     source: str
     limit: SizeLimit | None = None
+    #: Whether only the operator knows the platform, whose limit may be tight.
+    has_unknown_limit: bool = False
     readers: Exposure = Exposure.ROOT
     unverified: str = ""
     #: Whether members get a seed that imagegen builds, with the spec's label and bundled files.

@@ -130,6 +130,7 @@ TARGETS = (
         name="terraform",
         output="terraform/, a module with an output for each member",
         encoding="plain, and gzip+base64",
+        has_unknown_limit=True,
         readers=Exposure.GUEST,
         instructions=_INSTRUCTIONS,
         source="https://developer.hashicorp.com/terraform/language/syntax/json",

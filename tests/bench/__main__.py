@@ -16,8 +16,10 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from contextlib import chdir
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
+from functools import partial
 from importlib.metadata import version
 from pathlib import Path
 
@@ -177,6 +179,23 @@ def compare_fleets(
     return result
 
 
+def compare_versions(checkout: Path, work: Path, rounds: int) -> dict[str, float]:
+    """Return how many times as long this version takes as another, with the same libraries."""
+    specs = write_specs(work / "versions", clusters=1, members=5, layout="separate")
+
+    def run_in(source: Path, *arguments: str | Path) -> Cost:
+        with tempfile.TemporaryDirectory(dir=work) as directory, chdir(directory):
+            return run([*IMAGEGEN, *arguments], PYTHONPATH=str(source))
+
+    ratios = {}
+    for name, arguments in {"--help": ["--help"], "five members": ["build", *specs]}.items():
+        actions = (partial(run_in, source, *arguments) for source in (ROOT, checkout))
+        this, other = measure_minimum(rounds, *actions)
+        ratios[name] = round(this.seconds / other.seconds, 2)
+        print(f"{name}: {this}, {checkout}: {other}; {ratios[name]} times as long")
+    return ratios
+
+
 def measure_start(rounds: int) -> dict[str, object]:
     """Measure the start-up time that a user notices, and the share of Typer in it."""
     completion = {
@@ -272,6 +291,7 @@ def main() -> None:
     parser.add_argument("--clusters", type=int, default=200, help="number of clusters to build")
     parser.add_argument("--loop-clusters", type=int, default=4, help="clusters for the script")
     parser.add_argument("--rounds", type=int, default=5, help="repetitions")
+    parser.add_argument("--against", type=Path, help="also compare with this checkout of imagegen")
     arguments = parser.parse_args()
     if missing := {package for name, package in PROGRAMS.items() if not shutil.which(name)}:
         sys.exit(f"apt-get install {' '.join(sorted(missing))}")
@@ -302,6 +322,9 @@ def main() -> None:
             "bytes": measure_sizes(work),
             "load": {"before": load_before, "after": os.getloadavg()},
         }
+        if arguments.against:
+            checkout = arguments.against.resolve()
+            report["against"] = compare_versions(checkout, work, 2 * arguments.rounds)
     for path, text in (
         (arguments.report, json.dumps(report, indent=2) + "\n"),
         (arguments.plot, plot(report)),

@@ -45,7 +45,7 @@ def test_users_that_lose_access_are_named_first(
         announce(plan)
         applied.append(True)
 
-    monkeypatch.setattr(authentication, "apply_authentication", apply)
+    monkeypatch.setattr(auth, "apply_authentication", apply)
     monkeypatch.setattr(sys.stdin, "isatty", lambda: False)
     if asks:
         with pytest.raises(ImagegenError, match="lose all access to etcd's data: reader"):

@@ -36,7 +36,7 @@ def test_planned_members_are_left_out(tmp_path: Path, monkeypatch: pytest.Monkey
 def test_check_accepts_the_output_of_an_interrupted_renewal(tmp_path, monkeypatch):
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
     assert Run("build", "smallest.yaml", cwd=tmp_path).status == 0
-    monkeypatch.setattr("imagegen.cli.rollout.open_rollout", Mock(side_effect=KeyboardInterrupt))
+    monkeypatch.setattr("imagegen.cli.certs.open_rollout", Mock(side_effect=KeyboardInterrupt))
     renew = ("certs", "renew", "smallest.yaml", "--ssh", "--yes")
     assert Run(*renew, cwd=tmp_path).status == 130
     assert "resuming an interrupted renewal" in Run(*renew, cwd=tmp_path).out

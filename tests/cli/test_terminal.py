@@ -141,12 +141,10 @@ def test_data_is_not_wrapped(tmp_path):
         assert shown == Run(*command, cwd=tmp_path).out
 
 
-def test_a_build_for_a_pipe_does_not_import_rich(tmp_path):
+def test_a_build_for_a_pipe_has_no_colours(tmp_path):
     (tmp_path / "c.yaml").write_text(spec_of("c"))
-    command = (sys.executable, "-X", "importtime", *IMAGEGEN, "build", "c.yaml")
+    command = (sys.executable, *IMAGEGEN, "build", "c.yaml")
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
-    assert "imagegen.cli.output" in done.stderr
-    assert not re.search(r"\| +rich\b", done.stderr)
     assert "\x1b" not in done.stdout + done.stderr
 
 

@@ -8,18 +8,21 @@ import sys
 from pathlib import Path
 
 import pytest
+import yaml
 
 from imagegen import Options, Software, apply_settings, build_cluster, load_spec
 from imagegen.day2.rollout.old_scripts import UPGRADE_PROGRAMS as PROGRAMS
 from imagegen.day2.upgrade import render_upgrade_script
 from imagegen.documents import guest
 from imagegen.documents.old_programs import load_script_programs
+from imagegen.documents.readback import drop_file_defaults
 from imagegen.documents.template_faults import check_templates, find_template_faults
-from imagegen.documents.templates import Templates
+from imagegen.documents.templates import OLD_PROGRAMS, Templates
 from imagegen.media.encodings import decode_file_content
 from tests.conftest import EXAMPLES, NOW, TEMPLATES
 from tests.documents.rendered import RENDERED, built, documents, files_of
 
+GUARDED, PLAIN = "user-data.yaml.j2", "user-data-plain.yaml.j2"
 ALL_PROGRAMS = ("firstboot.py", *PROGRAMS)
 VERSIONS = sorted(Path(__file__).parent.glob("*/templates"))
 #: The versions that also exported the members' programs.
@@ -28,9 +31,12 @@ with_programs = pytest.mark.parametrize("exported", WITH_PROGRAMS, ids=lambda p:
 
 
 @pytest.fixture(params=VERSIONS, ids=lambda path: path.parent.name)
-def exported(request: pytest.FixtureRequest) -> Path:
-    """Return the directory with the templates of an earlier version."""
-    return Path(request.param)
+def exported(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """Return the templates of an earlier version, each with a change, so that it is used."""
+    folder = shutil.copytree(request.param, tmp_path / "exported")
+    for path in folder.glob("*.j2"):
+        path.write_text(path.read_text() + "{# changed #}")
+    return folder
 
 
 @pytest.mark.sampled(4)
@@ -49,7 +55,10 @@ def test_client_files_and_scripts_are_rendered(exported: Path, tmp_path: Path) -
     )  # fmt: skip
     loaded = load_spec(EXAMPLES / "smallest.yaml", now=NOW)
     warnings = build_cluster(loaded, options).warnings
-    assert any("no longer templates" in p.what for p in warnings) is (exported in WITH_PROGRAMS)
+    assert (
+        any("no longer templates" in p.what for p in warnings)
+        is (exported / "firstboot.py").exists()
+    )
     assert len(apply_settings(loaded, options).members) == 3
     cluster, _ = built("release")
     assert render_upgrade_script(cluster, cluster.members[0], Templates(exported)).data
@@ -82,7 +91,7 @@ def test_old_and_new_programs_are_never_mixed(exported: Path, tmp_path: Path) ->
         assert any(check_templates(Templates(tmp_path))) is is_old
 
 
-@with_programs
+@pytest.mark.parametrize("exported", WITH_PROGRAMS, indirect=True)
 def test_exported_files_with_known_faults_cause_warnings(exported: Path) -> None:
     faulty = {"firstboot.py", "apply.sh.j2", "upgrade.sh.j2", "backup.py", "renew.py"}
     faulty |= {"imagegen-backup.service.j2", "imagegen-renewal.service.j2"}
@@ -94,3 +103,22 @@ def test_corrected_files_cause_no_warning_about_faults(tmp_path: Path) -> None:
     for path in (*TEMPLATES.glob("*.j2"), *TEMPLATES.glob("frozen/*.*")):
         shutil.copy(path, tmp_path)
     assert list(find_template_faults(Templates(tmp_path))) == []
+
+
+@pytest.mark.parametrize("released", VERSIONS, ids=lambda path: path.parent.name)
+def test_unchanged_templates_do_not_hold_back_fixes(released: Path) -> None:
+    """After a release, this fails until `released_templates` has the digests that it needs."""
+    assert Templates(released).replacements.keys() <= set(OLD_PROGRAMS)
+
+
+@pytest.mark.parametrize("exported", [p for p in VERSIONS if (p / PLAIN).exists()], indirect=True)
+@pytest.mark.parametrize("names", [[GUARDED], [PLAIN], [GUARDED, PLAIN]], ids=" ".join)
+@pytest.mark.parametrize("example", ["icc-etcd", "icc-etcd-plain"])
+def test_old_layouts_of_user_data_mean_the_same(exported: Path, names, example) -> None:
+    def load(templates: Templates) -> dict:
+        config = yaml.safe_load(documents(example, templates=templates).user_data)
+        return config | {"write_files": [*map(drop_file_defaults, config["write_files"])]}
+
+    old = Templates.from_texts({name: (exported / name).read_text() for name in names})
+    assert list(old.replacements) == names
+    assert load(old) == load(Templates())

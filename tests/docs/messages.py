@@ -29,7 +29,7 @@ def list_texts(package: Path) -> Iterator[tuple[str, str]]:
         if path.suffix == ".py":
             messages = _list_messages(ast.parse(text), has_help=name.startswith("cli/"))
             yield from ((f"{name}:{node.lineno}", str(node.value)) for node in messages)
-        elif path.name != "shortened.json":  # a copy of the members' program
+        else:
             yield name, text
 
 

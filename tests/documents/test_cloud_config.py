@@ -221,6 +221,5 @@ def test_cloud_init_repeats_its_work_after_a_power_cut(tmp_path, version, kept, 
 
 
 def test_timers_start_without_a_reboot() -> None:
-    commands = yaml.safe_load(extended("{}", "renewal: {}"))["runcmd"]
-    [command] = (words for words in commands if "imagegen-renewal.timer" in words)
-    assert {"enable", "--now"} <= set(command)
+    command = yaml.safe_load(extended("{}", "renewal: {}"))["runcmd"][-1]
+    assert {"enable", "--now", "imagegen-renewal.timer"} <= set(command.split())

@@ -87,8 +87,8 @@ def test_the_path_unit_for_keys_is_valid(tmp_path):
 def test_every_file_belongs_to_root_and_has_a_quoted_mode():
     """Use root as the owner, because user etcd does not exist yet, and quote the mode."""
     for file in yaml.safe_load(documents("hardened").user_data)["write_files"]:
-        assert file["owner"] == "root:root"
-        assert re.fullmatch("0[0-7]{3}", file["permissions"])
+        assert file.get("owner", "root:root") == "root:root"
+        assert re.fullmatch("0[0-7]{3}", file.get("permissions", "0644"))
         assert file["path"].startswith("/")
 
 

@@ -62,9 +62,9 @@ def test_a_member_gets_only_the_necessary_modules():
         assert program == join_program("firstboot", frozenset(modules))
         assert ("def take_keys(" in program) is ("keys" in modules)
     config = json.loads(files_of(documents("icc-etcd"))[guest.CONFIG]["content"])
-    assert select_modules({**config, "snapshot": {"file": "x"}}) == {"packages", "snapshot"}
+    assert select_modules({**config, "snapshot": {"file": "x"}}) == {"snapshot"}
     install = {**config["install"], "packages": [], "files": [{"package": "etcd-server=3.5.16-4"}]}
-    assert select_modules({**config, "install": install}) == {"packages", "release"}
+    assert select_modules({**config, "install": install}) == {"release"}
     assert select_modules({**config, "install": {**install, "files": []}}) == set()
     assert select_modules({**config, "others": []}) == {"alone", "packages"}
 

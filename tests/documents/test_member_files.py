@@ -59,7 +59,7 @@ def test_a_seed_has_the_files_of_the_spec():
     files = files_in(user_data)
     assert files[TIMER]["content"] == "[Timer]\nUnit=a.service\n"
     assert TIMER in json.loads(files[guest.CONFIG]["content"])["files"]
-    command = yaml.safe_load(user_data)["runcmd"][-1]
+    command = yaml.safe_load(user_data)["runcmd"][-1].split()
     assert (command[:2], command[-1]) == (["systemctl", "enable"], "imagegen-example.timer")
     assert "example" not in render(SPEC).user_data
 

@@ -72,7 +72,8 @@ def test_the_list_matches_the_first_boot_program():
     assert 'f"usr/local/bin/{program.name}"' in source
     names = tuple(path.removeprefix("/usr/local/bin/") for path in guest.PROGRAMS)
     assert str(names).replace("'", '"') in source
-    assert 'f"etc/systemd/system/multi-user.target.wants/{service}"' in source
+    for script in (guest.INSTALL_SCRIPT, guest.START_SCRIPT):
+        assert f'"{script.lstrip("/")}"' in source
 
 
 EXTRA = "extra_user_data:\n  write_files:\n"
@@ -123,7 +124,7 @@ CONFLICTS = {
     "a data disk that hides the program": (
         "data_disk: {device: /dev/vdb, mount_point: /usr/local}\n",
         "data_disk.mount_point",
-        ["mounted at /usr/local", "/usr/local/lib/imagegen/firstboot"],
+        ["mounted at /usr/local", "/usr/local/lib/imagegen/"],
     ),
     "a data disk that hides SSH keys": (
         "data_disk: {device: /dev/vdb, mount_point: /home}\n",

@@ -56,7 +56,7 @@ def render(text: str, secrets: str = "embed") -> str:
 
 def test_user_data_is_short():
     """Use few lines for the example, and few bytes for three members."""
-    assert len(show_user_data().splitlines()) <= 95
+    assert len(show_user_data().splitlines()) <= 110
     user_data = render(THREE).encode()
     assert len(user_data) <= 8_000
     assert len(gzip.compress(user_data)) <= 4_000

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import builtins
 import dis
-import json
 import subprocess
 import sys
 from collections import defaultdict
@@ -15,7 +14,6 @@ from types import CodeType
 import pytest
 
 from imagegen._version import __version__
-from imagegen.documents import program
 from imagegen.documents.program import (
     CONTRACT,
     OPTIONAL,
@@ -100,8 +98,10 @@ def test_a_program_needs_only_the_library_of_python_3_10(entry):
     ],
     ids=lambda value: value if isinstance(value, str) else "+".join(sorted(value))[:20],
 )
-def test_only_names_of_missing_optional_modules_are_undefined(entry, optional):
-    code, names = compile(join_program(entry, optional), entry, "exec"), {"__name__": entry}
+@pytest.mark.parametrize("is_short", [False, True])
+def test_only_names_of_missing_optional_modules_are_undefined(entry, optional, is_short):
+    text = join_program(entry, optional, is_short=is_short)
+    code, names = compile(text, entry, "exec"), {"__name__": entry}
     exec(code, names)
     left_out = {
         name
@@ -112,24 +112,23 @@ def test_only_names_of_missing_optional_modules_are_undefined(entry, optional):
     assert set(list_used_globals(code)) - names.keys() - vars(builtins).keys() <= left_out
 
 
-def test_a_wheel_has_the_same_modules_as_a_checkout(monkeypatch):
-    """Use a shortened module only for the source that it was made from."""
-    shortened = json.loads(program.shorten_all_modules())
-    expected = program.read_module("files")
-    monkeypatch.setattr(program, "_load_shortened", lambda: shortened)
-    monkeypatch.setattr("imagegen.documents.shorten.shorten", lambda _: "shortened again")
-    assert program.read_module.__wrapped__("files") == expected
-    monkeypatch.setattr(program, "_compute_checksum", lambda _: "changed")
-    assert program.read_module.__wrapped__("files") == "shortened again"
+@every_entry
+def test_the_real_form_has_every_comment_and_name(entry):
+    for module in list_modules(entry):
+        first = next(node for node in ast.parse(MODULES[module]).body if hasattr(node, "name"))
+        assert MODULES[module].split("\n", first.lineno - 1)[-1] in join_program(entry)
 
 
 @pytest.mark.programs
 @pytest.mark.parametrize("version", ["3.12", "3.14"])  # 3.12 has changed the tokens of f-strings
 def test_other_versions_of_python_write_the_same_programs(version):
-    code = "from imagegen.documents.program import *; print(shorten_all_modules(), end='')"
+    code = (
+        "from imagegen.documents.program import join_program\n"
+        f"print([join_program(entry, is_short=True) for entry in {ENTRIES}])"
+    )
     command = (require_program(f"python-{version}"), "-B", "-c", code)
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
-    assert done.stdout == program.shorten_all_modules()
+    assert done.stdout == f"{[join_program(entry, is_short=True) for entry in ENTRIES]}\n"
 
 
 @pytest.mark.programs

@@ -13,9 +13,9 @@ from tests.documents.rendered import documents
 BROKEN = {
     "header": ("user-data.yaml.j2", "#cloud-config\n", "# mine\n#cloud-config\n", "first line"),
     "no filter": ("user-data.yaml.j2", "{{ file.content | yaml_text(6) }}", "{{ file.content }}", "YAML"),  # noqa: E501
-    "mode": ("user-data.yaml.j2", "{{ file.permissions | yaml }}", "600", "write_files"),
+    "mode": ("user-data-file.yaml.j2", "{{ value | yaml_word }}", "600", "write_files"),
     "runcmd": ("user-data.yaml.j2", "{% for command in config.runcmd %}", "{% for command in [] %}", "runcmd"),  # noqa: E501
-    "hostname": ("user-data.yaml.j2", "hostname: {{ config.hostname | yaml }}", "hostname: me", "hostname"),  # noqa: E501
+    "hostname": ("user-data.yaml.j2", "hostname: {{ config.hostname | yaml_word }}", "hostname: me", "hostname"),  # noqa: E501
     "setting": ("etcd.env.j2", "{{ name }}=", "{{ name }}_=", "ETCD_NAME"),
     "comment": ("etcd.env.j2", "{{ name }}=", "# \\\n{{ name }}=", "backslash"),
     "gate": ("etcd-dropin.conf.j2", "ConditionPathExists", "#ConditionPathExists", "ConditionPathExists"),  # noqa: E501
@@ -43,7 +43,7 @@ def test_a_template_without_a_required_setting_is_an_error(name, tmp_path):
 def test_errors_do_not_quote_the_document(tmp_path):
     """Do not quote values, which may be keys or passwords."""
     text = (TEMPLATES / "user-data.yaml.j2").read_text()
-    changed = text.replace("hostname: {{ config.hostname | yaml }}", "hostname: hunter2")
+    changed = text.replace("hostname: {{ config.hostname | yaml_word }}", "hostname: hunter2")
     (tmp_path / "user-data.yaml.j2").write_text(changed)
     with pytest.raises(ImagegenError, match="hostname") as caught:
         documents("icc-etcd", templates=Templates(tmp_path))
@@ -54,7 +54,7 @@ def test_a_template_may_add_settings(tmp_path):
     """Accept a user's additional settings and commands."""
     text = (TEMPLATES / "user-data.yaml.j2").read_text()
     (tmp_path / "user-data.yaml.j2").write_text(
-        text + '  - ["touch", "/mine"]\ntimezone: Europe/Berlin\n'
+        text.replace("\nwrite_files:", "  - [touch, /mine]\ntimezone: Europe/Berlin\nwrite_files:")
     )
     config = yaml.safe_load(documents("icc-etcd", templates=Templates(tmp_path)).user_data)
     assert config["timezone"] == "Europe/Berlin"

@@ -1,4 +1,4 @@
-"""Test imagegen.documents.short_names: other names for local variables, and the same program."""
+"""Test imagegen.documents.short_names: other names, and the same program."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from types import CodeType
 
 import pytest
 
-from imagegen.documents.program import FIRST_BOOT, list_modules, read_module
-from imagegen.documents.short_names import shorten_local_names
+from imagegen.documents.program import join_program
+from imagegen.documents.short_names import shorten_global_names, shorten_local_names
+from imagegen.documents.shorten import shorten
 
 
 def list_instructions(code: CodeType) -> Iterator[tuple[str, object]]:
@@ -27,14 +28,20 @@ def list_instructions(code: CodeType) -> Iterator[tuple[str, object]]:
             yield step.opname, step.argval
 
 
-def test_the_first_boot_program_has_the_same_instructions():
-    modules = "".join(map(read_module, list_modules(FIRST_BOOT)))
+@pytest.mark.parametrize("entry", ["firstboot", "loader", "backup", "renewal"])
+def test_a_program_has_the_same_instructions(entry):
     # Python compiles a method call differently if the variable has the name of an import.
-    source = re.sub(r"(?m)^(from|import) .*\n", "", modules)
-    short = shorten_local_names(source)
+    source = re.sub(r"(?m)^(from|import) .*\n", "", shorten(join_program(entry)))
+    short = shorten_global_names(shorten_local_names(source))
     assert len(short) < len(source)
     before, after = (list(list_instructions(compile(text, "", "exec"))) for text in (source, short))
-    assert after == before
+    names = set()
+    for old, new in zip(before, after, strict=True):
+        if old[0] == new[0] in ("LOAD_GLOBAL", "LOAD_NAME", "STORE_NAME"):
+            names.add((old[1], new[1]))
+        else:
+            assert new == old
+    assert len(names) == len(dict(names)) == len({new for _, new in names})
 
 
 def test_only_local_variables_get_other_names():

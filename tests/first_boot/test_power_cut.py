@@ -71,7 +71,7 @@ def test_files_are_synced_before_they_are_needed(
     monkeypatch.setattr(firstboot, "follow", lambda *_: None)
     monkeypatch.setenv("PATH", str(seeded.folder / "bin"))
     firstboot.run(config, progress)
-    assert synced == [(False, False), (True, False)]
+    assert synced == [(False, False), (True, False), (True, True)]
     assert seeded.gate.exists()
 
 

@@ -54,10 +54,9 @@ class GuestRoot:
             check=False,
         )
 
-    def run_commands(self, commands: list[list[str]]) -> None:
+    def run_commands(self, commands: list[str]) -> None:
         """Run the ``bootcmd`` or ``runcmd`` of a cloud-config. Each command must succeed."""
-        for *shell, script in commands:
-            assert shell == ["sh", "-c"]
+        for script in commands:
             done = self.run(script)
             assert done.returncode == 0, done.stderr
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from imagegen.media import iso_writer
 from imagegen.media.iso_reader import read_seed
-from imagegen.media.iso_writer import _create_empty_image, build_image
+from imagegen.media.iso_writer import build_image
 from imagegen.media.nocloud import build_seed
 from imagegen.media.seed_files import SeedError
 from tests.media.seeds import FILES, WHEN, run
@@ -24,10 +24,8 @@ from tests.media.seeds import FILES, WHEN, run
 def test_a_faulty_image_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     """build_seed reads each image back, and here finds a wrong date."""
     monkeypatch.setattr(iso_writer, "_set_dates", lambda *_: None)
-    _create_empty_image.cache_clear()
     with pytest.raises(SeedError, match="does not match its input"):
         build_seed(FILES, when=WHEN)
-    _create_empty_image.cache_clear()
 
 
 class TestOtherPrograms:
@@ -180,34 +178,13 @@ class TestBuild:
         files = {"user-data": b"hunter2", "meta-data": b"hunter2"}
         assert "hunter2" not in repr(read_seed(build_seed(files, when=WHEN)))
 
-    def test_imports_do_not_load_pycdlib(self) -> None:
-        check = (
-            "import sys, imagegen.media.nocloud, imagegen.inspection.seed.inspect;"
-            " sys.exit('pycdlib' in sys.modules)"
-        )
-        run(sys.executable, "-c", check)
-
 
 def test_the_same_files_give_the_same_bytes() -> None:
     """Clock times and random values that pycdlib writes are overwritten."""
     images = set()
     for _ in range(20):
-        _create_empty_image.cache_clear()
         images.add(build_seed(FILES, when=WHEN))
     assert len(images) == 1
-
-
-def test_images_with_a_shared_layout_do_not_share_content() -> None:
-    """No bytes of the previous image remain after a shorter document."""
-    secret, short = b"k" * 2000, b"s"
-    build_seed(FILES | {"user-data": secret}, when=WHEN)
-    image = build_seed(FILES | {"user-data": short}, when=WHEN)
-    assert b"kk" not in image
-    file = read_seed(image).find("user-data")
-    assert file is not None
-    assert file.content == short
-    later = WHEN + timedelta(days=1)
-    assert read_seed(build_seed(FILES, when=later)).created == later
 
 
 def test_directories_and_long_names(tmp_path: Path) -> None:

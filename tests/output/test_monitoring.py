@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 from pathlib import Path
@@ -283,3 +284,11 @@ def test_alerts_fire_only_with_a_cause(monitoring, tmp_path, case):
         capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_plain_cluster_gets_the_files_without_timers(tmp_path):
+    assert Run("build", EXAMPLES / "icc-etcd-plain.yaml", cwd=tmp_path).status == 0
+    folder = tmp_path / "out/icc-etcd/monitoring"
+    etcd, _ = yaml.safe_load((folder / "scrape.yaml").read_text())["scrape_configs"]
+    assert etcd["relabel_configs"][0]["replacement"] == "clients"  # alerts expect no timer
+    assert json.loads((folder / "dashboard.json").read_text())["panels"]

@@ -41,7 +41,7 @@ def test_a_new_cluster_from_a_proven_backup(tmp_path: Path) -> None:
         for key, value in KEYS.items():
             cluster.etcdctl("put", key, value)
         user_data = (tmp_path / "out/small/members/small-1/user-data").read_text()
-        assert first.run(*yaml.safe_load(user_data)["runcmd"][-1]).returncode == 0
+        assert first.run("sh", "-c", yaml.safe_load(user_data)["runcmd"][-1]).returncode == 0
         assert "imagegen-backup.timer" in first.run("systemctl", "list-timers").stdout
         made = back_up(first)
         assert (made["reason"], float(made["proven_keys"])) == ("", len(KEYS))

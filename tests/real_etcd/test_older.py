@@ -122,6 +122,11 @@ def test_members_of_a_released_version(commit, releases, tmp_path):
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
         current = f"#!/usr/bin/python3 -I\n# imagegen {__version__};"
         assert not program.read_text().startswith(current)
+        if commit == "0efb2293":  # its settings are today's, so only the programs change
+            processes = [member.etcd for member in cluster.members]
+            cluster.imagegen("apply", "cluster.yaml")
+            cluster.run_scripts("apply")
+            assert [member.etcd for member in cluster.members] == processes
         change_renew_and_upgrade(cluster, tmp_path, releases)
         assert program.read_text().startswith(current)
 

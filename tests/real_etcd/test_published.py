@@ -281,7 +281,7 @@ def test_a_booted_member_renews_its_certificates(tmp_path):
         member = cluster.members[0]
         (member.folder / guest.METRICS.lstrip("/")).mkdir(parents=True)
         user_data = (tmp_path / "out/small/members/small-1/user-data").read_text()
-        assert member.run(*yaml.safe_load(user_data)["runcmd"][-1]).returncode == 0
+        assert member.run("sh", "-c", yaml.safe_load(user_data)["runcmd"][-1]).returncode == 0
         assert "imagegen-renewal.timer" in member.run("systemctl", "list-timers").stdout
 
         done = cluster.try_imagegen(

@@ -74,6 +74,13 @@ CHANGED_IN_0_4 = {
     "/etc/systemd/system/etcd.service.d/10-imagegen.conf": "etcd ignores the image's proxy",
     "first boot's keys": "a member that waits for files also accepts a disk",
 }
+#: The same for all versions.
+CHANGED_SINCE_ALL = {
+    "/usr/local/lib/imagegen/install-etcd.sh": "the commands are text",
+    "/usr/local/lib/imagegen/start-etcd.sh": "the commands are text",
+    "user-data bootcmd": "it has several lines",
+    "user-data runcmd": "it has shell commands instead of lists",
+}
 #: Files that have other comments, which `imagegen diff` ignores.
 REWORDED = dict.fromkeys(
     ("0.1.0", "0.2.0"), frozenset({"etcdctl.env", "meta-data", "network-config"})
@@ -194,7 +201,7 @@ def test_check_and_compare_the_original_output(tmp_path):
         assert diff.status == 0, diff.err
         changes = json.loads(diff.out)["changes"]
         changed = {change["what"].removeprefix("client/") for change in changes}
-        expected = set(CHANGED[version])
+        expected = {*CHANGED[version], *CHANGED_SINCE_ALL}
         if version in VERSIONS_WITHOUT_RECORDS:
             expected.update(CHANGED_IN_0_4)
         assert changed == expected

@@ -13,6 +13,7 @@ from imagegen.cluster.cluster import TOKEN_KEY, Cluster, Member
 from imagegen.cluster.identity import MemberAdopted
 from imagegen.day2.rollout.journal import begin_run
 from imagegen.day2.rollout.member_update import MemberUpdate
+from imagegen.day2.rollout.old_scripts import render_old_apply_script
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
 from imagegen.documents.firstboot_config import compose_tls_config
@@ -83,8 +84,6 @@ def _render_folder(update: MemberUpdate, files: Sequence[RenderedFile]) -> list[
         if item.file.is_secret
     ]
     if sources.templates.has_old_programs:
-        from imagegen.day2.rollout.old_scripts import render_old_apply_script
-
         script = render_old_apply_script(update, files)
     else:
         script = render_launcher(

@@ -1,9 +1,8 @@
-"""Install files that the seed pins by their digest: a release of etcd, or a bundle of packages."""
+"""Fetch files that the seed pins by their digest: a release of etcd, or a bundle of packages."""
 
 from __future__ import annotations
 
 import os
-import pwd
 import shutil
 import ssl
 import tarfile
@@ -16,46 +15,51 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 from imagegen.on_member.common.contract import EtcdConfig, InstallFile
 from imagegen.on_member.common.copies import copy_from_disk, hash_file
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import link, locate
-from imagegen.on_member.common.packages import is_installed, try_install
+from imagegen.on_member.common.files import locate
 from imagegen.on_member.common.progress import Progress, retry
 from imagegen.on_member.common.system import (
     get_etcd_version,
-    get_last_line,
     parse_version,
-    run_program,
 )
 
 LARGEST, LONGEST = 1 << 28, 3600  # limits of a download in bytes and seconds; a release has 25 MB
 
 
-def install_files(config: EtcdConfig, progress: Progress) -> None:
-    """Install the files that the seed pins by digest: unpack a release, or install packages."""
-    options = config["install"]
-    machine = os.uname().machine
+def find_pinned_file(config: EtcdConfig) -> InstallFile:
+    """Return the first file that the seed pins for this machine's architecture."""
+    machine, files = os.uname().machine, config["install"]["files"]
     cpu = {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine)
-    files = [file for file in options["files"] if file["architecture"] in (cpu, "all")]
-    if cpu not in [file["architecture"] for file in files]:
-        names = ", ".join(file["name"] for file in options["files"])
-        raise FailedError(
-            f"this machine is {cpu}; the spec pins only {names}", f"pin a file for {cpu}"
-        )
-    folder = Path(config["state_dir"], "bundle")
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if options["version"]:
-        if not locate(config, f"opt/etcd/{options['version']}").exists():
-            unpack(config, fetch_file(files[0], config, progress, folder))
-    elif not is_installed([file["package"] for file in files], options.get("hold", "")):
-        paths = [str(fetch_file(file, config, progress, folder)) for file in files]
-        progress.report("installing", " ".join(file["package"] for file in files))
-        if problem := try_install(paths, options.get("hold", "")):
-            raise FailedError(problem, "add all missing dependencies to install.bundle")
-    for path in folder.iterdir():
-        path.unlink()
+    for file in files:
+        if file["architecture"] == cpu:
+            return file
+    names = ", ".join(file["name"] for file in files)
+    raise FailedError(f"this machine is {cpu}; the spec pins only {names}", f"pin a file for {cpu}")
+
+
+def fetch_pinned(
+    config: EtcdConfig, progress: Progress, source: str = "", sha256: str = "", target: str = ""
+) -> None:
+    """Put a package or the programs of a release into the directory ``target``.
+
+    ``source`` is a URL, or the name of a file on a disk. The default is the pinned release.
+    """
+    file = find_pinned_file(config).copy()
+    if "://" in source:
+        file["url"], file["sha256"] = source, sha256
+    elif source:
+        file["name"], file["sha256"] = source, sha256
+    home = Path(target or locate(config, f"opt/etcd/{config['install']['version']}"))
+    if file.get("package"):
+        fetch_file(file, config, progress, home)
+    elif not home.exists():
+        archive = fetch_file(file, config, progress, Path(config["state_dir"], "bundle"))
+        unpack(archive, home)
+        archive.unlink()
 
 
 def fetch_file(file: InstallFile, config: EtcdConfig, progress: Progress, folder: Path) -> Path:
     """Download or copy a file, retrying until it is available, and check its digest."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     path = Path(folder, file["name"])
     source = file.get("url") or f"a disk labelled {' or '.join(config['install']['discs'])}"
     progress.report("installing", f"{path.name} from {source}")
@@ -113,48 +117,25 @@ def copy_from_any_disk(path: Path, config: EtcdConfig) -> str:
     return f"{path.name}: {problem}"
 
 
-def unpack(config: EtcdConfig, path: Path) -> None:
+def unpack(path: Path, home: Path) -> None:
     """Install a release next to the others, completely or not at all, and check its version."""
-    home = locate(config, f"opt/etcd/{config['install']['version']}")
     new = home.with_name(f".{home.name}.new")
     shutil.rmtree(new, ignore_errors=True)
     new.mkdir(parents=True)
-    top = path.name.removesuffix(".tar.gz")
-    names = [f"{top}/{name}" for name in ("etcd", "etcdctl", "etcdutl")]
     try:
         with tarfile.open(path, "r|gz") as archive:
             for member in archive:
-                if member.name in names and (data := archive.extractfile(member)):
-                    program = Path(new, Path(member.name).name)
+                name = member.name.partition("/")[2]
+                if name in ("etcd", "etcdctl", "etcdutl") and (data := archive.extractfile(member)):
+                    program = Path(new, name)
                     with program.open("wb") as copy:
                         shutil.copyfileobj(data, copy)
                     program.chmod(0o755)
     except (tarfile.TarError, EOFError, OSError, zlib.error) as problem:
         raise FailedError(f"cannot unpack {path.name}: {problem}") from problem
     if not Path(new, "etcd").exists():
-        raise FailedError(f"{path.name} does not contain {names[0]}")
+        raise FailedError(f"{path.name} does not contain */etcd")
     if (version := get_etcd_version(f"{new}/etcd")) != parse_version(home.name):
         raise FailedError(f"{path.name} contains etcd {'.'.join(map(str, version))}")
     os.sync()
     new.replace(home)
-
-
-def activate_release(config: EtcdConfig) -> None:
-    """Point the links to the release with one rename, and create a user for etcd."""
-    release, owner = config["install"]["version"], config["owner"]
-    if not release:
-        return
-    try:
-        pwd.getpwnam(owner)
-    except KeyError:
-        home = ("--home-dir", "/var/lib/etcd", "--shell", "/usr/sbin/nologin")
-        status, output = run_program("useradd", "--system", "--user-group", *home, owner)
-        if status:
-            raise FailedError(f"useradd: {get_last_line(output)}") from None
-    current = locate(config, "opt/etcd/current")
-    link(current, release)
-    for program in current.iterdir():
-        link(
-            locate(config, f"usr/local/bin/{program.name}"),
-            f"../../../opt/etcd/current/{program.name}",
-        )

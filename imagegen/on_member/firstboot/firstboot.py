@@ -2,7 +2,8 @@
 
     firstboot run           imagegen-firstboot.service: install etcd, give it its keys, start it
     firstboot start-check   ExecCondition of etcd.service: check whether etcd may start
-    firstboot fetch         during an upgrade: install a release next to the one that is running
+    firstboot fetch SOURCE SHA256 DIRECTORY
+                            in install-etcd.sh: wait for a release or a package, and check it
     firstboot without NAME  on a waiting member: continue without NAME, which will never start
 
 All commands read /etc/imagegen/member.json and record their progress in
@@ -29,7 +30,7 @@ from imagegen.on_member.common.errors import (
 )
 from imagegen.on_member.common.files import CONFIG
 from imagegen.on_member.common.progress import Progress, tell
-from imagegen.on_member.common.release import install_files
+from imagegen.on_member.common.release import fetch_pinned
 from imagegen.on_member.common.system import run_program
 from imagegen.on_member.firstboot.consent import skip_member
 from imagegen.on_member.firstboot.start_check import start_check
@@ -42,7 +43,7 @@ def main() -> int:
     """Run one command, and record the error that ends it."""
     parser = argparse.ArgumentParser()
     parser.add_argument("command", choices=("run", "start-check", "fetch", "without"))
-    parser.add_argument("name", nargs="?", help="the member to skip (`without` command only)")
+    parser.add_argument("words", nargs="*", help="for `without`, the member to skip")
     parser.add_argument("--config", type=Path, default=CONFIG)
     arguments = parser.parse_intermixed_args()
     try:
@@ -55,14 +56,16 @@ def main() -> int:
     # etcd's user has to read the installed files, but a caller may have set umask 077.
     os.umask(0o022)
     if arguments.command == "without":
-        return skip_member(config, arguments.name or parser.error("without needs a member's name"))
+        if len(arguments.words) != 1:
+            parser.error("without needs a member's name")
+        return skip_member(config, arguments.words[0])
     try:
         if arguments.command == "run":
             progress = Progress(config, "address")
             run(config, progress)
         elif arguments.command == "fetch":
-            progress = Progress(config, "fetch")
-            install_files(config, progress)
+            progress = Progress(config, "install")
+            fetch_pinned(config, progress, *arguments.words)
         else:
             progress = Progress(config, "start-check")
             start_check(config, progress)

@@ -1,30 +1,62 @@
-"""Install etcd in the way that the spec asks for, and check its version."""
+"""Install etcd with the seed's script, and check its version."""
 
 from __future__ import annotations
 
 import shutil
+import sys
+from pathlib import Path
 
+from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import locate
-from imagegen.on_member.common.packages import is_installed, try_install
 from imagegen.on_member.common.progress import Progress, retry
-from imagegen.on_member.common.release import activate_release, install_files
-from imagegen.on_member.common.system import get_etcd_version, parse_version
+from imagegen.on_member.common.release import find_pinned_file
+from imagegen.on_member.common.system import (
+    get_etcd_version,
+    get_last_line,
+    parse_version,
+    run_program,
+)
+
+#: The exit status of apt-get and apt-mark after an error.
+APT_FAILED = 100
+
+
+def run_seed_script(script: Path) -> tuple[int, str]:
+    """Run a script of the seed, and copy its output to the journal."""
+    status, output = run_program("/bin/sh", str(script))
+    sys.stderr.write(output)
+    return status, output
+
+
+def try_install_script(script: Path, config: FirstBootConfig, progress: Progress) -> str:
+    """Run the script that installs etcd. Return an error of apt that is worth another attempt."""
+    status, output = run_seed_script(script)
+    if status == APT_FAILED and repair_dpkg(output):
+        status, output = run_seed_script(script)
+    if status == APT_FAILED:
+        problem = describe_apt_error(status, output)
+        if config["install"]["mode"] == "bundle":
+            raise FailedError(problem, "add all missing dependencies to install.bundle")
+        return problem
+    result = progress.read()
+    if status and result.get("state") == "failed":  # `firstboot fetch` has reported the reason
+        raise FailedError(result["reason"], result["hint"])
+    if status:
+        raise FailedError(f"{script}: {get_last_line(output)}")
+    return ""
 
 
 def install(config: FirstBootConfig, progress: Progress) -> None:
-    """Install the packages, retrying until the mirror answers, and check etcd's version."""
-    options = config["install"]
-    packages, held = options["packages"], options.get("hold", "")
-    if packages and not is_installed(packages, held):
-        # Install only missing packages, because apt would upgrade the others and so restart etcd.
-        missing = [package for package in packages if not is_installed([package])] or packages
-        progress.report("installing", " ".join(missing))
-        retry(lambda: try_install(missing, held), progress)
+    """Run the seed's script, retrying until the mirror answers, and check etcd's version."""
+    options, script = config["install"], locate(config, "usr/local/lib/imagegen/install-etcd.sh")
     if options.get("files"):
-        install_files(config, progress)
-        activate_release(config)
+        find_pinned_file(config)  # fails on another architecture, before anything is downloaded
+    # A member from imagegen 0.4.0 or earlier has no scripts. It got this program when etcd ran.
+    if script.exists():
+        progress.report("installing", " ".join(options["packages"]) or "etcd")
+        retry(lambda: try_install_script(script, config, progress), progress)
     if not shutil.which("etcd"):
         raise FailedError(
             f"etcd is not installed{describe_image(config)}",

@@ -10,13 +10,19 @@ from typing import Any
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import hand_over, has_data
 from imagegen.on_member.common.errors import FailedError, LaterError, NotYetError
-from imagegen.on_member.common.files import link, locate, write_file
+from imagegen.on_member.common.files import locate, write_file
 from imagegen.on_member.common.health import probe
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.snapshot import take_snapshot
-from imagegen.on_member.common.system import backoff, restart_program, run_systemctl, show_unit
+from imagegen.on_member.common.system import (
+    backoff,
+    get_last_line,
+    restart_program,
+    run_systemctl,
+    show_unit,
+)
 from imagegen.on_member.firstboot.data_disk import prepare_data_disk
-from imagegen.on_member.firstboot.install import install
+from imagegen.on_member.firstboot.install import install, run_seed_script
 from imagegen.on_member.firstboot.keys import take_keys
 from imagegen.on_member.firstboot.machine import (
     check_files,
@@ -78,29 +84,26 @@ def answer_until_data_returns(config: FirstBootConfig, progress: Progress) -> No
 def start(config: FirstBootConfig, progress: Progress) -> None:
     """Allow etcd to start, and start it without waiting, because it is ready only with a quorum."""
     service, gate = config["service"], Path(config["gate"])
-    unit = show_unit(
-        service, "LoadState", "ActiveState", "UnitFileState", "FragmentPath", "NeedDaemonReload"
-    )
+    unit = show_unit(service, "LoadState", "ActiveState")
     if unit["LoadState"] != "loaded":
         raise FailedError(f"{service} is {unit['LoadState']}", f"run: systemctl status {service}")
-    if unit["UnitFileState"] != "enabled":
-        # The same as `systemctl enable`, but without reloading all units.
-        wanted = locate(config, f"etc/systemd/system/multi-user.target.wants/{service}")
-        link(wanted, unit["FragmentPath"])
-    is_running = unit["ActiveState"] in ("active", "activating")
-    if is_running and gate.exists():
-        return
-    if unit["NeedDaemonReload"] == "yes":
-        run_systemctl("daemon-reload")
-    if unit["ActiveState"] == "failed":
-        run_systemctl("reset-failed", service)
+    if unit["ActiveState"] in ("active", "activating"):
+        if gate.exists():
+            return
+        run_systemctl("stop", service)  # etcd was started without imagegen's settings
     # The file that allows etcd to start (the gate) is written last, in case of a power cut.
     os.sync()
     # Report this before etcd starts, because the start check then writes its own reports.
     progress.report("starting", f"{service} is starting")
     write_file(gate, "imagegen: etcd may start\n")
-    # If etcd is already running, it was started without imagegen's settings.
-    run_systemctl("restart" if is_running else "start", "--no-block", service)
+    script = locate(config, "usr/local/lib/imagegen/start-etcd.sh")
+    if not script.exists():  # the member is from imagegen 0.4.0 or earlier
+        run_systemctl("start", "--no-block", service)
+        return
+    status, output = run_seed_script(script)
+    if status:
+        raise FailedError(f"{script}: {get_last_line(output)}")
+    os.sync()  # etcd must still be enabled after a power cut
 
 
 def follow(config: FirstBootConfig, progress: Progress) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pwd
 import re
 import time
 from collections.abc import Iterator
@@ -10,12 +11,11 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from imagegen.on_member.common.connections import connect, create_client_tls, get
-from imagegen.on_member.common.contract import UpgradeConfig
+from imagegen.on_member.common.contract import EtcdConfig, UpgradeConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import link, write_file
+from imagegen.on_member.common.files import link, locate, write_file
 from imagegen.on_member.common.health import get_alarm
-from imagegen.on_member.common.release import activate_release
-from imagegen.on_member.common.system import run_systemctl, show_unit
+from imagegen.on_member.common.system import get_last_line, run_program, run_systemctl, show_unit
 from imagegen.on_member.scripts.journal import explain_exit
 from imagegen.on_member.scripts.restart_safety import find_unsafe_alarm, read_versions
 from imagegen.on_member.scripts.script import say
@@ -77,7 +77,7 @@ class Etcd:
             link(path, before)
         else:
             path.unlink(missing_ok=True)
-        activate_release(self.config | {"install": self.config["install"] | {"version": release}})
+        activate_release(self.config, release)
         if not self.unit.exists():  # etcd came in a package, and used its unit until now
             for unit, text in self.config["units"].items():
                 write_file(Path(unit), text)
@@ -170,3 +170,22 @@ class Etcd:
         except OSError:
             return False
         return f"{MARK}=1".encode() in environment.split(b"\0")
+
+
+def activate_release(config: EtcdConfig, release: str) -> None:
+    """Point the links to the release with one rename, and create a user for etcd."""
+    owner = config["owner"]
+    try:
+        pwd.getpwnam(owner)
+    except KeyError:
+        home = ("--home-dir", "/var/lib/etcd", "--shell", "/usr/sbin/nologin")
+        status, output = run_program("useradd", "--system", "--user-group", *home, owner)
+        if status:
+            raise FailedError(f"useradd: {get_last_line(output)}") from None
+    current = locate(config, "opt/etcd/current")
+    link(current, release)
+    for program in current.iterdir():
+        link(
+            locate(config, f"usr/local/bin/{program.name}"),
+            f"../../../opt/etcd/current/{program.name}",
+        )

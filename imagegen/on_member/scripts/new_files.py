@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import base64
 import gzip
+import re
+import zlib
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
@@ -57,7 +59,20 @@ class NewFile:
         """Tell whether the member lacks this file, or has a different version."""
         if self.content is None:
             return False
-        return self.path.is_symlink() or read_file(self.path) != self.content
+        if self.path.is_symlink():
+            return True
+        installed = read_file(self.path)
+        if source := identify_program(self.content):
+            return identify_program(installed) != source
+        return installed != self.content
+
+
+def identify_program(content: bytes) -> bytes | None:
+    """Return the part of an intact program's header that its real and its short form share."""
+    header = re.match(rb"(#!.*\n# imagegen .*), file ([0-9a-f]+)\n", content)
+    if header and zlib.crc32(content[header.end() :]) == int(header[2], 16):
+        return header[1]
+    return None
 
 
 def decode_content(content: str, encoding: str) -> bytes:

@@ -11,11 +11,11 @@ from pathlib import Path
 from imagegen.on_member.common.contract import Installation
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import write_file
-from imagegen.on_member.common.packages import APT_GET, report_apt_error, try_install
 from imagegen.on_member.common.progress import Progress
-from imagegen.on_member.common.release import install_files
+from imagegen.on_member.common.release import fetch_pinned
 from imagegen.on_member.common.system import get_etcd_version, run_program
 from imagegen.on_member.scripts.etcd_unit import Etcd
+from imagegen.on_member.scripts.packages import APT_GET, report_apt_error, try_install
 from imagegen.on_member.scripts.script import say
 
 PACKAGED = "/usr/bin/etcd"
@@ -56,7 +56,7 @@ def fetch(etcd: Etcd, release: str, folder: Path) -> None:
             if archive.exists():
                 file["url"] = archive.as_uri()
     try:
-        install_files(etcd.config, Progress(etcd.config, "fetch"))
+        fetch_pinned(etcd.config, Progress(etcd.config, "fetch"))
     finally:
         shutil.rmtree(etcd.config["state_dir"], ignore_errors=True)
 

@@ -9,6 +9,11 @@ from imagegen.base.problems import Severity
 from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.model import MemberSpec, NetworkSpec, Nic, Route
+from imagegen.specification.network_config.validate import (
+    describes_network,
+    find_faults,
+    rate_faults,
+)
 from imagegen.specification.network_renderers import (
     LEAST_IPV6_MTU,
     NetworkFeature,
@@ -301,13 +306,6 @@ def check_renderer_losses(draft: Draft) -> Iterator[SettingProblem]:
 
 def _find_faults(draft: Draft, member: MemberSpec) -> Iterator[SettingProblem]:
     """Yield the reasons why cloud-init or netplan would reject a member's network_config."""
-    # Imported only if needed, because the import is slow and few specs have a network_config.
-    from imagegen.specification.network_config.validate import (
-        describes_network,
-        find_faults,
-        rate_faults,
-    )
-
     if describes_network(member.network_config):
         images = list_renderers(draft.get(str, "distribution"), draft.get(NetworkSpec, "network"))
         for fault, severity in rate_faults(find_faults(member.network_config), images):

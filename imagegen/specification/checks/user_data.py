@@ -1,7 +1,4 @@
-"""Check the operator's own cloud-config.
-
-Modules of ``cloud_config`` are imported only if needed, because most specs do not need them.
-"""
+"""Check the operator's own cloud-config."""
 
 from __future__ import annotations
 
@@ -10,6 +7,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from imagegen.base.problems import Severity
+from imagegen.specification.cloud_config import commands as shell
+from imagegen.specification.cloud_config.accounts import find_group_conflicts
+from imagegen.specification.cloud_config.disks import check_erased_disks
+from imagegen.specification.cloud_config.file_modes import suggest_mode
 from imagegen.specification.distributions import (
     GROUPS,
     SYSTEM_USERS,
@@ -131,8 +132,6 @@ def check_shell_syntax(draft: Draft) -> Iterator[SettingProblem]:
         path = ("extra_user_data", key)
         if not (commands := draft.get(list, *path)):
             continue
-        from imagegen.specification.cloud_config import commands as shell
-
         if fault := shell.find_command_fault(commands):
             yield create_warning((*path, fault.entry), fault.what, fault.hint)
         for index, command in enumerate(commands):
@@ -149,8 +148,6 @@ def check_formatted_disks(draft: Draft) -> Iterator[SettingProblem]:
     """Check that cloud-init does not format etcd's disk a second time."""
     extra, etcd = draft.get(dict, "extra_user_data") or {}, draft.get(EtcdSpec, "etcd")
     if extra.keys() & {"fs_setup", "disk_setup"}:
-        from imagegen.specification.cloud_config.disks import check_erased_disks
-
         etcd, disk = etcd or EtcdSpec(), draft.get(DataDisk, "data_disk")
         directories = list(filter(None, (etcd.get_data_directory(disk), etcd.wal_directory)))
         yield from check_erased_disks(extra, disk, directories)
@@ -186,8 +183,6 @@ def check_extra_files(draft: Draft) -> Iterator[SettingProblem]:
         node = draft.places.get((*path, "permissions"))
         # YAML reads 0600 as octal, as intended, but 600 as decimal.
         if not isinstance(mode, str | None) and not str(node and node.value).startswith("0"):
-            from imagegen.specification.cloud_config.file_modes import suggest_mode
-
             hint = suggest_mode(draft.get_text(*path, "permissions"))
             yield create_warning((*path, "permissions"), "is not an octal mode", hint)
 
@@ -242,8 +237,6 @@ def check_group_names(draft: Draft) -> Iterator[SettingProblem]:
     names_default = any(group in default_names for user in users for group in user.groups)
     if not (names_default or extra.keys() & {"user", "users", "groups", "system_info"}):
         return
-    from imagegen.specification.cloud_config.accounts import find_group_conflicts
-
     # The users of the spec come first, and do not get a group if one with their name is known.
     known = GROUPS.union(*(user.groups for user in users))
     entries: list[Any] = [

@@ -28,7 +28,10 @@ from typing import Any
 import jsonschema
 
 from imagegen.base.package_files import load_schema
+from imagegen.documents import guest
+from imagegen.documents.etcd_commands import INSTALL, START, describe_installation
 from imagegen.documents.program import join_program
+from imagegen.documents.templates import Templates
 from tests.conftest import require_program
 from tests.harness.waiting import eventually
 from tests.pki.authority import Authority
@@ -158,7 +161,22 @@ class Member:
             "after_boot": "keep",
             "root": str(self.root),
         }
-        self.config_path.write_text(json.dumps({**config, **changes}))
+        config |= changes
+        self.config_path.write_text(json.dumps(config))
+        self._write_scripts(config)
+
+    def _write_scripts(self, config: dict[str, Any]) -> None:
+        """Write the scripts of the seed, with their paths below this member's folder."""
+        variables = describe_installation(config["install"]) | {
+            "program": shlex.join([PYTHON, str(self.program), "--config", str(self.config_path)]),
+            "releases": f"{self.root}{guest.RELEASES}",
+            "links": f"{self.root}/usr/local/bin",
+            "bundle": f"{config['state_dir']}/bundle",
+            "user": config["owner"],
+        }
+        (self.root / "usr/local/bin").mkdir(parents=True, exist_ok=True)
+        for template, path in ((INSTALL, guest.INSTALL_SCRIPT), (START, guest.START_SCRIPT)):
+            write(self.root / path.lstrip("/"), Templates().render(template, **variables))
 
     def stand_in(self, program: str, script: str) -> None:
         """Replace a program with a small script, and record its calls."""
@@ -320,12 +338,15 @@ class Loopback:
             member_id=member_id,
             program=self.program,
         )
+        for program in ("grep", "id", "ln", "rm", "uname"):  # for the scripts of the seed
+            member.bring(program)
         member.unit()
         member.stand_in(
             "systemctl",
             f"""
             case $1 in
                 show) while read -r line; do echo "$line"; done <{folder}/unit ;;
+                is-enabled) grep -q =enabled {folder}/unit ;;
                 start | restart)
                     [ -e {folder}/boot ] && [ "$2" = --no-block ] || exit 0
                     # Whoever is refused has our own unit started, to answer others.

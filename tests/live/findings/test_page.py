@@ -13,6 +13,8 @@ from tests.live.builders import answering, build_report, get_finding, silent
 
 #: Functions whose first argument is the kind of a finding.
 CONSTRUCTORS = {"error", "warning", "note", "create"}
+#: Problems of other commands than `status`, which may also have a kind.
+OTHER_PROBLEMS = {"Problem", "ImagegenError"}
 #: The values of expressions in kinds that are f-strings.
 VALUES = {"self.role": (Role.SERVER, Role.PEER), "alarm.lower()": ("corrupt", "nospace")}
 
@@ -32,7 +34,7 @@ def find_kinds_in_code() -> set[str]:
     kinds = set[str]()
     for path in (ROOT / "imagegen/live").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Call):
+            if isinstance(node, ast.Call) and ast.unparse(node.func) not in OTHER_PROBLEMS:
                 arguments = [k.value for k in node.keywords if k.arg == "kind"]
                 if getattr(node.func, "id", "") in CONSTRUCTORS:
                     arguments += node.args[:1]

@@ -10,6 +10,7 @@ import pytest
 
 from imagegen.cluster.cluster import TOKEN_KEY
 from imagegen.documents import guest
+from imagegen.documents.program import join_program
 from imagegen.on_member.common.openssl import is_key_of
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import parse_leaf
@@ -276,3 +277,17 @@ def test_a_member_of_an_earlier_version_is_exempted_from_needrestart(simulated):
     simulated.run_scripts("apply")
     assert "override_rc" in server.locate(guest.NEEDRESTART).read_text()
     assert not server.starts
+
+
+@pytest.mark.parametrize("is_short", [False, True])
+def test_only_an_outdated_or_damaged_program_is_replaced(simulated, is_short):
+    """The forms in seeds count as the same program as the one in scripts. etcd never restarts."""
+    simulated.imagegen("apply", "cluster.yaml")
+    seed = join_program("firstboot", frozenset(), is_short=is_short)
+    programs = {"a": seed, "b": seed[:-1], "c": seed.replace("; source ", "; source 1")}
+    for name, text in programs.items():
+        simulated[name].write(guest.PROGRAM, text.encode())
+    simulated.run_scripts("apply")
+    installed = [simulated[name].server.locate(guest.PROGRAM).read_text() for name in programs]
+    assert installed == [seed, join_program("firstboot"), join_program("firstboot")]
+    assert {server.starts for server in simulated.etcd.servers} == {0}

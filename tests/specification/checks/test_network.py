@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import sys
 
 import pytest
 import yaml
@@ -13,7 +12,7 @@ import yaml
 from imagegen.base.problems import Severity
 from imagegen.documents.network_config import compose_network_config
 from imagegen.specification.read import parse_spec
-from tests.conftest import ROOT, require_program
+from tests.conftest import require_program
 from tests.helpers.cloud_init import RELEASES, run_in
 from tests.inspection.seed.corpus.verdicts import netplan_accepts
 from tests.inspection.seed.seeds import inspect
@@ -424,16 +423,6 @@ def test_network_password_is_not_shown():
     output = str(find_problems(PLAIN.replace("10.0.0.1}", f"10.0.0.1, network_config: {config}}}")))
     assert "network_config.ethernets.eth0.auth.pasword: " in output
     assert "hunter2" not in output
-
-
-def test_module_for_network_configs_is_imported_only_if_needed():
-    """Save some milliseconds for all other specs."""
-    program = (
-        "import sys; from tests.specification.specs import PLAIN, read_spec;"
-        "read_spec(PLAIN, source='c');"
-        "sys.exit('imagegen.specification.network_config.validate' in sys.modules)"
-    )
-    subprocess.run([sys.executable, "-c", program], check=True, cwd=ROOT)
 
 
 _IS_DISABLED = """

@@ -1,0 +1,38 @@
+"""Recognize templates that an earlier release has exported, and that the user has not changed."""
+
+from __future__ import annotations
+
+import hashlib
+
+#: The beginning of the SHA-256 of each released version of a template.
+_DIGESTS = {
+    "data-disk.mount.j2": ["2fc22ae911b2", "b7897444396d"],
+    "etcd-dropin.conf.j2": ["ab59dcbe4abd", "5d9d0ca22890", "a9d153c22af8"],
+    "etcd-renewal.conf.j2": ["746ffed6e4b3"],
+    "etcd.env.j2": ["82c32bd3c943", "3aa15e4a6914"],
+    "etcd.service.j2": ["d146f2bddc7b", "ea079dbc3749"],
+    "etcdctl.env.j2": ["c9c1df5dfedd", "d5ceedd3b537"],
+    "grafana-dashboard.json.j2": ["b3c7b5f3967b", "851fa7d83e4e"],
+    "hosts.j2": ["4600d9d3c37e"],
+    "imagegen-backup.service.j2": ["4d1725ff7195", "8beb35cfe8a9"],
+    "imagegen-backup.timer.j2": ["32782ce785aa"],
+    "imagegen-firstboot.service.j2": ["4ce36f925801", "7167b2c98736"],
+    "imagegen-keys.path.j2": ["1c7b1c4e4fc9", "f45e2b068b75", "ea3ec398136f"],
+    "imagegen-renewal.service.j2": ["71a582d29601", "d0a93662befd"],
+    "imagegen-renewal.timer.j2": ["e881f535c6d0"],
+    "kubeadm.yaml.j2": ["4322d51aec04", "1e99e0002d4b", "77ac0775f7b5"],
+    "launcher.sh.j2": ["25d125d2dd6e"],
+    "meta-data.yaml.j2": ["4b016c4fcc66", "ae12a6f83afb"],
+    "network-config.yaml.j2": ["c2bf504de4cd", "bcb7e469928a"],
+    "patroni.yaml.j2": ["8bcfd66c69a8", "5d0f763ce9be"],
+    "prometheus-alerts.yaml.j2": ["5da59d57a68b", "ce85941f6c74", "1d7f5ec67a52"],
+    "prometheus-clients.yaml.j2": ["4586644edc21", "b2311765e6d5"],
+    "prometheus-scrape.yaml.j2": ["1076e9ee235d", "ace1f4e4f529"],
+    "user-data-plain.yaml.j2": ["b24792c8a2bd", "3a3871051112", "30ee30877b5a"],
+    "user-data.yaml.j2": ["596a58346ad2", "e3b8d917442c"],
+}
+
+
+def is_released(name: str, text: str) -> bool:
+    """Tell whether a release has shipped this text as the template of this name."""
+    return hashlib.sha256(text.encode()).hexdigest()[:12] in _DIGESTS.get(name, ())

@@ -1,0 +1,42 @@
+"""Install packages on a running member. First boot has a script for that."""
+
+from __future__ import annotations
+
+import sys
+
+from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
+from imagegen.on_member.common.system import run_program
+
+APT_GET = (
+    *("apt-get", "--assume-yes", "--no-install-recommends"),
+    # A held package may change to the version that is requested by name.
+    "--allow-change-held-packages",
+    # imagegen may have written a configuration file of the package; dpkg would ask which to keep.
+    *("-o", "Dpkg::Options::=--force-confold"),
+    *("-o", "DPkg::Lock::Timeout=600", "-o", "Acquire::Retries=3"),
+)
+
+
+def try_install(packages: list[str], held: str = "") -> str:
+    """Install packages; return apt's error, or an empty text.
+
+    Puts the package ``held`` on hold. Otherwise unattended upgrades would restart etcd on all
+    members within the same hour.
+
+    An update comes first, because the package lists may be empty or as old as the
+    image: apt would request a file that the mirror no longer has, or install a version with
+    known vulnerabilities. The update skips translated descriptions, two fifths of the download.
+    """
+    _, updated = run_program(*APT_GET, "-o", "Acquire::Languages=none", "update")
+    status, installed = run_program(*APT_GET, "install", *packages)
+    if status and repair_dpkg(installed):
+        status, installed = run_program(*APT_GET, "install", *packages)
+    if held and not status:
+        status, installed = run_program("apt-mark", "hold", held)
+    return report_apt_error(status, updated + installed) if status else ""
+
+
+def report_apt_error(status: int, output: str) -> str:
+    """Print apt's output, and return its first and last problem."""
+    sys.stderr.write(output)
+    return describe_apt_error(status, output)

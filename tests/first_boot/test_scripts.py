@@ -1,0 +1,53 @@
+"""The commands that an administrator reads in user-data are those that the member runs."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from imagegen.documents import guest
+from imagegen.documents.templates import export_templates
+from tests.documents.rendered import files_in
+from tests.harness.loopback.members import Member, run_until, write
+from tests.helpers.command import Run, edit, spec_of
+from tests.helpers.quotations import not_prose
+
+SCRIPTS = {"install": guest.INSTALL_SCRIPT, "start": guest.START_SCRIPT}
+
+
+@pytest.mark.parametrize("document", ["user-data", "generic/user-data"], ids=["real", "compact"])
+def test_the_member_runs_the_commands_of_changed_templates(alone: Member, document, tmp_path):
+    export_templates(tmp_path / "mine")
+    edit(tmp_path / "mine/install-etcd.sh.j2", "apt-get install $options --no-upgrade", "nala add")
+    edit(tmp_path / "mine/start-etcd.sh.j2", "systemctl status", "systemctl cat")
+    (tmp_path / "c.yaml").write_text(spec_of("c") + "templates: mine\n")
+    assert Run("build", "c.yaml", "--target", "generic", cwd=tmp_path).status == 0
+    files = files_in((tmp_path / "out/c/members/c-1" / document).read_text())
+    alone.program.write_text(files[guest.PROGRAM]["content"])
+    for path in SCRIPTS.values():
+        write(alone.root / path.lstrip("/"), files[path]["content"])
+    for program in ("apt-get", "apt-mark", "dpkg-query", "nala"):
+        alone.stand_in(program, "")
+
+    run_until(alone, "start")
+    assert {"nala add etcd-server etcd-client", "systemctl cat etcd.service"} <= set(alone.calls)
+    assert [call.split()[1] for call in alone.calls if call.startswith("apt-")] == [
+        "update",
+        "hold",
+    ]
+
+
+@pytest.mark.parametrize("step", SCRIPTS)
+def test_a_failed_script_is_named_with_its_last_line(alone: Member, step):
+    write(alone.root / SCRIPTS[step].lstrip("/"), "echo first; echo last >&2; exit 1")
+    assert alone.run().wait(30) == 255
+    assert (alone.state, alone.result["step"]) == ("failed", step)
+    assert alone.result["reason"].endswith(f"{SCRIPTS[step]}: last")
+
+
+def test_an_older_member_starts_without_scripts(alone: Member):
+    """`apply` gives it today's program, which runs first boot again when lost data returns."""
+    shutil.rmtree(alone.root / "usr/local/lib/imagegen")
+    run_until(alone, "start")
+    assert not_prose("systemctl start --no-block etcd.service") in alone.calls
