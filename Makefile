@@ -138,7 +138,7 @@ BOOT = $(BIN)/python -m tests.machines --report out/boot/$@.json
 boot-test: venv  ## boot three Debian 13 machines from their seed ISOs; needs root
 	$(BOOT) --members 3 --seed 1 form refusals
 
-packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root
+packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root and .ci/packer-plugin
 	$(BOOT) golden-one
 
 boot-ubuntu: venv  ## boot and change a cluster of Debian with Ubuntu's components, and build its golden image; needs root
@@ -224,7 +224,7 @@ lint: venv  ## check format, style and types
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/mypy --strict packer/scripts/seed_overrides.py
-	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/clients .ci/fetch.sh .ci/signers \
+	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/clients .ci/fetch.sh .ci/packer-plugin .ci/signers \
 	  .ci/run .ci/test-as-nobody .ci/tools examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
 	  tests/machines/platforms/*.sh; fi
 	if command -v actionlint >/dev/null; then actionlint .github/workflows/*.yml; fi

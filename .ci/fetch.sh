@@ -43,3 +43,18 @@ command_for() { # NAME COMMAND...: create DIR/bin/NAME, which runs COMMAND with 
   printf '#!/bin/sh\nexec env %s "$@"\n' "$*" >"$dir/bin/$name"
   chmod 0755 "$dir/bin/$name"
 }
+
+find_go() { # set $go to a Go that is new enough for the go.mod files of the tests
+  export GOTOOLCHAIN=local GOFLAGS=-mod=readonly CGO_ENABLED=0
+  go=$(command -v go || true)
+  minimum_go=1.26
+  if [ -z "$go" ] || ! printf 'go%s\n' "$minimum_go" "$("$go" env GOVERSION)" | sort --check=quiet --version-sort; then
+    if command -v micromamba >/dev/null; then
+      fetch_conda "go-$minimum_go" "go-nocgo>=$minimum_go"
+      go=$dir/conda/go-$minimum_go/bin/go
+    else
+      fetch forky "golang-$minimum_go-go" "golang-$minimum_go-src"
+      go=$dir/forky/usr/lib/go-$minimum_go/bin/go
+    fi
+  fi
+}

@@ -11,5 +11,11 @@ network:
   dns: [10.240.0.1]
 targets: [libvirt]
 
+# Without compaction, old revisions fill the quota. Remove this for Kubernetes.
+etcd:
+  auto_compaction: 1h
+ssh:
+  user: debian
+
 # Your SSH key, for the image's default user (debian):
 # ssh_authorized_keys: ["ssh-ed25519 AAAA... you@desk"]

@@ -5,5 +5,12 @@ members:
   - {name: demo-1, address: 192.0.2.11}
   - {name: demo-2, address: 192.0.2.12}
   - {name: demo-3, address: 192.0.2.13}
-# Name the target in the spec: `build --force` removes the files of all other targets.
 targets: [terraform]
+
+# Without compaction, old revisions fill the quota. Remove this for Kubernetes.
+etcd:
+  auto_compaction: 1h
+
+# `imagegen member send-keys` needs your SSH key. The image's user differs between clouds.
+# ssh_authorized_keys: ["ssh-ed25519 AAAA... you@desk"]
+# ssh: {user: debian}

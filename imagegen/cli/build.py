@@ -1,9 +1,6 @@
 """``imagegen build``: build a cloud-init seed for every member."""
 
-import os
 import re
-import shutil
-import subprocess
 import sys
 from collections.abc import Iterable
 from dataclasses import replace
@@ -16,6 +13,7 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem, create_warning, raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.build_report import print_build_report, select_content_changes
+from imagegen.cli.git import NOT_IGNORED, would_git_add
 from imagegen.cli.hints import complete_problems, select_spec
 from imagegen.cli.inputs import OUT, PKI, parse_now, read_passphrase
 from imagegen.cli.machine_steps import Build
@@ -192,24 +190,12 @@ def _print_next_steps(
 
 def _warn_if_not_ignored(*roots: Path) -> None:
     """Warn if a directory for private keys is in a git work tree and not ignored."""
-    git = shutil.which("git")
-    if not git:
-        return
     for root in roots:
-        # git requires the path without symbolic links. realpath does not fail on a loop of links.
-        directory = Path(os.path.realpath(root))
-        parents = [path for path in directory.parents if path.is_dir()] or [directory]
-        if "GIT_DIR" not in os.environ and not any((path / ".git").exists() for path in parents):
-            continue  # without a .git directory, git need not be started
-        # Check a file below the root, so that a rule for `out/` matches.
-        command = (git, "check-ignore", "--quiet", str(directory / "key"))
-        result = subprocess.run(command, cwd=parents[0], capture_output=True, check=False)  # noqa: S603
-        if result.returncode == 1:  # 1 means not ignored, 0 ignored, and 128 not a work tree
-            message = "is inside a git work tree and is not ignored by git"
+        if would_git_add(root / "key"):  # a rule for `out/` matches only files below it
             hint = (
                 f"add `{root.name}/` to .gitignore, because the directory will contain private keys"
             )
-            print_problems([create_warning(str(root), message, hint)])
+            print_problems([create_warning(str(root), NOT_IGNORED, hint)])
 
 
 def _print_failures(failures: list[FailedBuild], clusters: int) -> None:

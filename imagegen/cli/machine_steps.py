@@ -13,7 +13,7 @@ from shlex import quote
 from imagegen.cli.build_report import select_content_changes
 from imagegen.cli.hints import complete_commands
 from imagegen.cluster.cluster import Member
-from imagegen.cluster.hardware import assign_mac_addresses
+from imagegen.cluster.hardware import assign_mac_addresses, size_machine
 from imagegen.documents import guest
 from imagegen.documents.output_names import (
     BUNDLE_DISC,
@@ -26,9 +26,12 @@ from imagegen.documents.output_names import (
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.build import BuiltCluster
+from imagegen.output.key_files import find_key_files
+from imagegen.output.manifest import read_manifest
 from imagegen.output.session import Session
 from imagegen.specification.secrets import Secrets
 from imagegen.store.record import ClusterRecord
+from imagegen.targets.needs import Need, describe_needs
 from imagegen.targets.target import KeysDisk, Target, choose_secrets_by_target
 
 #: The beginning of a step's next line, and of a command in it.
@@ -36,8 +39,8 @@ LINE = "\n     "
 COMMAND = "\n       "
 #: A path in the instructions of a target, or a word that stands for a value of the member.
 _PLACEHOLDER = re.compile(
-    rf"\b(?:OUT/CLUSTER/|(?={MEMBERS}/NAME))(?P<path>[\w/.-]*\w)|\b(?:NAME|CLUSTER|ADDRESS)\b"
-    r"|(?<==)MAC\b"
+    rf"\b(?:OUT/CLUSTER/|(?={MEMBERS}/NAME))(?P<path>[\w/.-]*\w)|\b(?:NAMES?|CLUSTER|ADDRESS)\b"
+    r"|(?<==)MAC\b|_N\b"
 )
 
 
@@ -84,11 +87,14 @@ class Build:
 
 def format_creation(build: Build) -> str:
     """Return how to create the machines, and what they need before they start."""
-    has_data_disk = build.spec.data_disk is not None
+    needs = Need.ALL
+    if len(build.spec.members) == 1:
+        needs &= ~Need.OWN_HOST
     instructions = {
         target: LINE.join(
             (
-                _format_instructions(target.get_instructions(has_data_disk=has_data_disk), build),
+                *describe_needs(needs & ~target.provides, size_machine(build.spec)),
+                _format_instructions(target.get_instructions(build.spec), build),
                 *_list_attachments(build, target, secrets),
             )
         )
@@ -104,6 +110,18 @@ def format_creation(build: Build) -> str:
             " to the old cluster.",
         )
     return LINE.join(parts)
+
+
+def format_retirement(build: Build) -> str:
+    """Return how to keep a replaced machine from returning when its host boots."""
+    commands = {
+        target: _format_instructions(target.retirement, build)
+        for target in build.secrets_by_target
+        if target.retirement
+    }
+    return LINE.join(
+        ("Keep the old machine from starting with its host.", *_label(build, commands))
+    )
 
 
 def _label(build: Build, texts: Mapping[Target, str]) -> list[str]:
@@ -130,8 +148,10 @@ def _format_instructions(instructions: str, build: Build) -> str:
 
 def _fill_in(text: str, build: Build, member: Member | None) -> str:
     """Return a part of a target's instructions with real paths, and the values of a member."""
-    values = {"CLUSTER": build.name, "NAME": "NAME"}
+    names = [other.name for other in build.built.cluster.members]
+    values = {"CLUSTER": build.name, "NAME": "NAME", "NAMES": " ".join(names)}
     if member:
+        values["_N"] = f"_{names.index(member.name) + 1}"
         mac = assign_mac_addresses(build.built.cluster, member)[0]
         values |= {"NAME": member.name, "ADDRESS": str(member.plan.address), "MAC": mac}
 
@@ -220,14 +240,20 @@ def format_key_removal(build: Build) -> str:
         for target, secrets in build.secrets_by_target.items()
         if (text := target.get_removal(secrets))
     }
-    files = {
-        Secrets.EMBED: "user-data and the seeds",
-        Secrets.SPLIT: KEYS_DISC,
-        Secrets.EXTERNAL: f"{KEYS}/",
-    }
-    used = ", ".join(file for way, file in files.items() if way in build.secrets_by_target.values())
-    folder = build.format_path(get_member_folder(build.any_member))
-    first = (
-        f"Once etcd is healthy, delete the files that contain private keys ({used}) from {folder}."
+    delete = f"the files that contain private keys: {', '.join(_list_key_files(build))}."
+    if not instructions:
+        return f"Once etcd is healthy, delete {delete}"
+    first = "Once etcd is healthy, remove the private keys from the platform."
+    return LINE.join((first, *_label(build, instructions), f"Then delete {delete}"))
+
+
+def _list_key_files(build: Build) -> list[str]:
+    """Return the files of one member that have private keys, whichever target has written them."""
+    directory, name = build.built.directory, build.members[0]
+    manifest = read_manifest(directory) or {"members": []}
+    files = (
+        file for entry in manifest["members"] if entry["name"] == name for file in entry["files"]
     )
-    return LINE.join((first, *_label(build, instructions)))
+    own_name = re.compile(rf"(?<=[/.]){re.escape(name)}(?=[/.]|-seed)")
+    paths = (own_name.sub(build.any_member, file) for file in find_key_files(directory, files))
+    return [build.format_path(path) for path in paths]

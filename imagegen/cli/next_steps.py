@@ -1,9 +1,11 @@
 """The operator's steps after a build, which depend on whether the cluster runs."""
 
+import os
 from collections.abc import Iterable, Iterator, Sequence
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from shlex import quote
 
+from imagegen.cli.git import would_git_add
 from imagegen.cli.machine_steps import (
     COMMAND,
     LINE,
@@ -11,6 +13,7 @@ from imagegen.cli.machine_steps import (
     format_creation,
     format_key_delivery,
     format_key_removal,
+    format_retirement,
 )
 from imagegen.cli.parameters import format_command
 from imagegen.cluster.cluster import Member
@@ -84,7 +87,7 @@ def format_steps_for_new_member(build: Build, *, is_replacement: bool, is_waitin
             0,
             "Release the old machine's name and IP address, but keep its disks until the new "
             f"member is healthy. Remove the old SSH host key:"
-            f"{COMMAND}{_format_keygen(build, member)}",
+            f"{COMMAND}{_format_keygen(build, member)}{LINE}{format_retirement(build)}",
         )
     if not is_waiting:
         steps.append(
@@ -153,6 +156,8 @@ def _describe_end(build: Build) -> str:
 
 def _format_backup(build: Build) -> str:
     file = f"store-{build.options.now:%Y%m%d-%H%M%S}.tar.gz"
+    if would_git_add(Path(file)):
+        file = os.path.expanduser(f"~/{file}")  # noqa: PTH111 - Path raises without a home
     return (
         f"Back up {quote(str(build.store.path))} because its keys cannot be regenerated. Keep the"
         " backup in a safe place:"

@@ -4,12 +4,15 @@ import json
 import sys
 from functools import partial
 from pathlib import Path
+from shlex import quote
 from typing import Annotated
 
 import typer
 
+from imagegen.base.problems import create_warning
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
+from imagegen.cli.git import NOT_IGNORED, would_git_add
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import PKI, load_spec_and_options, parse_now, read_passphrase, read_spec
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
@@ -129,6 +132,9 @@ def backup(
         pipe=sys.stdout.buffer if file == PIPE else None,
     )
     print_problems(result.warnings)
+    if file != PIPE and would_git_add(file):
+        hint = f"Move it out of the repository, because it has CA keys: mv -- {quote(str(file))} ~/"
+        print_problems([create_warning(str(file), NOT_IGNORED, hint)])
     say = partial(print_message, file=sys.stderr if file == PIPE else sys.stdout)
     say(f"wrote {file}: {result.size:,} bytes, SHA-256 {result.sha256}")
     say(f"clusters: {', '.join(result.clusters)}")

@@ -1,19 +1,51 @@
-"""Hardware of the members' machines, as far as the spec determines it: NICs and data disks."""
+"""Hardware of the members' machines, as far as the spec determines it: size, NICs and disks."""
 
 from __future__ import annotations
 
 import hashlib
+import math
 import re
 
+from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
-from imagegen.specification.model import DataDisk
+from imagegen.etcd.quota import DEFAULT_QUOTA, read_quota
+from imagegen.specification.model import DataDisk, Spec
 from imagegen.specification.nics import find_mac_addresses
+
+#: Machines are sized for this quota if the spec disables the quota.
+_LARGEST_ADVISED_QUOTA = 8 * 2**30
 
 #: udev's name for a virtio disk with a serial number, which can have 20 characters.
 _VIRTIO = re.compile(r"/dev/disk/by-id/virtio-([A-Za-z0-9._-]{1,20})")
 
 #: Matches device names that a second virtio disk cannot have.
 _OTHER_DISKS = re.compile(r"/dev/(disk/by-id/|[sh]d|xvd|nvme|vd(?!b$))")
+
+
+@frozen
+class MachineSize:
+    """What a member's machine needs in production. The defaults fit etcd's default quota."""
+
+    cores: int = 2
+    memory_mib: int = 4096
+    #: The size of the root disk, on which backups are tested, and also of a data disk.
+    disk_gib: int = 20
+
+
+def size_machine(spec: Spec) -> MachineSize:
+    """Return the size that follows from a spec's quota.
+
+    etcd maps its database into memory. The disk needs room for two more copies, for
+    defragmentation or for the test of a backup.
+    """
+    quota = spec.etcd.quota or read_quota(spec.etcd.settings)
+    if quota < 0:
+        quota = _LARGEST_ADVISED_QUOTA
+    extra_gib = max(0, math.ceil((quota - DEFAULT_QUOTA) / 2**30))
+    default = MachineSize()
+    return MachineSize(
+        memory_mib=default.memory_mib + 1024 * extra_gib, disk_gib=default.disk_gib + 3 * extra_gib
+    )
 
 
 def list_mac_addresses(cluster: Cluster, member: Member) -> tuple[str | None, ...]:

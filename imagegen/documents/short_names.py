@@ -1,7 +1,7 @@
 """Give the variables and functions of a Python program names of one or two letters.
 
 This saves about 700 bytes of a compressed seed. Without them, seeds that are one document on EC2
-and Linode would no longer fit. Classes, methods and parameters keep their names.
+and Linode would no longer fit. Methods and parameters keep their names.
 """
 
 from __future__ import annotations
@@ -13,21 +13,23 @@ from collections.abc import Container, Iterator, Mapping
 from itertools import product
 from string import ascii_letters, ascii_lowercase, ascii_uppercase
 
+_DEFINED_NAME = re.compile(r"(?m)(?:(?<=^def )|(?<=^class ))\w+")
+
 
 def shorten_global_names(source: str) -> str:
-    """Return a whole program in which the functions and constants are renamed."""
+    """Return a whole program in which the functions, classes and constants are renamed."""
     tree = ast.parse(source)
-    functions = [node for node in tree.body if isinstance(node, ast.FunctionDef)]
-    uses, fixed = _list_uses(tree), set(_list_other_forms(tree, ignored=functions))
+    defined = [node for node in tree.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
+    uses, fixed = _list_uses(tree), set(_list_other_forms(tree, ignored=defined))
     constants = [use.id for use in uses if use.id.isupper() and not use.col_offset]
-    names = [name for name in (*constants, *(f.name for f in functions)) if name not in fixed]
+    names = [name for name in (*constants, *(node.name for node in defined)) if name not in fixed]
     pairs = map("".join, product(ascii_uppercase, ascii_lowercase))
     unused = (pair for pair in pairs if not re.search(rf"\b{pair}\b", source))
     new_names = dict(zip(names, unused, strict=False))
     lines = source.encode().splitlines(keepends=True)
     _rename_uses(lines, uses, new_names)
     renamed = b"".join(lines).decode()
-    return re.sub(r"(?m)(?<=^def )\w+", lambda old: new_names.get(old[0], old[0]), renamed)
+    return _DEFINED_NAME.sub(lambda old: new_names.get(old[0], old[0]), renamed)
 
 
 def shorten_local_names(source: str) -> str:

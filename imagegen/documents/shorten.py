@@ -27,7 +27,7 @@ def shorten(source: str) -> str:
     lines = io.StringIO(source).readlines()
     tree = ast.parse(source)
     tokens = _drop_spans(_read_tokens(source, lines), _find_spans(tree, lines))
-    short = "".join(_lay_out(tokens))
+    short = "".join(_join_short_blocks(list(_lay_out(tokens))))
     if ast.dump(_Bare().visit(tree)) != ast.dump(_Bare().visit(ast.parse(short))):
         raise ValueError("the shortened program has a different syntax tree")
     return short
@@ -116,6 +116,14 @@ def _lay_out(tokens: list[Token]) -> Iterator[str]:
         elif line:
             yield "\t" * depth + line + "\n"
             line, is_block_empty = "", False
+
+
+def _join_short_blocks(lines: list[str]) -> Iterator[str]:
+    """Yield the lines, with each block of one statement directly after its colon."""
+    depths = [0, *(len(line) - len(line.lstrip("\t")) for line in lines), 0]
+    is_alone = [depths[at] < depths[at + 1] > depths[at + 2] for at in range(len(lines))]
+    for line, is_body, is_head in zip(lines, is_alone, [*is_alone[1:], False], strict=False):
+        yield line.lstrip("\t") if is_body else line.removesuffix("\n" * is_head)
 
 
 def _needs_blank(line: str, text: str) -> bool:

@@ -39,6 +39,7 @@ from imagegen.inputs.pinned_files import check_bundle
 from imagegen.media.encodings import get_file_text
 from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import ImportedPki
+from imagegen.specification.distributions import get_default_user
 from imagegen.specification.first_boot import PLAIN_LIMITS
 from imagegen.specification.model import Spec
 from imagegen.specification.openpgp import find_expiry
@@ -248,6 +249,28 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
             " user with a key and `sudo: true`",
             summary="no user can log in and become root: see ssh_authorized_keys in "
             "`imagegen docs spec`",
+        )
+
+
+def suggest_production_settings(loaded: LoadedSpec) -> Iterator[Problem]:
+    """Yield notes on settings that `imagegen init` writes, and that other specs may lack."""
+    spec, where = loaded.spec, str(loaded.path)
+    compacts = spec.etcd.auto_compaction or "ETCD_AUTO_COMPACTION_RETENTION" in spec.etcd.settings
+    if not compacts and not spec.has_kubernetes_client:
+        yield create_note(
+            where,
+            "etcd keeps every old revision, until its quota is full and it rejects writes",
+            "Set `etcd.auto_compaction: 1h`, unless a client compacts. Kubernetes does, but"
+            " Patroni does not",
+            kind="no-compaction",
+        )
+    if spec.ssh_authorized_keys and spec.distribution and not spec.ssh.user:
+        user = get_default_user(spec.distribution)
+        yield create_note(
+            where,
+            f"the SSH keys are for user {user}, but --ssh logs in with your own user name",
+            f"Set `ssh.user: {user}`, unless your SSH configuration names that user",
+            kind="no-ssh-user",
         )
 
 

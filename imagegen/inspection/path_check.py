@@ -13,7 +13,12 @@ from pathlib import Path
 
 from imagegen.base.problems import ImagegenError, Problem, judge_for_seeds, select_warnings
 from imagegen.documents.cloud_config import normalize_extra_user_data
-from imagegen.inputs.load import collect_notes, load_spec, read_spec_text
+from imagegen.inputs.load import (
+    collect_notes,
+    load_spec,
+    read_spec_text,
+    suggest_production_settings,
+)
 from imagegen.inputs.options import Options
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.output_directory import check_output, is_output_directory
@@ -66,6 +71,7 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
     return [
         *judge_for_seeds(loaded.problems),
         *collect_notes(loaded, now),
+        *suggest_production_settings(loaded),
         *user_data_problems,
         *oversized,
     ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import gzip
+import re
 import zlib
 from collections.abc import Mapping
 from contextlib import suppress
@@ -23,6 +24,8 @@ WRITE_FILES: Mapping[str, tuple[str, ...]] = {
     **dict.fromkeys(("gz", "gzip"), ("gzip",)),
     **dict.fromkeys(("gz+b64", "gz+base64", "gzip+b64", "gzip+base64"), ("base64", "gzip")),
 }
+#: In a gzip block of its own, such text gets codes that fit its letters.
+_LONG_BASE64 = re.compile(rb"(?<![\w+/])([\w+/]{2000,})")
 
 
 class Encoding(StrEnum):
@@ -49,16 +52,20 @@ def encode_document(data: bytes, encoding: Encoding) -> bytes:
         # Z_FILTERED saves about 100 bytes if user-data has RSA keys of 4,096 bits. A cluster of
         # five needs that to fit into the 32,000 bytes of OCI and Nutanix.
         strategies = (zlib.Z_DEFAULT_STRATEGY, zlib.Z_FILTERED)
-        data = min((_compress(data, strategy) for strategy in strategies), key=len)
+        # The memory level sets the length of blocks. Text needs short ones, and base64 long ones.
+        candidates = (_compress(data, each, level) for each in strategies for level in (6, 9))
+        data = min(candidates, key=len)
     if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):
         data = base64.b64encode(data)
     return data
 
 
-def _compress(data: bytes, strategy: int) -> bytes:
-    # wbits=31 selects the gzip format. memLevel=6 compresses user-data better than the default.
-    compressor = zlib.compressobj(level=9, wbits=31, memLevel=6, strategy=strategy)
-    compressed = compressor.compress(data) + compressor.flush()
+def _compress(data: bytes, strategy: int, memory_level: int) -> bytes:
+    # wbits=31 selects the gzip format.
+    compressor = zlib.compressobj(level=9, wbits=31, memLevel=memory_level, strategy=strategy)
+    *parts, last = _LONG_BASE64.split(data)
+    blocks = (compressor.compress(part) + compressor.flush(zlib.Z_BLOCK) for part in parts)
+    compressed = b"".join(blocks) + compressor.compress(last) + compressor.flush()
     # Byte 9 names the operating system; 255 means unknown.
     return compressed[:9] + b"\xff" + compressed[10:]
 

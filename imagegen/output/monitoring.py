@@ -20,6 +20,8 @@ _TEMPLATES = {
     "clients.yaml": "prometheus-clients.yaml.j2",
     "dashboard.json": "grafana-dashboard.json.j2",
 }
+#: The edges of etcd's histogram of round trips, without the last one, which no quantile exceeds.
+_ROUND_TRIP_EDGES = [2.0**power / 10_000 for power in range(15)]
 #: All monitoring files. A build removes them if the spec no longer needs them.
 FILES = frozenset(
     f"{MONITORING}/{name}" for name in (*_TEMPLATES, "ca.pem", "client.pem", "client-key.pem")
@@ -50,6 +52,7 @@ def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Itera
         "format_url_host": format_url_host,
         "client_expiry": client_expiry,
         "crl_numbers": _list_crl_numbers(cluster, pki),
+        "round_trip_limit": _choose_round_trip_limit(cluster),
         "reports": [name for name, is_expected in reports.items() if is_expected],
     }
     texts = {name: templates.render(source, **context) for name, source in _TEMPLATES.items()}
@@ -60,6 +63,17 @@ def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Itera
         # The folder is copied for Prometheus, which starts without rules if it cannot read them.
         mode = 0o600 if name.endswith(KEY_ENDING) else 0o644
         yield Artifact(path=PurePosixPath(MONITORING, name), data=text.encode(), mode=mode)
+
+
+def _choose_round_trip_limit(cluster: Cluster) -> float:
+    """Return the first edge of a bucket that is at least 1.5 heartbeat intervals, in seconds.
+
+    Between two edges, Prometheus can only guess the time of a round trip.
+    """
+    settings = cluster.settings(cluster.members[0])
+    heartbeat = int(settings.get("ETCD_HEARTBEAT_INTERVAL", 100)) / 1000
+    edges = (edge for edge in _ROUND_TRIP_EDGES if edge >= 1.5 * heartbeat)
+    return next(edges, _ROUND_TRIP_EDGES[-1])
 
 
 def _list_client_expiry(cluster: Cluster, pki: Pki) -> dict[str, tuple[int, int]]:

@@ -89,3 +89,8 @@ def get_cloud_init_version(distribution: str | None) -> tuple[int, int]:
 def list_default_users(distribution: str | None) -> tuple[str, ...]:
     """Return the name of the image's default user, or each possible name if it is unknown."""
     return (distribution.partition("-")[0],) if distribution else ("debian", "ubuntu")
+
+
+def get_default_user(distribution: str) -> str:
+    """Return the user who gets the SSH keys in a distribution's cloud image."""
+    return distribution.partition("-")[0]

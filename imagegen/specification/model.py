@@ -143,6 +143,12 @@ class MemberSpec:
         "Interface name of the member's first NIC. If `mac` is also set, that NIC is renamed"
         " to this name.",
     )
+    prefix: int | None = declare_setting(
+        Integer(1, 128, kinds.parse_netmask), "Replaces `network.prefix` for this member."
+    )
+    gateway: Address | None = declare_setting(
+        kinds.ADDRESS, "Replaces `network.gateway` for this member, such as at another site."
+    )
     nics: tuple[Nic, ...] = declare_setting(ListOf(Section(Nic)), "Additional NICs.")
     network_config: Mapping[str, Any] = declare_setting(
         MappingOf(
@@ -1068,6 +1074,11 @@ class Spec:
         Section(Renewal),
         "How members fetch renewed certificates and report expiry dates to Prometheus.",
     )
+
+    @property
+    def has_kubernetes_client(self) -> bool:
+        """Tell whether one of the clients is an API server."""
+        return any("kube-apiserver" in (client.for_, client.name) for client in self.clients)
 
     @property
     def is_plain(self) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from ipaddress import ip_interface, ip_network
 from typing import Any, NamedTuple
 
@@ -22,8 +23,16 @@ from imagegen.specification.setting_types import ALL_ADDRESSES, Address, Interfa
 SEVERAL_NETWORKS_HINT = "to use several networks on one NIC, give the member a `network_config`"
 
 
+def localize_network(network: NetworkSpec, member: MemberSpec) -> NetworkSpec:
+    """Return the section `network` with a member's own prefix and gateway, if it has them."""
+    return replace(
+        network, prefix=member.prefix or network.prefix, gateway=member.gateway or network.gateway
+    )
+
+
 def list_nics(network: NetworkSpec | None, member: MemberSpec) -> list[Nic]:
     """Return the member's NICs. The first one has the settings of the section `network`."""
+    network = network and localize_network(network, member)
     addresses: tuple[Interface, ...] = ()
     # A longer prefix is either reported as an error, or unused because the member has a
     # network_config.

@@ -11,6 +11,7 @@ import yaml
 from imagegen.base.problems import ImagegenError
 from imagegen.base.wording import format_count
 from imagegen.base.yaml import format_yaml_scalar, load_untrusted_mapping
+from imagegen.specification.distributions import get_default_user
 from imagegen.specification.model import MOST_MEMBERS
 from imagegen.specification.read import parse_spec
 from imagegen.specification.setting_types import Address, Network, parse_address
@@ -48,9 +49,11 @@ def build_starter_spec(
     disk = [f"device: {_quote(data_disk)}"] if data_disk else []
     sections = (
         install,
+        "" if "kube-apiserver" in clients else _COMPACTION,
         _format_section("data_disk", disk),
         _format_section("clients", [_format_client(name) for name in clients]),
         _format_section("ssh_authorized_keys", [f"- {_quote(key)}" for key in ssh_keys]) or _NO_KEY,
+        _SSH_USER.format(user=_quote(get_default_user(distribution))),
     )
     text = _TEXT.format(
         cluster=_quote(cluster),
@@ -133,7 +136,7 @@ members:
 network:
   prefix: {prefix}
   gateway: {gateway}
-  # Needed to resolve the package mirror's name. Defaults to the gateway.
+  # Needed to resolve the package mirror's name. Often the gateway.
   dns:
     - {gateway}
 
@@ -145,6 +148,17 @@ distribution: {distribution}
 _MAC_COMMENT = """ If a VM has several network interfaces or
 # does not use netplan, add its MAC address: `mac: "52:54:00:12:34:56"`.
 # To list the MAC addresses, run `ip -brief link` on the VM."""
+_COMPACTION = """
+# Without compaction, old revisions fill the quota, and etcd rejects writes.
+# Remove this for Kubernetes, which compacts by itself.
+etcd:
+  auto_compaction: 1h
+"""
+_SSH_USER = """
+# Commands with --ssh log in as this user.
+ssh:
+  user: {user}
+"""
 _NO_KEY = """
 # SSH keys for the image's default user, who can become root. Later maintenance
 # requires at least one key.

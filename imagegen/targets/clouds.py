@@ -33,6 +33,7 @@ from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.specification.model import Spec
 from imagegen.targets.generic import Files, package
+from imagegen.targets.needs import Need
 from imagegen.targets.target import (
     Exposure,
     KeysDisk,
@@ -110,7 +111,8 @@ TARGETS = (
         " Google's Ubuntu images do, but its Debian images do not. Then run:"
         ' `gcloud compute instances create NAME --zone "$ZONE" --machine-type "$TYPE"'
         ' --image "$IMAGE" --subnet "$SUBNET" --private-network-ip ADDRESS'
-        "[[ --create-disk name=NAME-data,device-name=etcd-data,size=20GB]]"
+        " --boot-disk-size <disk_gib>GB"
+        "[[ --create-disk name=NAME-data,device-name=etcd-data,size=<disk_gib>GB]]"
         " --metadata-from-file user-data=members/NAME/gce/user-data`",
         source="https://cloud.google.com/compute/docs/reference/rest/v1/instances;"
         " https://github.com/andsens/bootstrap-vz/pull/469",
@@ -118,11 +120,13 @@ TARGETS = (
         data_disk_device="/dev/disk/by-id/google-etcd-data",
         data_disk_names=("sd", "nvme"),
         temporary_disks=("/dev/nvme", "/dev/sd", "/dev/disk/by-id/google-local-"),
+        provides=Need.DISK | Need.START_WITH_HOST,
         check=_check_google_image,
         proof=Proof.BOOTED,
     ),
     _create_cloud(
         "azure",
+        provides=Need.START_WITH_HOST,
         encoding=Encoding.PLAIN,
         # Azure's error message mentions 87,380 characters of base64, which are 65,535 bytes.
         limit=SizeLimit(bytes=65_535, counted_data="custom data before base64"),
@@ -131,7 +135,7 @@ TARGETS = (
         instructions="set GROUP, TYPE, IMAGE, VNET and SUBNET, and run:"
         ' `az vm create --name NAME --resource-group "$GROUP" --size "$TYPE" --image "$IMAGE"'
         ' --vnet-name "$VNET" --subnet "$SUBNET" --private-ip-address ADDRESS --generate-ssh-keys'
-        "[[ --data-disk-sizes-gb 20]] --custom-data members/NAME/azure/user-data`."
+        "[[ --data-disk-sizes-gb <disk_gib>]] --custom-data members/NAME/azure/user-data`."
         " If you deploy with Bicep or Terraform instead, encode the custom data with"
         " loadFileAsBase64 or filebase64"
         "[[. The data disk appears under /dev/disk/azure/data only if the image includes"
@@ -158,12 +162,15 @@ TARGETS = (
         # Only the command that attaches a network can choose the address.
         instructions="set LOCATION, TYPE, IMAGE, SSH_KEY and NETWORK (a private network that"
         " contains the members' addresses). Then run:"
+        " `hcloud placement-group describe CLUSTER ||"
+        " hcloud placement-group create --name CLUSTER --type spread`"
         ' `hcloud server create --name NAME --location "$LOCATION" --type "$TYPE" --image "$IMAGE"'
-        ' --ssh-key "$SSH_KEY" --start-after-create=false'
+        ' --ssh-key "$SSH_KEY" --placement-group CLUSTER --start-after-create=false'
         " --user-data-from-file members/NAME/hetzner/user-data.gz.b64`"
         ' `hcloud server attach-to-network NAME --network "$NETWORK" --ip ADDRESS`'
-        "[[ `hcloud volume create --name NAME-data --size 20 --server NAME`]]"
+        "[[ `hcloud volume create --name NAME-data --size <disk_gib> --server NAME`]]"
         " `hcloud server poweron NAME`",
+        provides=Need.START_WITH_HOST | Need.OWN_HOST,
         source="https://docs.hetzner.cloud/reference/cloud#servers-create-a-server;"
         " https://github.com/hetznercloud/terraform-provider-hcloud/issues/871",
         unverified=_SIMULATED,
@@ -176,6 +183,7 @@ TARGETS = (
     ),
     _create_cloud(
         "digitalocean",
+        provides=Need.START_WITH_HOST,
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=64 * 1024, counted_data="user_data"),
         instructions="when you run doctl compute droplet create, set --user-data-file to"
@@ -191,6 +199,7 @@ TARGETS = (
     ),
     _create_cloud(
         "oci",
+        provides=Need.START_WITH_HOST,
         encoding=Encoding.GZIP_BASE64,
         limit=SizeLimit(
             bytes=32_000, counted_data="metadata and extendedMetadata, including SSH keys"
@@ -226,6 +235,7 @@ TARGETS = (
     ),
     _create_cloud(
         "linode",
+        provides=Need.START_WITH_HOST,
         encoding=Encoding.GZIP_BASE64,
         package=_package_for_linode,
         # The API's description has 65,535, but Linode's own Cluster API provider enforces this.
@@ -237,7 +247,7 @@ TARGETS = (
         """ '[{"purpose": "public"}, {"purpose": "vpc", "subnet_id": '"$SUBNET"',"""
         """ "ipv4": {"vpc": "ADDRESS"}}]'"""
         ' --metadata.user_data "$(cat members/NAME/linode/user-data.gz.b64)"`'
-        "[[ `linode-cli volumes create --label NAME-data --size 20 --linode_id"
+        "[[ `linode-cli volumes create --label NAME-data --size <disk_gib> --linode_id"
         ' "$(linode-cli linodes list --label NAME --text --no-headers --format id)"`]]',
         source="https://techdocs.akamai.com/linode-api/reference/post-linode-instance;"
         " https://github.com/linode/cluster-api-provider-linode/pull/94",

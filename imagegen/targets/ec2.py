@@ -29,11 +29,13 @@ from collections.abc import Sequence
 from shlex import quote
 from typing import Any
 
+from imagegen.cluster.hardware import size_machine
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.specification.nics import list_addresses_by_nic
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.setting_types import Address
+from imagegen.targets.needs import Need, fill_in_size
 from imagegen.targets.target import (
     Exposure,
     KeysDisk,
@@ -114,7 +116,8 @@ def render_script(documents: NodeDocuments, *, through_s3: bool) -> str:
                 f'Groups=$SECURITY_GROUP_ID{_format_addresses(addresses)}"'
             )
     split = documents.secrets == Secrets.SPLIT
-    before = (_S3 if through_s3 else "") + (_KEYS if split else "")
+    before = fill_in_size(_ROOT_DISK, size_machine(documents.cluster.spec))
+    before += (_S3 if through_s3 else "") + (_KEYS if split else "")
     user_data = "$include" if through_s3 else "fileb://$here/user-data.gz"
     return f"""#!/usr/bin/env bash
 # Starts the instance of {name}. Arguments, such as --key-name NAME, are passed to
@@ -169,6 +172,17 @@ def _format_addresses(addresses: Sequence[Address]) -> str:
     return text
 
 
+_ROOT_DISK = """
+# Enlarge the image's root disk, unless it is large enough or DISKS names it.
+image=$(aws ec2 describe-images --image-ids "$IMAGE_ID" --output text \\
+  --query 'Images[0].[RootDeviceName,BlockDeviceMappings[0].Ebs.VolumeSize]') || image=
+read -r root gib <<<"$image"
+if ! [[ $gib =~ ^[0-9]+$ ]]; then
+  echo "warning: cannot read the image's size: check that its disk has <disk_gib> GiB" >&2
+elif ((gib < <disk_gib>)) && [[ ${DISKS:-} != *"$root"* ]]; then
+  disks+=("DeviceName=$root,Ebs={VolumeSize=<disk_gib>}")
+fi
+"""
 _KEYS = """
 # Write the member's private keys to a snapshot, from which EC2 creates a volume.
 block=$(mktemp)
@@ -229,10 +243,11 @@ TARGETS = (
         readers=Exposure.GUEST,
         instructions="export IMAGE_ID, INSTANCE_TYPE, SUBNET_ID and SECURITY_GROUP_ID, and"
         " S3_BUCKET if the script asks for it. Then run:"
-        " `[[DISKS='DeviceName=/dev/sdg,Ebs={VolumeSize=20,VolumeType=gp3}' ]]"
+        " `[[DISKS='DeviceName=/dev/sdg,Ebs={VolumeSize=<disk_gib>,VolumeType=gp3}' ]]"
         "members/NAME/ec2/run-instance`. EC2 assigns its own instance-id"
         "[[. The data disk appears as /dev/sdg only if the image includes amazon-ec2-utils]]",
         source="https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html",
+        provides=Need.DISK | Need.START_WITH_HOST,
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         keys_removal="run the cleanup commands that run-instance printed for each member",

@@ -27,11 +27,12 @@ from collections.abc import Iterator
 
 from imagegen.base.problems import Problem, create_warning
 from imagegen.base.yaml import load_trusted_yaml
-from imagegen.cluster.hardware import list_mac_addresses
+from imagegen.cluster.hardware import list_mac_addresses, size_machine
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.templates import format_yaml_block, format_yaml_text
 from imagegen.specification.model import DataDisk, Spec
 from imagegen.specification.secrets import Secrets
+from imagegen.targets.needs import Need, fill_in_size
 from imagegen.targets.target import KeysDisk, Payload, PayloadOptions, Proof, Target
 
 
@@ -72,12 +73,15 @@ def render_launch_script(documents: NodeDocuments) -> str:
     check = (_CHECK_KEYS if split else "") + (_CHECK_DATA if disk else "")
     add = (_ADD_DATA.replace("DEVICE", _name_device(disk)) if disk else "") + (_ADD_KEYS * split)
     unset = _UNSET_USER_DATA if documents.secrets == Secrets.EMBED else ""
-    return f"""\
+    script = f"""\
 #!/usr/bin/env bash
-# Creates and starts the virtual machine {name}. Settings:
+# Creates and starts the virtual machine {name}, which also starts whenever its host boots.
+# Arguments, such as --target HOST in a cluster, are passed to `incus init`. Settings:
 #   IMAGE    an image with cloud-init, such as images:debian/13/cloud
 #   PROFILE  a profile with a disk named root and the NICs {nics} (default: default)
 #   CLIENT   incus (default), or lxc for LXD
+#   CPUS, MEMORY, DISK_SIZE  cores (default: <cores>), memory in MiB (default: <memory_mib>), and
+#            the size of the root disk (default: <disk_gib>GiB). They override the profile's
 {_ABOUT_POOL if pool else ""}{_ABOUT_SIZE if disk else ""}set -euo pipefail
 image=${{IMAGE:?set it to an image, such as images:debian/13/cloud}}
 profile=${{PROFILE:-default}}
@@ -89,10 +93,14 @@ if "$client" info "$name" </dev/null >/dev/null 2>&1; then
   echo "error: instance $name already exists" >&2
   exit 1
 fi
-{check}"$client" init "$image" "$name" --vm --profile "$profile"{overrides} <instance.yaml
+{check}"$client" init "$image" "$name" --vm --profile "$profile"{overrides} \\
+  --config "limits.cpu=${{CPUS:-<cores>}}" --config "limits.memory=${{MEMORY:-<memory_mib>}}MiB" \\
+  --config boot.autostart=true --device "root,size=${{DISK_SIZE:-<disk_gib>GiB}}" \\
+  "$@" <instance.yaml
 {add}"$client" start "$name"
 echo "When etcd is running: $client config device remove $name cloud-init"
 {unset}{_REMOVE_KEYS if split else ""}"""
+    return fill_in_size(script, size_machine(documents.cluster.spec))
 
 
 def _name_device(disk: DataDisk) -> str:
@@ -117,7 +125,7 @@ _DISK_PATH = re.compile(
     r"/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_(?=.{,20}$)(?:incus|lxd)_((?:\w|--)+)"
 )
 _DATA_DISK = "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_incus_data"
-_ABOUT_SIZE = "#   DATA_SIZE  the size of the data disk (default: 10GiB)\n"
+_ABOUT_SIZE = "#   DATA_SIZE  the size of the data disk (default: <disk_gib>GiB)\n"
 _CHECK_DATA = """\
 data=$name-data
 if "$client" storage volume show "$pool" "$data" </dev/null >/dev/null 2>&1; then
@@ -127,7 +135,8 @@ if "$client" storage volume show "$pool" "$data" </dev/null >/dev/null 2>&1; the
 fi
 """
 _ADD_DATA = """\
-"$client" storage volume create "$pool" "$data" --type=block "size=${DATA_SIZE:-10GiB}" </dev/null
+"$client" storage volume create "$pool" "$data" --type=block \\
+  "size=${DATA_SIZE:-<disk_gib>GiB}" </dev/null
 "$client" config device add "$name" DEVICE disk "pool=$pool" "source=$data"
 """
 _UNSET_USER_DATA = """\
@@ -172,6 +181,8 @@ TARGETS = (
         source="https://linuxcontainers.org/incus/docs/main/cloud-init/",
         unverified="launching a machine with Incus or LXD (the script was checked only with the"
         " Incus 6.0.4 client)",
+        provides=Need.SIZE | Need.START_WITH_HOST,
+        retirement="run: `incus config set NAME boot.autostart=false`",
         package=package,
         data_disk_device=_DATA_DISK,
         keys_disk=KeysDisk.BY_SCRIPT,

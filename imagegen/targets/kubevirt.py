@@ -29,11 +29,16 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from imagegen.base.yaml import load_trusted_yaml
-from imagegen.cluster.hardware import get_data_disk_serial, list_mac_addresses
+from imagegen.cluster.hardware import (
+    get_data_disk_serial,
+    list_mac_addresses,
+    size_machine,
+)
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.templates import format_yaml_block
 from imagegen.specification.secrets import Secrets
+from imagegen.targets.needs import Need
 from imagegen.targets.target import KeysDisk, Payload, PayloadOptions, SizeLimit, Target
 
 
@@ -76,6 +81,7 @@ def build_secret(documents: NodeDocuments, name: str, data: Mapping[str, bytes])
 def build_virtual_machine(documents: NodeDocuments, *, with_network: bool) -> dict[str, Any]:
     """Return the member's VirtualMachine."""
     name = documents.member.name
+    size = size_machine(documents.cluster.spec)
     volumes = dict(_build_volumes(documents, with_network=with_network))
     networks: list[dict[str, Any]] = []
     interfaces: list[dict[str, Any]] = []
@@ -104,8 +110,8 @@ def build_virtual_machine(documents: NodeDocuments, *, with_network: bool) -> di
                     "affinity": {"podAntiAffinity": anti_affinity},
                     "domain": {
                         "firmware": {"uuid": make_firmware_uuid(documents.member.instance_id)},
-                        "cpu": {"cores": 2},
-                        "memory": {"guest": "4Gi"},
+                        "cpu": {"cores": size.cores},
+                        "memory": {"guest": f"{size.memory_mib // 1024}Gi"},
                         "devices": {
                             "rng": {},
                             "disks": [
@@ -188,6 +194,7 @@ TARGETS = (
         source="https://kubevirt.io/user-guide/user_workloads/startup_scripts/",
         unverified="booting on a Kubernetes cluster",
         makes_data_disk=True,
+        provides=Need.ALL & ~Need.DISK,
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         seed_removal=_KEEP_SECRETS,

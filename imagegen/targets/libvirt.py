@@ -14,10 +14,16 @@ from __future__ import annotations
 import xml.etree.ElementTree as ET
 from collections.abc import Sequence
 
-from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial
+from imagegen.cluster.hardware import (
+    MachineSize,
+    assign_mac_addresses,
+    get_data_disk_serial,
+    size_machine,
+)
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import SEED
 from imagegen.specification.secrets import Secrets
+from imagegen.targets.needs import SIZE_VARIABLES, Need, fill_in_size
 from imagegen.targets.target import (
     KeysDisk,
     Payload,
@@ -27,15 +33,19 @@ from imagegen.targets.target import (
     render_bash_script,
 )
 
+#: With an empty URI, virsh uses its default.
+_VIRSH = 'virsh -c "${URI_N-}"'
+
 _UPLOAD = r"""
 # Uploads the member's disks to a storage pool, also on a remote libvirt host. The root and
 # data disks are created once and never overwritten. The seed and the disk with private keys
 # are replaced; a running machine uses the new ones after its next start. Settings:
 #   IMAGE      a cloud image in qcow2 format; required for the first upload, and copied
 #   POOL       the storage pool, which must store files (default: default)
-#   DISK_SIZE  size of the root disk (default: size of IMAGE)
-#   DATA_SIZE  size of the data disk, if the spec has one (default: 10G)
-#   LIBVIRT_DEFAULT_URI  connection URI for virsh and virt-install
+#   DISK_SIZE  size of the root disk (default: <disk_gib>G, unless IMAGE is larger)
+#   DATA_SIZE  size of the data disk, if the spec has one (default: <disk_gib>G)
+#   CONNECT  libvirt's URI of the member's host (default: LIBVIRT_DEFAULT_URI)
+[ -z "${CONNECT:-}" ] || export LIBVIRT_DEFAULT_URI=$CONNECT
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
 pool=${POOL:-default}
 
@@ -77,12 +87,15 @@ if ! has "$root"; then
     exit 1
   fi
   upload "$IMAGE" "$root" qcow2
-  if [ -n "${DISK_SIZE:-}" ]; then
-    virsh --quiet vol-resize --pool "$pool" "$root" "$DISK_SIZE"
+  # Bytes 24 to 31 of a qcow2 file are the size of its disk.
+  bytes=$((16#$(od -An -tx1 -j24 -N8 <"$IMAGE" | tr -d ' \n')))
+  if [ -n "${DISK_SIZE:-}" ] || ((bytes < <disk_gib> * 1024 ** 3)); then
+    virsh --quiet vol-resize --pool "$pool" "$root" "${DISK_SIZE:-<disk_gib>G}"
   fi
 fi
 if [ -n "$data" ] && ! has "$data"; then
-  virsh --quiet vol-create-as "$pool" "$data" "${DATA_SIZE:-10G}" --allocation 0 --format qcow2
+  virsh --quiet vol-create-as "$pool" "$data" "${DATA_SIZE:-<disk_gib>G}" \
+    --allocation 0 --format qcow2
 fi
 replace "$here/seed.iso" "$seed"
 if [ -n "$keys" ] && [ -e "$here/../keys.iso" ]; then
@@ -91,15 +104,17 @@ fi
 """
 
 _INSTALL = r"""
-# Creates the member's machine with the volumes that upload.sh created, and starts it.
+# Creates the member's machine with the volumes that upload.sh created, and starts it now
+# and whenever its host boots.
 # Arguments, such as --print-xml or --dry-run, are passed to virt-install. Settings:
 #   POOL    the storage pool (default: default)
 #   NET_0   value of virt-install's --network for the first NIC, such as bridge=br0
 #           (default: network=default); NET_1 for the second, and so on
-#   MEMORY  memory in MiB (default: 1024)
-#   CPUS    number of CPUs (default: 2)
+#   MEMORY  memory in MiB (default: <memory_mib>)
+#   CPUS    number of CPUs (default: <cores>)
 #   OSINFO  operating system of the image, see osinfo-query os (default: linux2020)
-#   LIBVIRT_DEFAULT_URI  connection URI for virsh and virt-install
+#   CONNECT  libvirt's URI of the member's host (default: LIBVIRT_DEFAULT_URI)
+[ -z "${CONNECT:-}" ] || export LIBVIRT_DEFAULT_URI=$CONNECT
 pool=${POOL:-default}
 
 devices=(--disk "vol=$pool/$root,bus=virtio,driver.type=qcow2")
@@ -116,8 +131,8 @@ for index in "${!macs[@]}"; do
   devices+=(--network "${!network:-network=default},model=virtio,mac=${macs[index]}")
 done
 
-exec virt-install --name "$name" --memory "${MEMORY:-1024}" --vcpus "${CPUS:-2}" \
-  --osinfo "${OSINFO:-linux2020}" --import --graphics none --noautoconsole \
+exec virt-install --name "$name" --memory "${MEMORY:-<memory_mib>}" --vcpus "${CPUS:-<cores>}" \
+  --osinfo "${OSINFO:-linux2020}" --import --autostart --graphics none --noautoconsole \
   --rng /dev/urandom "${devices[@]}" "$@"
 """
 
@@ -126,6 +141,7 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     """Return both scripts, the domain XML and the seed."""
     cluster, name = documents.cluster, documents.member.name
     macs, serial = assign_mac_addresses(cluster, documents.member), get_data_disk_serial(cluster)
+    size = size_machine(cluster.spec)
     prefix = f"{cluster.name}.{name}"
     volumes = {  # a volume that the member does not need has no name
         "root": f"{prefix}.qcow2",
@@ -134,23 +150,25 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
         "keys": f"{prefix}.keys.iso" if documents.secrets == Secrets.SPLIT else "",
     }
     files = {
-        "upload.sh": render_bash_script(_UPLOAD, **volumes),
+        "upload.sh": render_bash_script(fill_in_size(_UPLOAD, size), **volumes),
         "virt-install.sh": render_bash_script(
-            _INSTALL, **volumes, name=name, serial=serial or "", macs=macs
+            fill_in_size(_INSTALL, size), **volumes, name=name, serial=serial or "", macs=macs
         ),
-        "domain.xml": _render_domain(name, macs, volumes, serial or ""),
+        "domain.xml": _render_domain(name, size, macs, volumes, serial or ""),
         SEED: documents.seed(),
     }
     folder = f"{documents.folder}/libvirt"
     return Payload(files={f"{folder}/{file}": data for file, data in files.items()})
 
 
-def _render_domain(name: str, macs: Sequence[str], volumes: dict[str, str], serial: str) -> bytes:
+def _render_domain(
+    name: str, size: MachineSize, macs: Sequence[str], volumes: dict[str, str], serial: str
+) -> bytes:
     """Return the machine as XML for ``virsh define``, with the pool and network named default."""
     domain = ET.Element("domain", type="kvm")
     _add(domain, "name", name)
-    _add(domain, "memory", "1024", unit="MiB")
-    _add(domain, "vcpu", "2")
+    _add(domain, "memory", str(size.memory_mib), unit="MiB")
+    _add(domain, "vcpu", str(size.cores))
     _add(_add(domain, "os"), "type", "hvm", arch="x86_64", machine="q35")
     features = _add(domain, "features")
     _add(features, "acpi")
@@ -187,10 +205,10 @@ def _add(parent: ET.Element, tag: str, text: str = "", **attributes: str) -> ET.
 
 
 def _describe_removal(disk: str) -> str:
-    find = f"virsh domblklist NAME | awk '/{disk}[.]iso$/ {{print $1}}'"
+    find = f"{_VIRSH} domblklist NAME | awk '/{disk}[.]iso$/ {{print $1}}'"
     return (
-        f'run: `virsh detach-disk NAME "$({find})" --persistent`'
-        f' `virsh vol-delete --pool "${{POOL:-default}}" CLUSTER.NAME.{disk}.iso`'
+        f'run: `{_VIRSH} detach-disk NAME "$({find})" --persistent`'
+        f' `{_VIRSH} vol-delete --pool "${{POOL:-default}}" CLUSTER.NAME.{disk}.iso`'
     )
 
 
@@ -200,10 +218,15 @@ TARGETS = (
         output="members/NAME/libvirt/: upload.sh and virt-install.sh, domain.xml, seed.iso",
         encoding="ISO 9660",
         makes_seed=True,
-        instructions="export IMAGE (the path of a cloud image) and run:"
-        " `members/NAME/libvirt/upload.sh` `members/NAME/libvirt/virt-install.sh`. If the storage"
-        " pool and the network both have the name 'default', you can define"
-        " members/NAME/libvirt/domain.xml with virsh instead of running virt-install.sh",
+        instructions="export IMAGE (the path of a cloud image). Set URI_1, URI_2 and so on to a"
+        " different host for each member, such as qemu+ssh://HOST/system, and export NET_0 for a"
+        " network between them, such as bridge=br0. For a trial on one host, leave the URIs unset."
+        " Then run: `CONNECT=${URI_N-} members/NAME/libvirt/upload.sh`"
+        f" `CONNECT=${{URI_N-}} members/NAME/libvirt/virt-install.sh`. {SIZE_VARIABLES}."
+        " If the storage pool and the network are both named 'default', 'virsh define' with"
+        " members/NAME/libvirt/domain.xml and 'virsh autostart' can replace virt-install.sh",
+        provides=Need.ALL,
+        retirement="on its host, run: `virsh autostart --disable NAME`",
         source="https://libvirt.org/formatdomain.html;"
         " https://github.com/virt-manager/virt-manager/blob/main/man/virt-install.rst",
         unverified="booting from domain.xml (checked only with libvirt's schema and parser)",

@@ -16,6 +16,7 @@ from imagegen.documents.templates import format_yaml_block
 from imagegen.media.encodings import Encoding
 from imagegen.specification.model import Spec
 from imagegen.targets import generic
+from imagegen.targets.needs import Need
 from imagegen.targets.target import KeysDisk, NetworkCoverage, Payload, PayloadOptions, Target
 
 
@@ -30,7 +31,11 @@ def render_netplan(documents: NodeDocuments) -> str:
     """Return the settings of the NIC on the bridge."""
     cluster, address = documents.cluster, documents.member.plan.address
     network = cluster.spec.network
-    prefix = (network and network.prefix) or (24 if address.version == 4 else 64)
+    prefix = (
+        documents.member.plan.prefix
+        or (network and network.prefix)
+        or (24 if address.version == 4 else 64)
+    )
     mac = assign_mac_addresses(cluster, documents.member)[0]
     nic = {"match": {"macaddress": mac}, "addresses": [f"{address}/{prefix}"]}
     return format_yaml_block({"network": {"version": 2, "ethernets": {"etcd": nic}}}) + "\n"
@@ -49,11 +54,13 @@ TARGETS = (
         name="multipass",
         output="members/NAME/multipass/: user-data, and netplan.yaml with the member's address",
         encoding=Encoding.PLAIN,
+        provides=Need.SIZE,
         package=package,
         instructions="set BRIDGE to a bridge on this machine that connects to the members' network."
         " Set IMAGE to match the spec's distribution: an Ubuntu release such as 24.04, or the URL"
         " of a cloud image."
-        ' Then run: `multipass launch "$IMAGE" --name NAME --disk 20G'
+        ' Then run: `multipass launch "$IMAGE" --name NAME --cpus <cores> --memory <memory_mib>M'
+        " --disk <disk_gib>G"
         ' --network "name=$BRIDGE,mode=manual,mac=MAC"'
         " --cloud-init members/NAME/multipass/user-data`"
         " `multipass transfer members/NAME/multipass/netplan.yaml NAME:netplan.yaml`"

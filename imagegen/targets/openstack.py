@@ -123,7 +123,7 @@ TARGETS = (
         readers=Exposure.GUEST,
         instructions="export IMAGE, FLAVOR and NETWORK, and run:"
         " `members/NAME/openstack/create-server[[ --block-device"
-        " source_type=blank,destination_type=volume,volume_size=20,boot_index=-1]]`."
+        " source_type=blank,destination_type=volume,volume_size=<disk_gib>,boot_index=-1]]`."
         " OpenStack uses the server's UUID as the instance-id",
         source="https://docs.openstack.org/nova/latest/user/metadata.html",
         package=package,

@@ -11,10 +11,15 @@ from __future__ import annotations
 
 import hashlib
 
-from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial
+from imagegen.cluster.hardware import (
+    assign_mac_addresses,
+    get_data_disk_serial,
+    size_machine,
+)
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import SEED
 from imagegen.specification.secrets import Secrets
+from imagegen.targets.needs import SIZE_VARIABLES, Need, fill_in_size
 from imagegen.targets.target import (
     KeysDisk,
     Payload,
@@ -30,8 +35,8 @@ _SCRIPT = r"""
 #   IMAGE      a cloud image, qcow2 or raw; required for the first start, never modified
 #   DISKS      directory for the member's disks, which are kept between builds
 #              (default: ~/.local/state/imagegen/CLUSTER/NAME)
-#   DISK_SIZE  size of the root disk, set at the first start (default: size of IMAGE)
-#   DATA_SIZE  size of the data disk, if the spec has one (default: 10G)
+#   DISK_SIZE  size of a new root disk (default: <disk_gib>G, unless IMAGE is larger)
+#   DATA_SIZE  size of the data disk, if the spec has one (default: <disk_gib>G)
 #   NET_0      value of QEMU's -netdev for the first NIC, without id=; NET_1 for the second.
 #              For the host's bridge br0 (must be allowed in /etc/qemu/bridge.conf):
 #              NET_0=bridge,br=br0. For an existing tap device:
@@ -39,8 +44,8 @@ _SCRIPT = r"""
 #              Default: a network for the cluster's members on this host, without router and
 #              DHCP server. It is a multicast group that other hosts may be able to join, so
 #              use it only for tests.
-#   MEMORY     memory in MiB (default: 1024)
-#   CPUS       number of CPUs (default: 2)
+#   MEMORY     memory in MiB (default: <memory_mib>)
+#   CPUS       number of CPUs (default: <cores>)
 #   ACCEL      kvm or tcg (default: kvm if this user may use it)
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
 disks=${DISKS:-${XDG_STATE_HOME:-$HOME/.local/state}/imagegen/$cluster/$name}
@@ -71,8 +76,10 @@ if [ ! -e "$disk" ]; then
     format=qcow2
   fi
   qemu-img create -q -f qcow2 -F "$format" -b "$image" "$disk.new"
-  if [ -n "${DISK_SIZE:-}" ]; then
-    qemu-img resize -q "$disk.new" "$DISK_SIZE"
+  # Bytes 24 to 31 of a qcow2 file are the size of its disk.
+  bytes=$((16#$(od -An -tx1 -j24 -N8 <"$disk.new" | tr -d ' \n')))
+  if [ -n "${DISK_SIZE:-}" ] || ((bytes < <disk_gib> * 1024 ** 3)); then
+    qemu-img resize -q "$disk.new" "${DISK_SIZE:-<disk_gib>G}"
   fi
   mv -- "$disk.new" "$disk"
 fi
@@ -103,7 +110,7 @@ devices+=(
 )
 if [ "$data" = yes ]; then
   if [ ! -e "$disks/data.qcow2" ]; then
-    qemu-img create -q -f qcow2 "$disks/data.qcow2" "${DATA_SIZE:-10G}"
+    qemu-img create -q -f qcow2 "$disks/data.qcow2" "${DATA_SIZE:-<disk_gib>G}"
   fi
   devices+=(
     -drive "if=none,id=data,format=qcow2,discard=unmap,file=${disks//,/,,}/data.qcow2"
@@ -123,7 +130,7 @@ if [ "$split" = yes ] && [ -e "$keys" ]; then
 fi
 
 exec "${QEMU:-qemu-system-x86_64}" -name "$name" -machine "pc,accel=$accel" -cpu "$cpu" \
-  -smp "${CPUS:-2}" -m "${MEMORY:-1024}" -display none -serial mon:stdio \
+  -smp "${CPUS:-<cores>}" -m "${MEMORY:-<memory_mib>}" -display none -serial mon:stdio \
   -device virtio-rng-pci "${devices[@]}" "$@"
 """
 
@@ -137,7 +144,7 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     group = f"239.{192 + digest[0] % 4}.{digest[1]}.{digest[2]}"
     serial = get_data_disk_serial(cluster)
     script = render_bash_script(
-        _SCRIPT,
+        fill_in_size(_SCRIPT, size_machine(cluster.spec)),
         name=member.name,
         cluster=cluster.name,
         macs=macs,
@@ -159,7 +166,8 @@ TARGETS = (
         makes_seed=True,
         instructions="export IMAGE (the path of a cloud image) and run each script in its own"
         " terminal: `members/NAME/qemu/run.sh`. The comments at the top of the script describe"
-        " more settings",
+        f" more settings. {SIZE_VARIABLES}",
+        provides=Need.SIZE,
         source="https://www.qemu.org/docs/master/system/invocation.html;"
         " https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
         makes_data_disk=True,

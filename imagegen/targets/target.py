@@ -15,11 +15,13 @@ from functools import cache
 
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.values import frozen
+from imagegen.cluster.hardware import MachineSize, size_machine
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.suggestions import find_nearest
+from imagegen.targets.needs import Need, fill_in_size
 
 #: The targets that each module of this package defines, so that a build imports only its own.
 MODULES = {
@@ -137,9 +139,9 @@ class Target:
     ``source`` is the document that the facts are from. ``unverified`` lists facts without a
     primary source, and what was not tested.
 
-    In instructions and removals, commands are between backticks. NAME, ADDRESS and MAC
-    stand for each member's, and CLUSTER for the cluster's name. Text between [[ and ]] applies only
-    to a spec with a data disk.
+    In instructions and removals, commands are between backticks. NAME, ADDRESS and MAC stand for
+    each member's, _N for its number, NAMES for all names, and CLUSTER for the cluster's name. Text
+    between [[ and ]] applies only to a spec with a data disk. `fill_in_size` has the sizes.
     """
 
     name: str
@@ -153,6 +155,10 @@ class Target:
     has_unknown_limit: bool = False
     readers: Exposure = Exposure.ROOT
     unverified: str = ""
+    #: What the platform, the files and the instructions provide. The steps ask for the rest.
+    provides: Need = Need.NONE
+    #: How to keep a replaced machine from starting with its host, if there is a command.
+    retirement: str = ""
     #: Whether members get a seed that imagegen builds, with the spec's label and bundled files.
     #: For other targets, bundled files are on a separate ISO.
     makes_seed: bool = False
@@ -199,9 +205,11 @@ class Target:
             return self.keys_removal or "detach each keys.iso, and delete it from the platform"
         return ""
 
-    def get_instructions(self, *, has_data_disk: bool = False) -> str:
-        """Return the instructions for a spec with or without a data disk."""
-        return _FOR_DATA_DISK.sub(r"\1" if has_data_disk else "", self.instructions)
+    def get_instructions(self, spec: Spec | None = None) -> str:
+        """Return the instructions for a spec, or for one with the default settings."""
+        has_data_disk = spec is not None and spec.data_disk is not None
+        text = _FOR_DATA_DISK.sub(r"\1" if has_data_disk else "", self.instructions)
+        return fill_in_size(text, size_machine(spec) if spec else MachineSize())
 
     def to_json(self) -> dict[str, object]:
         """Return the facts as ``targets --json`` prints them."""

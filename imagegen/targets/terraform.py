@@ -28,11 +28,12 @@ from __future__ import annotations
 import base64
 import json
 import re
+from dataclasses import asdict
 from textwrap import indent
 from typing import Any
 
 from imagegen.base.yaml import load_trusted_yaml
-from imagegen.cluster.hardware import list_mac_addresses
+from imagegen.cluster.hardware import list_mac_addresses, size_machine
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import KEYS_DISC, TERRAFORM
 from imagegen.media.encodings import Encoding, encode_document
@@ -54,12 +55,12 @@ resource "terraform_data" "instance_id" {
 # In the machine's resource, and in each resource that holds its seed:
 lifecycle {
   # List every argument that you set from the module, and the machine's image, size and host.
-  # hcloud_server: [user_data, image, server_type]
-  # openstack_compute_instance_v2: [user_data, image_id, flavor_id]
-  # proxmox_virtual_environment_vm: [initialization, node_name]
+  # hcloud_server: [user_data, image, server_type, location, placement_group_id]
+  # openstack_compute_instance_v2: [user_data, image_id, flavor_id, scheduler_hints]
+  # proxmox_virtual_environment_vm: [initialization, node_name, disk]
   #   Also set reboot_after_update = false in that resource.
   # aws_instance:
-  ignore_changes       = [user_data_base64, ami, instance_type]
+  ignore_changes       = [user_data_base64, ami, instance_type, placement_group]
   replace_triggered_by = [terraform_data.instance_id[each.key].id]
 }"""
 
@@ -72,6 +73,7 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:
     macs = list_mac_addresses(documents.cluster, member)
     texts = {
         "name": name,
+        "cluster": documents.cluster.name,
         "instance_id": member.instance_id,
         "address": str(member.plan.address),
         "peer_address": str(member.peer_address),
@@ -85,6 +87,7 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:
     }
     value: dict[str, Any] = {key: text and escape_template(text) for key, text in texts.items()}
     value["macs"] = macs
+    value |= asdict(size_machine(documents.cluster.spec))
     split = documents.secrets == Secrets.SPLIT
     value["keys_iso"] = f"${{path.module}}/../{documents.folder}/{KEYS_DISC}" if split else None
     description = f"Documents that {name} boots with."
@@ -119,6 +122,7 @@ add module "etcd" {{ source = "OUT/CLUSTER/terraform" }}, and create the machine
          and openstack_compute_instance_v2
        user_data, meta_data, network_config: to libvirt_cloudinit_disk, or each as source_raw.data
          of a proxmox_virtual_environment_file (bpg)
+       cores, memory_mib, disk_gib: as the machine's size
        address, mac: to the machine's NIC[[. Also give each machine a blank data disk]]
      Add these lines. Without them, Terraform replaces all machines after a later build, and
      etcd's data is lost:

@@ -29,6 +29,7 @@ from imagegen.documents.plain_config import check_plain_support
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.secrets import Secrets
+from imagegen.targets.needs import Need
 from imagegen.targets.target import (
     Exposure,
     KeysDisk,
@@ -84,7 +85,7 @@ if [ ${#macs[@]} -gt 0 ]; then
   echo "The machine's NICs must have the MAC addresses in network-config: ${macs[*]}"
 fi
 
-# When the member has its keys, remove this ISO: govc device.cdrom.eject, then govc datastore.rm.
+# When the member has its keys, remove-keys.sh removes this ISO.
 if [ "$split" = yes ]; then
   folder=${FOLDER:-imagegen}
   govc datastore.mkdir ${DATASTORE:+-ds "$DATASTORE"} -p "$folder"
@@ -104,6 +105,25 @@ govc vm.change -vm "$VM" \
   -e guestinfo.userdata.encoding=gzip+base64 -f guestinfo.userdata="$here/userdata"
 """
 
+_REMOVE_KEYS = r"""
+# Ejects the ISO with the member's private keys, and deletes it from its datastore. Settings:
+#   VM, GOVC_URL, DATASTORE, FOLDER  as for set-guestinfo.sh. While the ISO is in a drive, that
+#               drive shows its datastore and folder
+: "${VM:?set it to the inventory path of the machine}" "${GOVC_URL:?set it to the vCenter}"
+
+datastore=${DATASTORE:-} file=${FOLDER:-imagegen}/$prefix.keys.iso
+inserted="\"\[([^]\"]+)\] ([^\"]*/$prefix.keys.iso)\""
+drives=$(govc device.ls -vm "$VM" | awk '/^cdrom-/ { print $1 }')
+for drive in $drives; do
+  settings=$(govc device.info -json -vm "$VM" "$drive")
+  if [[ $settings =~ $inserted ]]; then
+    datastore=${BASH_REMATCH[1]} file=${BASH_REMATCH[2]}
+    govc device.cdrom.eject -vm "$VM" -device "$drive"
+  fi
+done
+govc datastore.rm ${datastore:+-ds "$datastore"} "$file"
+"""
+
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
     """Return both values, encoded for guestinfo, and the script."""
@@ -118,17 +138,20 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     }
     member = documents.member
     cloud_init = get_cloud_init_version(documents.cluster.spec.distribution)
+    prefix = f"{documents.cluster.name}.{member.name}"
     script = render_bash_script(
         _SCRIPT,
-        prefix=f"{documents.cluster.name}.{member.name}",
+        prefix=prefix,
         macs=[mac for mac in list_mac_addresses(documents.cluster, member) if mac],
         split=documents.secrets == Secrets.SPLIT,
         prefers_ovf=cloud_init < _GUESTINFO_BEFORE_OVF,
     )
+    files = values | {"set-guestinfo.sh": script}
+    if documents.secrets == Secrets.SPLIT:
+        files["remove-keys.sh"] = render_bash_script(_REMOVE_KEYS, prefix=prefix)
     folder = f"{documents.folder}/vsphere"
     return Payload(
-        files={f"{folder}/{name}": value for name, value in values.items()}
-        | {f"{folder}/set-guestinfo.sh": script},
+        files={f"{folder}/{name}": data for name, data in files.items()},
         counted_size=max(map(len, values.values())),
     )
 
@@ -161,7 +184,14 @@ TARGETS = (
         encoding="gzip+base64",
         limit=SizeLimit(bytes=64 * 1024, counted_data="a guestinfo value"),
         readers=Exposure.GUEST,
-        instructions="export GOVC_URL. While the machines are powered off, run each member's"
+        instructions="export GOVC_URL and GOVC_DATASTORE. Set TEMPLATE to a template with"
+        " cloud-init and open-vm-tools, and HOST_1, HOST_2 and so on to a different host for each"
+        ' member. Then run: `govc vm.clone -on=false -vm "$TEMPLATE" -host "$HOST_N" -c <cores>'
+        " -m <memory_mib> NAME`. Enlarge each disk, unless it is already larger:"
+        " `govc vm.disk.change -vm NAME -size <disk_gib>G`. With several hosts, set COMPUTE to"
+        " their vSphere cluster, and keep the members apart (if this rule exists, remove it first):"
+        ' `govc cluster.rule.create -cluster "$COMPUTE" -name CLUSTER -enable -anti-affinity'
+        " NAMES`. While the machines are powered off, run each member's"
         " script. The variable VM is the machine's name or inventory path: `VM=NAME"
         " members/NAME/vsphere/set-guestinfo.sh`. Or use another tool to set guestinfo.metadata"
         " (base64) and guestinfo.userdata (gzip+base64) from the files in members/NAME/vsphere[[."
@@ -176,8 +206,9 @@ TARGETS = (
         keys_disk=KeysDisk.BY_SCRIPT,
         proof=Proof.BOOTED,
         seed_removal="each member deletes its user-data from guestinfo once etcd is healthy",
-        keys_removal="eject keys.iso from each machine, and run:"
-        ' `govc datastore.rm "${FOLDER:-imagegen}/CLUSTER.NAME.keys.iso"`',
+        keys_removal="eject each keys.iso, and delete it from the datastore:"
+        " `VM=NAME members/NAME/vsphere/remove-keys.sh`",
+        provides=Need.SIZE | Need.OWN_HOST,
         data_disk_device="/dev/sdb",
         data_disk_names=("sd", "nvme"),
     ),

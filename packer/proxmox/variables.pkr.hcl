@@ -29,7 +29,7 @@ variable "node" {
 
 variable "clone_vm" {
   type        = string
-  description = "Template to clone, created from a standard cloud image."
+  description = "Template with qemu-guest-agent and without a Cloud-Init drive; see `imagegen docs packer`."
 }
 
 variable "image_name" {

@@ -9,3 +9,11 @@ if [ "$status" -ne 0 ] && [ "$status" -ne 2 ]; then
     cloud-init status --long
     exit 1
 fi
+# cloud-init and install-etcd.sh would each pick any one of several seeds.
+seeds=$(blkid --match-token LABEL=cidata --output device | xargs)
+case $seeds in
+*" "*)
+    echo "several disks are labelled cidata: $seeds. Remove the template's Cloud-Init drive" >&2
+    exit 1
+    ;;
+esac

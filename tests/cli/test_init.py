@@ -142,3 +142,12 @@ def test_a_spec_without_an_ssh_key_gets_a_warning(tmp_path):
     run = Run("init", "--for", "patroni", cwd=tmp_path, env={"HOME": str(tmp_path)})
     assert run.err.startswith("warning: cluster.yaml: does not contain an SSH key")
     assert ".ssh/id_rsa.pub" in run.err
+
+
+@pytest.mark.parametrize(
+    ("distribution", "user"), [("debian-13", "debian"), ("ubuntu-24.04", "ubuntu")]
+)
+def test_the_spec_has_compaction_and_the_user_of_the_image(distribution, user, tmp_path):
+    assert Run("init", "--distribution", distribution, cwd=tmp_path).status == 0
+    spec = yaml.safe_load((tmp_path / "cluster.yaml").read_text())
+    assert (spec["etcd"], spec["ssh"]) == ({"auto_compaction": "1h"}, {"user": user})

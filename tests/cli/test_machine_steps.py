@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from imagegen.targets.target import load_target
-from tests.helpers.command import Run, spec_of
+from tests.helpers.command import KEY, Run, spec_of
 
 SEND_KEYS = "imagegen member send-keys c.yaml"
 
@@ -100,9 +100,30 @@ def test_a_replaced_member_gets_the_steps_of_its_platform(simulated):
     commands = list_commands(simulated.imagegen("member", "replace", "cluster.yaml", "b"))
     assert [command.split()[:3] for command in commands] == [
         ["ssh-keygen", "-R", "192.0.2.12"],
+        ["hcloud", "placement-group", "describe"],
         ["hcloud", "server", "create"],
         ["hcloud", "server", "attach-to-network"],
         ["hcloud", "server", "poweron"],
         ["imagegen", "member", "send-keys"],
     ]
     assert commands[-1].endswith("--member b")
+
+
+@pytest.mark.parametrize(
+    ("target", "command"),
+    [("libvirt", "virsh autostart --disable b"), ("proxmox", 'qm set "$OLD_VMID" --onboot 0')],
+)
+def test_a_replaced_machine_no_longer_starts_with_its_host(target, command, simulated):
+    simulated.imagegen("build", "cluster.yaml", "--force", "--target", target, "--forget", "target")
+    simulated.power_off("b")
+    assert command in list_commands(simulated.imagegen("member", "replace", "cluster.yaml", "b"))
+
+
+@pytest.mark.parametrize("target", ["nocloud-iso", "nocloud-dir", "libvirt", "proxmox", "vsphere"])
+def test_the_steps_name_every_file_with_private_keys_of_members(target, tmp_path):
+    removal = build(tmp_path, target).out.partition("contain private keys: ")[2]
+    files = [path for path in (tmp_path / "out").rglob("*") if path.is_file()]
+    with_keys = [str(p.relative_to(tmp_path)) for p in files if KEY.encode() in p.read_bytes()]
+    own = [name.replace("c-1", "NAME") for name in with_keys if "c-1" in name]
+    assert own
+    assert [name for name in own if name not in removal] == []

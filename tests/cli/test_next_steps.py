@@ -11,12 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from imagegen.cli.git import NOT_IGNORED
 from imagegen.cluster.identity import MemberAdopted, RecordedMember
 from imagegen.output.key_files import find_key_files
 from imagegen.store.record import MemberAdded, ObservedStatus
 from imagegen.store.store import Store
 from imagegen.targets.target import list_targets
-from tests.conftest import NOW
+from tests.conftest import NOW, require_program
 from tests.helpers.command import Run, edit, spec_of, tree
 
 MEMBERS = ("c-1", "c-2", "c-3")
@@ -69,7 +70,8 @@ def test_every_target_names_files_that_exist(here):
 @pytest.mark.parametrize(("target", "program"), [("hetzner", "hcloud"), ("azure", "az")])
 def test_each_member_has_a_command(target, program, here):
     commands = [shlex.split(line) for line in list_commands(build(here, "--target", target))]
-    for member, words in zip(MEMBERS, commands[1:], strict=False):
+    creations = [words for words in commands if words[2:3] == ["create"]]
+    for member, words in zip(MEMBERS, creations, strict=True):
         assert words[0] == program
         assert member in words
         assert (here / words[-1]).parent == here / "out/c/members" / member / target
@@ -215,3 +217,14 @@ def test_force_keeps_the_files_of_earlier_choices(first, later, here):
     assert before.keys() <= after.keys()
     assert before["c/members/c-1/user-data"] != after["c/members/c-1/user-data"]
     assert Run("check", "out", cwd=here).status == 0
+
+
+def test_the_backup_of_the_store_stays_out_of_git(here, tmp_path_factory):
+    subprocess.run([require_program("git"), "init", "--quiet"], cwd=here, check=True)
+    home = tmp_path_factory.mktemp("home")
+    steps = Run("build", "c.yaml", cwd=here, env={"HOME": str(home)}).out
+    _, *arguments = shlex.split(list_commands(steps)[0])
+    assert NOT_IGNORED not in Run(*arguments, cwd=here).err
+    [backup] = home.glob("*.tar.gz")
+    inside = [word.replace(str(backup), "store.tar.gz") for word in arguments]
+    assert NOT_IGNORED in Run(*inside, cwd=here).err

@@ -87,7 +87,7 @@ def _describe_attribute(cls: type, name: str) -> Entry:
     value = inspect.getattr_static(cls, name, None)
     if inspect.isfunction(value):
         return _describe_call(value, is_method=True)
-    if isinstance(value, enum.Enum):
+    if isinstance(value, enum.Enum) and issubclass(cls, enum.Enum):  # not the default of a field
         return {"types": []} | ({"value": str(value)} if isinstance(value, str) else {})
     getter = getattr(value, "fget", None) or getattr(value, "func", None)  # of a property
     if isinstance(getter, attrgetter):  # an old name, see imagegen.base.values.renamed

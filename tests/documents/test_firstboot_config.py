@@ -66,7 +66,7 @@ def test_a_member_gets_only_the_necessary_modules():
     install = {**config["install"], "packages": [], "files": [{"package": "etcd-server=3.5.16-4"}]}
     assert select_modules({**config, "install": install}) == {"release"}
     assert select_modules({**config, "install": {**install, "files": []}}) == set()
-    assert select_modules({**config, "others": []}) == {"alone", "packages"}
+    assert select_modules({**config, "others": []}) == {"alone"}
 
 
 @pytest.mark.parametrize(

@@ -35,9 +35,9 @@ def test_a_program_has_the_same_instructions(entry):
     short = shorten_global_names(shorten_local_names(source))
     assert len(short) < len(source)
     before, after = (list(list_instructions(compile(text, "", "exec"))) for text in (source, short))
-    names = set()
+    names, classes = set(), re.findall(r"(?m)^class (\w+)", source)
     for old, new in zip(before, after, strict=True):
-        if old[0] == new[0] in ("LOAD_GLOBAL", "LOAD_NAME", "STORE_NAME"):
+        if old[0] == new[0] in ("LOAD_GLOBAL", "LOAD_NAME", "STORE_NAME") or old[1] in classes:
             names.add((old[1], new[1]))
         else:
             assert new == old

@@ -49,7 +49,7 @@ def test_a_shortened_module_has_the_same_syntax_tree(path):
     ("source", "short"),
     [
         ('"""Doc."""\n\n\nx = "# no"  # yes\n# yes\n', 'x="# no"\n'),
-        ('class A(Exception):\n    """Doc\n\n    more."""\n', "class A(Exception):\n\tpass\n"),
+        ('class A(Exception):\n    """Doc\n\n    more."""\n', "class A(Exception):pass\n"),
         (
             'def f(ä: "dict[str, int]" = 1, *, b: int = 2) -> str:\n'
             '    """Doc."""\n    y: int = 1\n    return f"{x + b} #" + (a or b)  # ü\n',

@@ -83,7 +83,6 @@ def test_missing_address(
     missing, _, present = alone.result["reason"].partition(";")
     assert alone.address not in missing
     assert "127.0.0.1" in present
-    assert "network-config" in alone.result["hint"]
     assert not alone.gate.exists()
     alone.loopback.end(process)
     answers = iter([False, True])

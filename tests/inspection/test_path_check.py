@@ -132,7 +132,8 @@ def test_known_faults_of_the_etcd_version_are_reported(install, expected, tmp_pa
     """A release causes warnings at its setting, a distribution package only a note."""
     path = tmp_path / "c.yaml"
     path.write_text(SPEC + KEY + install)
-    problems = find_problems(path, now=NOW)
+    other_notes = ("no-compaction", "no-ssh-user")
+    problems = [p for p in find_problems(path, now=NOW) if p.kind not in other_notes]
     assert [(str(p.severity), p.where.removeprefix(f"{path}: ")) for p in problems] == [
         (severity, place) for severity, place, _ in expected
     ]
@@ -199,3 +200,18 @@ def test_a_reboot_during_first_boot_is_a_warning(first_boot, warnings, tmp_path)
     (tmp_path / "spec.yaml").write_text(f"{ONE}first_boot: {first_boot}\n{extra}\n")
     problems = check_path(tmp_path / "spec.yaml", now=NOW)
     assert sum("power failure" in problem.what for problem in problems) == warnings
+
+
+@pytest.mark.parametrize(
+    ("more", "kinds"),
+    [
+        ("", {"no-compaction", "no-ssh-user"}),
+        ("etcd: {auto_compaction: 1h}\nssh: {user: admin}\n", set()),
+        ("clients: [{name: kube-apiserver}]\n", {"no-ssh-user"}),
+    ],
+)
+def test_missing_settings_for_production_are_only_notes(more, kinds, tmp_path):
+    path = tmp_path / "c.yaml"
+    path.write_text(f"{ONE}{KEY}distribution: debian-13\n{more}")
+    problems = find_problems(path, now=NOW)
+    assert {p.kind for p in problems if p.kind and p.severity == "note"} == kinds

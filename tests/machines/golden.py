@@ -27,6 +27,7 @@ from .install import release_archive
 from .ubuntu import read_recipe
 
 PACKAGES = ("openssh-client", "xorriso")
+PACKER = "packer-with-qemu"
 OLDEST_PACKER = (1, 9, 5)
 BUILD_TIME = 2400.0
 PREINSTALLED = {"mode": "preinstalled", "minimum_version": "3.4"}
@@ -123,8 +124,8 @@ def golden_release(testbed: Testbed) -> str:
 def _require_packer() -> str:
     """Install what Packer needs, and return its version."""
     install_packages(PACKAGES)
-    require(shutil.which("packer"), "packer is not on PATH: see .ci/tools")
-    printed = run("env", "CHECKPOINT_DISABLE=1", "packer", "version")
+    require(shutil.which(PACKER), f"{PACKER} is not on PATH: see .ci/packer-plugin")
+    printed = run("env", "CHECKPOINT_DISABLE=1", PACKER, "version")
     version: str = re.findall(r"\d+\.\d+\.\d+", printed)[0]
     is_supported = tuple(map(int, version.split("."))) >= OLDEST_PACKER
     require(is_supported, f"Packer {version} is too old: see .ci/tools")
@@ -141,7 +142,7 @@ def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
     imagegen("packer", "export", str(work / "packer"))
     folder = work / "packer/qemu"
     imagegen("packer", "seed", str(folder / "seed"))
-    # Use the builder that Packer contains or has installed, because the LAN has no internet access.
+    # .ci/packer-plugin has installed an older plugin than this file asks for.
     (folder / "plugins.pkr.hcl").unlink()
     console = work / "console.log"
     console.touch()
@@ -181,7 +182,7 @@ def _run_packer(testbed: Testbed, folder: Path, console: Path) -> None:
     log = folder / "packer.log"
     packer = testbed.network.spawn(
         *("env", f"--chdir={folder}", "CHECKPOINT_DISABLE=1", f"PACKER_CACHE_DIR={folder}/cache"),
-        *("packer", "build", "-color=false", "-timestamp-ui", "-var-file=test.pkrvars.json", "."),
+        *(PACKER, "build", "-color=false", "-timestamp-ui", "-var-file=test.pkrvars.json", "."),
         log=log,
     )
 

@@ -23,7 +23,10 @@ BACKUP = "imagegen_backup_{}"
 UP = 'up{job="etcd",cluster="small",instance="%s"}'
 NODE = 'up{job="node",cluster="small",instance="%s"}'
 CLIENT = 'imagegen_client_not_after_timestamp_seconds{cluster="small",client="client"}'
-ELECTIONS = 'etcd_server_leader_changes_seen_total{cluster="small",instance="a"}'
+TRIP = 'etcd_network_peer_round_trip_time_seconds_bucket{job="etcd",cluster="small",le="%s"}'
+TRIP_LIMIT = 'imagegen_built_round_trip_limit_seconds{cluster="small"}'
+TRIPS_OF_300_MS = {TRIP % 0.2048: "0x300", TRIP % 0.4096: "0+9x300", TRIP % "+Inf": "0+9x300"}
+ELECTIONS = 'etcd_server_leader_changes_seen_total{job="etcd",cluster="small",instance="a"}'
 CRL = 'imagegen_crl_number{cluster="small",instance="%s",file="peer-crl.der"}'
 BUILT_CRL = 'imagegen_built_crl_number{cluster="small",file="peer-crl.der"}'
 DISK = 'node_filesystem_%s_bytes{cluster="small",instance="a",fstype="%s"}'
@@ -39,6 +42,20 @@ CASES: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         set(),
     ),
+    "two clusters of other tools": (
+        {
+            f'etcd_server_proposals_{state}_total{{job="{job}"}}': values
+            for job, values in (("etcd", "900000+60x300"), ("old", "500+6x300"))
+            for state in ("applied", "committed")
+        },
+        set(),
+    ),
+    "round trips of 110 ms": (
+        {TRIP % 0.1024: "0x300", TRIP % 0.2048: "0+9x300", TRIP % "+Inf": "0+9x300"},
+        set(),
+    ),
+    "round trips of 300 ms": (TRIPS_OF_300_MS, {"EtcdSlowNetwork"}),
+    "round trips that the spec expects": (TRIPS_OF_300_MS | {TRIP_LIMIT: "0.8192x300"}, set()),
     "no targets": ({UP % "a": ""}, {"EtcdNotMonitored"}),
     "one member of three is down": ({UP % "b": "1x300", UP % "c": "0x300"}, {"EtcdMemberDown"}),
     "all members are down": (
@@ -170,6 +187,13 @@ def test_a_build_records_the_number_of_the_crl(tmp_path):
     }
 
 
+@pytest.mark.parametrize(("heartbeat", "limit"), [(100, 0.2048), (300, 0.8192)])
+def test_the_limit_for_round_trips_follows_the_heartbeat(heartbeat, limit, tmp_path):
+    timing = f"heartbeat_interval_ms: {heartbeat}, election_timeout_ms: {10 * heartbeat}"
+    build(tmp_path, f"renewal: {{}}\netcd: {{{timing}}}\n")
+    assert f"vector({limit})" in (tmp_path / FOLDER / "clients.yaml").read_text()
+
+
 @pytest.fixture(scope="module")
 def monitoring(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("monitoring")
@@ -231,10 +255,11 @@ def test_each_metric_of_an_alert_has_an_alert_for_its_absence(monitoring):
         "imagegen_backup_proven_timestamp_seconds",
         "imagegen_built_client_not_before_timestamp_seconds",
         "imagegen_built_crl_number",
+        "imagegen_built_round_trip_limit_seconds",
         "imagegen_crl_number",
         "imagegen_renewal_failed",
         # A single member has no round trips, and node exporter may have other labels.
-        "etcd_network_peer_round_trip_time_seconds_bucket",
+        "imagegen_peer_round_trip_median_seconds",
         "node_filesystem_avail_bytes",
         "node_filesystem_size_bytes",
     }

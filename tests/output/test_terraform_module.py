@@ -59,7 +59,7 @@ def build(folder: Path, *options: str) -> Run:
 
 
 def change_setting(folder: Path) -> None:
-    edit(folder / "cluster.yaml", "\nmembers:", "\netcd: {quota: 4GiB}\nmembers:")
+    edit(folder / "cluster.yaml", "\netcd:", "\netcd:\n  quota: 4GiB")
 
 
 def renew(folder: Path) -> None:
@@ -99,7 +99,9 @@ def add_printed_lines(path: Path, output: str) -> None:
     """Add the lines that a build printed to the configuration, as their comments describe."""
     lines = re.search(r'(?s)(resource "terraform_data".*?\}).*?(lifecycle \{.*?\})', output)
     assert lines, output
-    lifecycle = lines[2].replace("[user_data_base64, ami, instance_type]", "[triggers_replace]")
+    lifecycle = lines[2].replace(
+        "[user_data_base64, ami, instance_type, placement_group]", "[triggers_replace]"
+    )
     edit(path, "user_data\n}\n", f"user_data\n{lifecycle}\n}}\n{lines[1]}\n")
 
 

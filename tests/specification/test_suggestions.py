@@ -83,7 +83,7 @@ ADDED = [
     ("network: {dhcp: true, nameservers: [10.0.0.2]}", "use dns "),
     ("network: {dhcp: true, vlan: vlan100}", "write 100"),
     ("network: {dhcp: true, vlan: 010}", "decimal"),
-    ("gateway: 10.0.0.1", "to network"),
+    ("gateway: 10.0.0.1", "members or network"),
     ("mac: 52:54:00:aa:bb:cc", "to members"),
     ("data_disk: /dev/vdb", "write {device: /dev/vdb}"),
     ("disk: /dev/vdb", "use data_disk "),

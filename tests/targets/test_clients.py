@@ -144,8 +144,9 @@ def test_aws_plans_no_change_after_a_renewal_with_the_printed_lines(tmp_path):
     variables = prepare_terraform(tmp_path, "aws", "hashicorp/aws")
     example = tmp_path / "aws.tf"
     printed = LIFECYCLE_LINES[LIFECYCLE_LINES.index("lifecycle {") :]
-    # The simulated EC2 forgets the security groups of a new instance.
-    resource = re.sub(r".*vpc_security_group_ids.*", "", example.read_text())
+    # The simulated EC2 forgets the security groups of a new instance, and has no placement groups.
+    unsupported = r'resource "aws_placement_group"[^}]*}|  (vpc_security|placement)_group.*'
+    resource = re.sub(unsupported, "", example.read_text())
     example.write_text(f"{resource.partition('lifecycle {')[0]}{printed}\n}}\n")
     address = re.findall(r"address: ([\d.]+)\.\d+", (tmp_path / "cluster.yaml").read_text())[0]
     variables |= {"AWS_ENDPOINT_URL": "http://127.0.0.1:5000", "AWS_DEFAULT_OUTPUT": "text"}

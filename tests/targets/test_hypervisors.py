@@ -670,6 +670,8 @@ elif command == "list":
     print("      VMID NAME                 STATUS     MEM(MB)    BOOTDISK(GB) PID")
     for vmid, settings in machines.items():
         print(f"{vmid:>10} {settings['name']:<20} stopped    1024               8.00 0")
+elif command == "config" and rest[0] not in machines:  # the new machine
+    print(f"virtio0: local-lvm:vm-101-disk-0,size={os.environ.get('IMAGE_SIZE', '3G')}")
 elif command == "config":
     for key, value in sorted(machines[rest[0]].items()):
         print(f"{key}: {value}")
@@ -690,6 +692,7 @@ esac
 
 _MACHINES = {
     "200": {"name": "web", "scsi0": "local-lvm:vm-200-disk-0,size=8G"},
+    "201": {"name": "icc-etcd-1"},
     "9000": {
         "name": "debian-13-etcd", "template": 1, "boot": "order=ide2;net0;scsi1",
         "ide2": "local-lvm:vm-9000-cloudinit,media=cdrom", "net0": "virtio=BC:24:11:00:00:01",
@@ -723,7 +726,7 @@ def run_create_script(node: NodeDocuments, work: Path, **env: str) -> dict[str, 
     """Run create.sh, and return the settings that it passes to qm."""
     done = try_create_script(node, work, **env)
     assert done.returncode == 0, done.stderr
-    (command,) = map(json.loads, (work / "told").read_text().splitlines())
+    command, *_ = map(json.loads, (work / "told").read_text().splitlines())
     assert command[:2] == ["create", "101"]
     assert len(command) % 2 == 0
     return dict(zip(command[2::2], command[3::2], strict=True))
@@ -821,6 +824,21 @@ def test_a_proxmox_machine_starts_from_a_template_or_a_volume(image, tmp_path):
     assert "--bios" not in settings
 
 
+def test_an_image_among_the_isos_is_imported_by_its_path(tmp_path):
+    settings = run_create_script(documents("icc-etcd"), tmp_path, IMAGE="local:iso/debian.img")
+    assert settings["--virtio0"] == f"local-lvm:0,import-from={tmp_path}/isos/debian.img"
+
+
+@pytest.mark.parametrize(
+    ("variables", "sizes"),
+    [({}, ["20G"]), ({"DISK_SIZE": "1T"}, ["1T"]), ({"IMAGE_SIZE": "32768M"}, [])],
+)
+def test_the_disk_of_a_proxmox_machine_only_grows(variables, sizes, tmp_path):
+    run_create_script(documents("icc-etcd"), tmp_path, **variables)
+    _, *later = map(json.loads, (tmp_path / "told").read_text().splitlines())
+    assert later == [["resize", "101", "virtio0", size] for size in sizes]
+
+
 def test_a_proxmox_machine_has_the_firmware_of_its_template(tmp_path):
     settings = run_create_script(documents("icc-etcd"), tmp_path, IMAGE="uefi")
     source = "local-lvm:0,import-from=nas:9001/base-9001-disk"
@@ -832,7 +850,9 @@ def test_a_proxmox_machine_has_the_firmware_of_its_template(tmp_path):
 @pytest.mark.parametrize(
     ("variable", "value", "remedy"),
     [
-        ("VMID", "200", "qm cloudinit update 200"),
+        ("VMID", "200", "Set VMID"),
+        ("VMID", "201", "qm cloudinit update 201"),
+        ("DISK_SIZE", "40", "40G"),
         ("SNIPPET_STORAGE", "typo", "set SNIPPET_STORAGE"),
         ("ISO_STORAGE", "typo", "set ISO_STORAGE"),
         ("SNIPPETS", "{work}/nas/snippets", "select the storage with SNIPPET_STORAGE"),
@@ -937,7 +957,7 @@ def test_cloud_init_reads_guestinfo(example, secrets, version, tmp_path):
     assert run_in(version, _VMWARE, str(tmp_path).encode()) == first
     if secrets == "embed":
         finished = tmp_path / "finished"
-        *_, command = (command for *_, command in first["config"]["bootcmd"])
+        command = first["config"]["bootcmd"][-1][-1]
         command = command.replace(guest.get_finished_path(node.member.instance_id), str(finished))
         for is_finished in (False, True):
             if is_finished:

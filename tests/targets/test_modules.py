@@ -6,7 +6,7 @@ from importlib import import_module
 from imagegen import targets
 from imagegen.targets.target import MODULES
 
-COMMON = {"capabilities", "limits", "target"}
+COMMON = {"capabilities", "limits", "needs", "target"}
 
 
 def test_the_table_has_every_target():

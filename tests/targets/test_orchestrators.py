@@ -730,9 +730,9 @@ def test_the_examples_for_providers(path, tmp_path):
     assert set(re.findall(r"each\.value\.(\w+)", example)) <= output["value"].keys()
     resources = re.findall(r"(?ms)^resource .*?^\}", example)
     assert len(resources) == len(module["ManagedResources"]) > 0
-    for resource in resources:
+    for resource in (text for text in resources if "for_each" in text):
         assert "replace_triggered_by = [terraform_data.instance_id[each.key].id]" in resource
-        [ignored] = re.findall(r"ignore_changes += \[(.*)\]", resource)
+        [ignored] = re.findall(r"ignore_changes += \[?([\w, ]+)", resource)
         documents = re.findall(
             r"(?m)^  (\w+) += each\.value\.(?:\w+_data|network_config)", resource
         )

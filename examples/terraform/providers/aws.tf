@@ -25,18 +25,30 @@ variable "security_group" {
   type        = string
 }
 
+# Members run on different hosts.
+resource "aws_placement_group" "etcd" {
+  name     = values(module.etcd)[0].cluster
+  strategy = "spread"
+}
+
 resource "aws_instance" "machine" {
   for_each               = module.etcd
   ami                    = var.image
   instance_type          = "m7i.large"
+  placement_group        = aws_placement_group.etcd.name
   subnet_id              = var.network
   vpc_security_group_ids = [var.security_group]
   private_ip             = each.value.address
   user_data_base64       = each.value.user_data_base64
 
+  root_block_device {
+    volume_size = each.value.disk_gib
+    volume_type = "gp3"
+  }
+
   lifecycle {
     # A new instance_type would restart all members at once: imagegen docs terraform resize
-    ignore_changes       = [user_data_base64, ami, instance_type]
+    ignore_changes       = [user_data_base64, ami, instance_type, placement_group]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }

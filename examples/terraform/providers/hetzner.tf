@@ -4,7 +4,8 @@
 terraform {
   required_providers {
     hcloud = {
-      source = "hetznercloud/hcloud"
+      source  = "hetznercloud/hcloud"
+      version = ">= 1.63" # for network.subnet_id
     }
   }
 }
@@ -19,12 +20,26 @@ variable "network" {
   type        = string
 }
 
+variable "location" {
+  description = "Location in the subnet's network zone, such as fsn1."
+  type        = string
+}
+
+# Members run on different hosts.
+resource "hcloud_placement_group" "etcd" {
+  name = values(module.etcd)[0].cluster
+  type = "spread"
+}
+
 resource "hcloud_server" "machine" {
   for_each    = module.etcd
   name        = each.value.name
   image       = var.image
-  server_type = "cx23"
+  server_type = "cx23" # needs at least each.value.cores, memory_mib and disk_gib
   user_data   = each.value.user_data_base64 # cloud-init decodes it on this platform
+
+  location           = var.location
+  placement_group_id = hcloud_placement_group.etcd.id
 
   network {
     subnet_id = var.network
@@ -34,7 +49,7 @@ resource "hcloud_server" "machine" {
 
   lifecycle {
     # A new server_type would restart all members at once: imagegen docs terraform resize
-    ignore_changes       = [user_data, image, server_type]
+    ignore_changes       = [user_data, image, server_type, location, placement_group_id]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }

@@ -16,13 +16,19 @@ variable "image" {
 }
 
 variable "flavor" {
-  description = "ID of the flavor."
+  description = "ID of a flavor with at least the module's cores, memory_mib and disk_gib."
   type        = string
 }
 
 variable "network" {
   description = "ID of the network with the members' addresses."
   type        = string
+}
+
+# Members run on different hosts.
+resource "openstack_compute_servergroup_v2" "etcd" {
+  name     = values(module.etcd)[0].cluster
+  policies = ["anti-affinity"]
 }
 
 resource "openstack_compute_instance_v2" "machine" {
@@ -32,6 +38,10 @@ resource "openstack_compute_instance_v2" "machine" {
   flavor_id = var.flavor
   user_data = each.value.user_data_base64 # the provider does not encode it again
 
+  scheduler_hints {
+    group = openstack_compute_servergroup_v2.etcd.id
+  }
+
   network {
     uuid        = var.network
     fixed_ip_v4 = each.value.address
@@ -39,7 +49,7 @@ resource "openstack_compute_instance_v2" "machine" {
 
   lifecycle {
     # A new flavor_id would restart all members at once: imagegen docs terraform resize
-    ignore_changes       = [user_data, image_id, flavor_id]
+    ignore_changes       = [user_data, image_id, flavor_id, scheduler_hints]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }

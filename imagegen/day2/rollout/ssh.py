@@ -174,7 +174,8 @@ class SshHost:
         text, name = "\n".join(output), self.member.name
         if _BUSY in text:
             return LockedError(name, text.partition(_BUSY)[2])
-        message = f"cannot run programs as root over SSH: {output[-1] if output else 'ssh exited'}"
+        reason = text.strip().rpartition("\n")[2] or "ssh exited"
+        message = f"cannot run programs as root over SSH: {reason}"
         return (NotUpError if may_be_booting(text) else SshError)(
             message, where=name, hint=suggest_remedy(text, self._options, self._address)
         )

@@ -7,11 +7,16 @@ import subprocess
 from collections.abc import Sequence
 
 _ALLOW_SUDO = "Allow the SSH user to run sudo without a password, or change ssh.user in the spec"
+_CHANGE_USER = (
+    "To log in as another user than {user}, set ssh.user in the spec. A cloud image gives the"
+    " spec's keys to its default user: debian on Debian, and ubuntu on Ubuntu"
+)
 #: Messages of ssh and sudo, and what to do about them. The first one that matches counts.
 _HINTS = {
     "HOST IDENTIFICATION HAS CHANGED": "If the member's machine was replaced, remove its old host"
     " key with `ssh-keygen -R {known_host}`, then log in with `{login}` and verify the new key",
     "Host key verification failed": "Log in once with `{login}`, and verify the host key",
+    "Please login as the user": _CHANGE_USER,
     "must have a tty": "Add `Defaults:{user} !requiretty` to sudoers on the members, or set "
     "ssh.user to root",
     **dict.fromkeys(("sudo:", "sudo-rs:", "sudoers"), _ALLOW_SUDO),
@@ -31,7 +36,8 @@ def suggest_remedy(output: str, options: Sequence[str], address: str) -> str:
     known_host = settings.get("hostkeyalias") or (host if port == "22" else f"[{host}]:{port}")
     jump, user = settings.get("proxyjump"), settings.get("user", "USER")
     default = "Check that `{login}` works" + (_JUMP_HINT if jump else "")
-    default += ". To log in as another user, set ssh.user in the spec" if _DENIED in output else ""
+    if _DENIED in output:
+        default += f". {_CHANGE_USER}"
     hint = next((_HINTS[part] for part in _HINTS if part in output), default)
     return hint.format(known_host=shlex.quote(known_host), login=login, jump=jump, user=user)
 

@@ -30,7 +30,7 @@ def check_volume(seed: SeedVolume, findings: Findings, labels: Sequence[str] = L
     present = {name for name in NOCLOUD if seed.find(name)}
     is_plain = not seed.is_fat and seed.rock_ridge is None and seed.joliet is None
     check_required(present, [file.name for file in seed.files], findings, is_plain=is_plain)
-    if is_plain:
+    if is_plain and not present:  # some programs write such names without an extension
         findings.add_warning(
             "the volume has neither Rock Ridge nor Joliet extensions, so it cannot store file"
             " names such as user-data",

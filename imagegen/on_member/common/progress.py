@@ -8,11 +8,13 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from imagegen.on_member.common.contract import EtcdConfig
-from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import link, locate, write_file
 from imagegen.on_member.common.system import backoff
 
 ASK_EVERY = 2
@@ -93,21 +95,31 @@ class Progress:
         self.seconds[self.step] = round(spent, 1)
 
     def say(self, state: str, reason: str, hint: str = "") -> None:
-        """Print a state with its reason and hint."""
+        """Print a state with its reason and hint, and keep it above the login prompt."""
         line = f"{self.config['member']}: {state}: {reason}"
-        tell(f"{line} ({hint})" if hint else line, self.config["console"])
+        if hint:
+            line += f" ({hint})"
+        tell(line, self.config["console"])
+        # An upgrade reports to its operator. agetty reads issue.d only beside /etc/issue.
+        if self.step != "fetch" and locate(self.config, "etc/issue").exists():
+            # A login prompt clears the screen. The text is in /run, so it ends with this boot.
+            issue = locate(self.config, "run/imagegen-state")
+            with suppress(OSError, FailedError):
+                write_file(issue, f"imagegen: {line}\n".replace("\\", "\\\\"))  # agetty's escape
+                link(locate(self.config, "etc/issue.d/imagegen.issue"), str(issue))
 
 
 def tell(line: str, console: str = "/dev/console") -> None:
-    """Print a line in the journal and on the console."""
+    """Print a line in the journal, on the console, and on the screen.
+
+    In cloud images, the console is the serial port, even if the machine does not have one.
+    """
     sys.stderr.write(f"imagegen: {line}\n")
-    try:
-        # Do not block: a serial console without a reader must not delay the boot.
-        flags = os.O_WRONLY | os.O_APPEND | os.O_NOCTTY | os.O_NONBLOCK
-        with open(os.open(console, flags), "wb", buffering=0) as file:  # noqa: PTH123 - Path.open has no flags
+    # Do not block: a serial console without a reader must not delay the boot.
+    flags = os.O_WRONLY | os.O_APPEND | os.O_NOCTTY | os.O_NONBLOCK
+    for device in (console, console.replace("console", "tty0")):
+        with suppress(OSError), os.fdopen(os.open(device, flags), "wb") as file:
             file.write(f"imagegen: {line}\n".encode())
-    except OSError:
-        pass  # the line is also in the journal
 
 
 def retry(attempt: Callable[[], str], progress: Progress) -> None:

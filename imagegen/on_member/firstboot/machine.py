@@ -62,11 +62,11 @@ def wait_for_addresses(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until an interface has each advertised address, because etcd binds to them."""
     while missing := [address for address in config["addresses"] if not can_bind(address)]:
         present = " ".join(run_program("ip", "-brief", "address")[1].split())
-        progress.report(
-            "waiting",
-            f"no interface has {', '.join(missing)}; found: {present}",
-            "check the MACs in network-config; on a cloud VM, assign the missing private IP",
-        )
+        hint = "check the MACs in network-config; on a cloud VM, assign the missing private IP"
+        if len(socket.if_nameindex()) == 1:  # only the loopback interface
+            hint = "the NIC or its driver is missing: use virtio or vmxnet3"
+        reason = f"no interface has {', '.join(missing)}; found: {present}"
+        progress.report("waiting", reason, hint)
         time.sleep(ASK_EVERY)
 
 

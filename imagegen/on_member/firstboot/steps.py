@@ -22,6 +22,7 @@ from imagegen.on_member.common.system import (
     show_unit,
 )
 from imagegen.on_member.firstboot.data_disk import prepare_data_disk
+from imagegen.on_member.firstboot.disk_space import describe_small_disk
 from imagegen.on_member.firstboot.install import install, run_seed_script
 from imagegen.on_member.firstboot.keys import take_keys
 from imagegen.on_member.firstboot.machine import (
@@ -135,6 +136,8 @@ def follow(config: FirstBootConfig, progress: Progress) -> None:
                 scrub(config, progress)
                 if is_seed_detachable(config):
                     hint = "detach the seed: it contains private keys"
+            if warning := describe_small_disk(config):
+                reason += f"; {warning}"
             if alarm:
                 details["alarm"] = alarm
                 reason += f"; etcd has raised an alarm: {alarm}"

@@ -23,7 +23,11 @@ from imagegen.on_member.timers.backup_tools import BackupError, run_tool
 #: Seconds by which the time of a snapshot may be ahead. Later ones are from a wrong clock.
 CLOCK_TOLERANCE = 300
 #: How restic reports that it has reached the storage, and has not found a repository.
-MISSING = re.compile(r"does not exist|no such file|\b404 Not Found\b")
+MISSING = re.compile(
+    r"does not exist|no such file|\b404 Not Found\b"
+    # restic 0.14 passes on the words of Swift, Google Cloud Storage and Backblaze B2.
+    r"|Object Not Found|object doesn't exist|b2_download_file_by_name: 404\b"
+)
 #: How restic reports this HTTP status. Its messages also have host names, times and process IDs.
 FORBIDDEN = re.compile(r"\b403 Forbidden\b")
 

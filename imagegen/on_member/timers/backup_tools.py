@@ -28,7 +28,8 @@ def run_tool(failure: str, *command: str, **options: Any) -> str:
     except (FileNotFoundError, subprocess.TimeoutExpired) as problem:
         raise BackupError(failure, problem) from None
     if done.returncode:
-        raise BackupError(failure, f"{command[0]}: {done.stderr.strip()}")
+        # On one line, because `backup now` reports the last line, and restic's first has the cause.
+        raise BackupError(failure, f"{command[0]}: {' '.join(done.stderr.split())}")
     return str(done.stdout)
 
 

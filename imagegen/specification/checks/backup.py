@@ -18,7 +18,8 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
         message = (
             "needs restic 0.14 or newer on the members, but ubuntu-22.04 ships an older version"
         )
-        yield SettingProblem(("backup",), message, "use ubuntu-24.04 or newer")
+        hint = "put a newer restic into /usr/local/bin of the image, or use ubuntu-24.04 or newer"
+        yield create_warning(("backup",), message, hint)
     if re.search(r"://[^/@]*:[^/@]*@", backup.repository):
         # This password would be in user-data even if `secrets` is split or external.
         hint = (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from ipaddress import ip_network
 
 from imagegen.base.problems import Severity
@@ -184,6 +185,9 @@ def check_duplicate_routes(draft: Draft) -> Iterator[SettingProblem]:
 def check_members_network(draft: Draft) -> Iterator[SettingProblem]:
     """Check that the members' network is static or uses DHCP, and that its addresses are valid."""
     network = draft.get(NetworkSpec, "network")
+    for path, member in draft.iterate(MemberSpec, "members", int):
+        if member.prefix or member.gateway:
+            yield from _check_own_network(path, member, network)
     if network is None:
         return
     if network.dhcp:
@@ -198,6 +202,37 @@ def check_members_network(draft: Draft) -> Iterator[SettingProblem]:
         yield from _check_static(draft, network, network.prefix)
 
 
+def _check_own_network(
+    path: Path, member: MemberSpec, network: NetworkSpec | None
+) -> Iterator[SettingProblem]:
+    """Check the prefix and the gateway of a member at another site."""
+    setting = (*path, "prefix" if member.prefix else "gateway")
+    if member.network_config:
+        yield SettingProblem(
+            setting, "cannot be combined with `network_config`", "remove one of them"
+        )
+        return
+    if network is None or network.dhcp or network.prefix is None:
+        hint = "set network.prefix, and do not use network.dhcp"
+        yield SettingProblem(setting, "requires static addresses", hint)
+        return
+    nic = list_nics(network, member)[0]
+    if not nic.addresses:
+        message = f"the prefix is too long for {member.address}"
+        yield SettingProblem(setting, message, f"use at most {member.address.max_prefixlen}")
+        return
+    lan = nic.addresses[0].network
+    yield from _check_host((*path, "address"), member.address, lan)
+    yield from _check_routers(path, replace(nic, routes=()))
+    if nic.gateway is None:
+        message = "requires a gateway to the other members' networks"
+        yield SettingProblem(setting, message, "give this member a `gateway`")
+    for route in nic.routes:
+        if route.via not in lan and not route.via.is_link_local:
+            message = f"the router {route.via} of network.routes is outside the network {lan}"
+            yield SettingProblem(setting, message, "give this member a `network_config` instead")
+
+
 def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[SettingProblem]:
     members = []
     for path, member in draft.iterate(MemberSpec, "members", int):
@@ -206,7 +241,8 @@ def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[S
             yield SettingProblem((*path, "address"), message, "give the member its own address")
         if member.network_config:
             continue  # the member's network_config may use another network
-        members.append((path, member))
+        if not (member.prefix or member.gateway):
+            members.append((path, member))
         if not (member.mac or member.interface or matches_any_nic(network, member)):
             yield SettingProblem(
                 path,
@@ -214,8 +250,13 @@ def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[S
                 "netplan",
                 'identify the NIC with `interface` or a quoted `mac`, such as "52:54:00:12:34:56"',
             )
-    if not members:
-        return
+    if members:
+        yield from _check_shared_network(members, network, prefix)
+
+
+def _check_shared_network(
+    members: list[tuple[Path, MemberSpec]], network: NetworkSpec, prefix: int
+) -> Iterator[SettingProblem]:
     first = members[0][1].address
     if prefix > first.max_prefixlen:
         message = f"{prefix} is too long for {first}"
@@ -229,7 +270,10 @@ def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[S
             yield from _check_host((*path, "address"), member.address, lan)
         elif not is_alone or member.address.version != lan.version:
             message = f"{member.address} is outside the network {lan}"
-            hint = "check network.prefix, network.gateway and the address"
+            hint = (
+                "check the address and network.prefix. If this member is at another site, give it"
+                " its own `gateway`, and its own `prefix` if that differs"
+            )
             yield SettingProblem((*path, "address"), message, hint)
     if is_alone and network.gateway is None:
         message = f"with a /{prefix} prefix, members can reach each other only through a gateway"

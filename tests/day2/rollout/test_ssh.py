@@ -267,3 +267,12 @@ def test_an_sshd_without_forwarding_is_named(server, client):
             hosts.forward_ports()
         with open_hosts() as hosts:
             hosts.forward_ports()
+
+
+@pytest.mark.parametrize(
+    "output",
+    ["Permission denied (publickey).", 'Please login as the user "debian" rather than "root".'],
+)
+def test_a_wrong_user_is_told_the_setting_and_the_default_users(client, output):
+    hint = suggest_remedy(output, (), ADDRESS)
+    assert all(word in hint for word in ("ssh.user", "debian", "ubuntu"))

@@ -1,8 +1,7 @@
 """Create disks like Debian's genericcloud images, which start through their own bootloader.
 
-They have a GPT, GRUB for BIOS, the packages of the official images, and cloud-init's default list
-of data sources. Unlike those images, they have no partition for UEFI. cloud.sh explains the other
-differences.
+They have the partitions, console arguments and packages of the official images, GRUB for BIOS and
+UEFI, and cloud-init's default list of data sources. cloud.sh explains the differences.
 """
 
 import shlex
@@ -14,7 +13,7 @@ from pathlib import Path
 from imagegen.lab import debian_image as lab
 from imagegen.lab.debian_image import DebianMirror
 from imagegen.lab.virtualization import KERNEL_ARGUMENTS
-from tests.harness.virtual.host import run
+from tests.harness.virtual.host import install_packages, run
 from tests.harness.virtual.image import (
     INSTALLABLE,
     SCRIPTS,
@@ -45,16 +44,22 @@ PACKAGES_SINCE_DEBIAN_13 = (
 OPTIONAL = ("restic", "rsyslog", "ssl-cert")
 
 #: Where the root partition starts, in bytes.
-ROOT_OFFSET = 4 << 20
-_DISK_SIZE, _ROOT_SIZE = "3G", "3064M"
+ROOT_OFFSET = 128 << 20
+_DISK_SIZE, _ROOT_SIZE = "3G", "2940M"
 _ROOT_UUID = "8f0b6c1e-3f5d-4a57-9d0a-6c1d2e7b4a01"
 #: As in the official images, the root partition has number 1 but is last, so that it can grow.
 _PARTITIONS = f"""\
 label: gpt
 14: start=1MiB, size=3MiB, type=21686148-6449-6E6F-744E-656564454649
+15: start=4MiB, size=124MiB, type=uefi
 1: start={ROOT_OFFSET // 512}, size={_ROOT_SIZE}, type=linux, uuid={_ROOT_UUID}
 """
-_INSTALL_GRUB = 'grub-install --target=i386-pc "$DISK"; update-grub'
+_INSTALL_GRUB = """
+    grub-install --target=i386-pc "$DISK"
+    cp -r /usr/lib/grub/x86_64-efi /boot/grub/
+    grub-mkimage -O x86_64-efi -p '(,gpt1)/boot/grub' -o /mnt/BOOTX64.EFI part_gpt ext2
+    update-grub
+"""
 _ON_DISK = Path(__file__).with_name("on_disk.sh")
 
 
@@ -70,18 +75,25 @@ def build_cloud_image(release: Release, mirror: DebianMirror, cache: Path) -> Im
             "INSTALLABLE": " ".join((*release.installable, *OPTIONAL)),
             "DATASOURCES": "",
             "DEVICE": f"PARTUUID={_ROOT_UUID}",
-            "KERNEL_ARGUMENTS": f"console=ttyS0 {KERNEL_ARGUMENTS} tsc=reliable",
+            "KERNEL_ARGUMENTS": "console=tty0 console=ttyS0,115200"
+            f" {KERNEL_ARGUMENTS} tsc=reliable",
             "METADATA_HOST": HOST,
         },
     )
 
     def create(folder: Path) -> None:
         image = Image(folder, release, has_bootloader=True)
+        install_packages(("mtools",))
         run("truncate", f"--size={_DISK_SIZE}", str(image.disk))
         with system.install(image) as root:
             format_root(root, image.disk, size=_ROOT_SIZE, offset=ROOT_OFFSET)
         run("sfdisk", "--quiet", str(image.disk), stdin=_PARTITIONS)
         run_on_disk(image, _INSTALL_GRUB)
+        # mtools fills the EFI partition, because the kernel of this machine may lack FAT.
+        partition = ("-i", f"{image.disk}@@4M")
+        run("mformat", *partition, "-T", str((124 << 20) // 512), "-h", "64", "-s", "32", "::")
+        run("mmd", *partition, "::EFI", "::EFI/BOOT")
+        run("mcopy", *partition, str(image.packages / "BOOTX64.EFI"), "::EFI/BOOT/")
 
     recipe = (system.describe(), _PARTITIONS, _INSTALL_GRUB)
     path = get_cached(cache, f"cloud-{release.name}", recipe, create)

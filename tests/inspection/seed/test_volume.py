@@ -103,6 +103,10 @@ class TestVolume:
     ) -> None:
         assert made(make, "-V", "CIDATA", extension).problems == ()
 
+    def test_whole_names_need_no_extension(self, made: Callable[..., SeedReport]) -> None:
+        """Terraform's provider for libvirt writes such seeds."""
+        assert made(genisoimage, "-V", "cidata", "-l", "-relaxed-filenames").problems == ()
+
     def test_names_cut_to_8_3(self, made: Callable[..., SeedReport]) -> None:
         problems = made(genisoimage, "-V", "cidata").problems
         assert [problem.severity for problem in problems] == ["error", "error", "warning"]

@@ -32,6 +32,7 @@ CLUSTERS: Mapping[str, Callable[[Testbed, int], str]] = {
 SINGLE_MEMBERS: Mapping[str, Callable[[Testbed], str]] = {
     "config-drive": hypervisors.boot_config_drive,
     "gce": clouds.boot_gce,
+    "libvirt-steps": libvirt.follow_printed_steps,
     "openstack": clouds.boot_openstack,
     "proxmox": hypervisors.boot_proxmox,
     "qemu": hypervisors.boot_qemu,
@@ -39,7 +40,7 @@ SINGLE_MEMBERS: Mapping[str, Callable[[Testbed], str]] = {
 }
 TARGETS = sorted({*CLUSTERS, *SINGLE_MEMBERS})
 #: These targets get the unchanged image, so that their members install etcd at first boot.
-INSTALLING = ("libvirt",)
+INSTALLING = ("libvirt", "libvirt-steps")
 
 
 def main() -> int:

@@ -1,11 +1,13 @@
-"""Follow the section on libvirt in docs/platforms.md, as an ordinary user of a new host.
+"""Follow the steps for libvirt, as an ordinary user of a new host.
 
-All commands come from the page. The cloud image of this suite replaces the download.
+The commands come from docs/platforms.md, or from the output of a build. The cloud image of this
+suite replaces the download.
 """
 
 import json
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -26,6 +28,11 @@ from ..drill import require
 
 _USER = "imagegen-operator"
 _URI = "qemu:///system"
+#: The guest's bootloader is not signed.
+_UEFI_AND_SCREEN = (
+    "--boot firmware=efi,firmware.feature0.name=secure-boot,firmware.feature0.enabled=no"
+    " --video vga"
+)
 
 
 @dataclass(frozen=True)
@@ -111,6 +118,45 @@ def follow_page(testbed: Testbed, members: int) -> str:
     )
 
 
+def follow_printed_steps(testbed: Testbed) -> str:
+    """Boot the unedited spec of `init` through UEFI, renew over SSH, and cut the host's power."""
+    page = read_walkthrough(testbed.image.release.distribution, members=1)
+    install_packages((*page.packages, "ovmf", "procps", "sudo"))
+    _prepare_home(testbed.work, testbed.image, page)
+    exports = [line for line in page.commands if line.startswith("export ")]
+    preparation = [line for line in page.commands if line.split()[0] == "virsh" or " init " in line]
+    with _open_host(testbed.work, testbed.image) as host:
+        host.log_in(*page.preparation, "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519")
+        host.log_in(*exports, *preparation)
+        output = host.log_in("imagegen build cluster.yaml --target libvirt")
+        output = output.replace("/virt-install.sh", f"/virt-install.sh {_UEFI_AND_SCREEN}")
+        printed = re.findall(r"(?m)^ {7}(\S.*)", output)
+        host.log_in("set -v", *exports, *printed, timeout=FIRST_BOOT)
+        require(".iso" not in host.virsh("vol-list", "default"), "the pool still has private keys")
+        _check_guest(host)
+        host.log_in("imagegen certs renew cluster.yaml --ssh --yes", timeout=LATER_BOOT)
+        host.etcdctl("put", "/proof", "kept")
+    with _open_host(testbed.work, testbed.image) as host:
+        host.log_in("imagegen status cluster.yaml --wait 15m", timeout=FIRST_BOOT)
+        value = host.etcdctl("get", "/proof", "--print-value-only").strip()
+        require(value == "kept", f"after the host's boot, the value is {value!r}")
+    return f"healthy after {len(printed)} printed commands, and again after the host's boot"
+
+
+def _check_guest(host: Host) -> None:
+    """Check the firmware, the size of the disk, and what the screen shows."""
+
+    def ask(command: str) -> str:
+        login = "ssh -tt -o LogLevel=error -o StrictHostKeyChecking=accept-new debian@10.240.0.11"
+        return host.log_in(f"{login} sudo {shlex.quote(command)}")
+
+    ask("test -d /sys/firmware/efi")
+    size = int(ask("findmnt --bytes --noheadings --output SIZE /"))
+    require(size > 19 << 30, f"the root file system has {size:,} bytes")
+    wait_for(lambda: "demo-1: healthy" in ask("cat /dev/vcs1"), what="the screen", timeout=120)
+    require("demo-1: healthy" in ask("agetty --show-issue"), "the login prompt lacks the state")
+
+
 def _prepare_home(work: Path, image: Image, steps: Walkthrough) -> None:
     """Install imagegen where the user can run it, and provide the files that the page names."""
     work.chmod(0o755)
@@ -140,6 +186,7 @@ def _open_host(work: Path, image: Image) -> Iterator[Host]:
         *("sh", str(Path(__file__).with_name("libvirt_host.sh"))),
         *(str(work), _USER, str(image.packages)),
     )
+    shutil.rmtree(work / "host/run", ignore_errors=True)  # a boot empties it
     log = work / "host.log"
     with log.open("wb") as output:
         unshare = subprocess.Popen(command, stdout=output, stderr=output, process_group=0)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import hashlib
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from imagegen.on_member.common.errors import FailedError, RefusedError, StrangeDataError
+from imagegen.on_member.common.files import locate, write_file
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.firstboot import start_check
 from tests.harness.simulation.wal import encode_wal
@@ -21,7 +23,7 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     """Return the configuration of a member that the others would allow to start empty."""
     monkeypatch.setattr(start_check, "find_twin", lambda _: "")
     monkeypatch.setattr(start_check, "ask_others", lambda *_: "a quorum accepts this member")
-    paths = ("data_dir", "state_dir", "finished", "gate", "console")
+    paths = ("data_dir", "state_dir", "finished", "gate", "console", "root")
     return {name: str(tmp_path / name) for name in paths} | {
         **{"cluster": "made", "cluster_id": f"{CLUSTER:x}", "instance_id": "i-1"},
         **{"member": "a", "member_id": f"{OWN:x}", "earlier_ids": [f"{EARLIER:x}"]},
@@ -112,3 +114,16 @@ def test_an_unreadable_wal_file_does_not_hide_the_owner(config):
     write_data(config, "wal/1.wal", bytes(64))
     with pytest.raises(StrangeDataError, match="belongs to b"):
         check(config)
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_named"), [("", True), (f"ETCD_QUOTA_BACKEND_BYTES={2**30}", False)]
+)
+def test_a_disk_that_is_smaller_than_the_quota_is_named(config, settings, is_named, monkeypatch):
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=1863 * 2**20))
+    write_data(config, "wal/0.wal", encode_wal(OWN, CLUSTER))
+    write_data(config, "snap/db", b"")
+    write_file(locate(config, "etc/default/etcd"), f"ETCD_NAME=a\n{settings}\n")
+    Path(config["console"]).touch()
+    check(config)
+    assert ("1863 MiB" in Path(config["console"]).read_text()) is is_named

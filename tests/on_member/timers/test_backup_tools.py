@@ -108,3 +108,15 @@ def test_restic_removes_nothing_by_itself_and_sees_only_this_cluster(install, tm
     listing, retention = (tmp_path / "calls").read_text().splitlines()
     assert " --tag=cluster-id=c1 " in listing
     assert {"--tag=cluster-id=c1", "--dry-run", "--keep-daily=7"} <= set(retention.split())
+
+
+def test_an_empty_swift_container_has_no_repository(install):
+    install("restic", fail_with("unable to open config file: conn.Object: Object Not Found"))
+    assert Repository(CONFIG).read_id() == ""
+
+
+def test_the_last_line_of_an_error_has_its_cause(install):
+    install("restic", fail_with("Fatal: access denied\nIs there a repository?\nswift:c:/etcd"))
+    with pytest.raises(BackupError) as caught:
+        Repository(CONFIG).read_id()
+    assert "denied" in str(caught.value).splitlines()[-1]
