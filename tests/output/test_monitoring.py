@@ -23,8 +23,8 @@ BACKUP = "imagegen_backup_{}"
 UP = 'up{job="etcd",cluster="small",instance="%s"}'
 NODE = 'up{job="node",cluster="small",instance="%s"}'
 CLIENT = 'imagegen_client_not_after_timestamp_seconds{cluster="small",client="client"}'
-TRIP = 'etcd_network_peer_round_trip_time_seconds_bucket{job="etcd",cluster="small",le="%s"}'
-TRIP_LIMIT = 'imagegen_built_round_trip_limit_seconds{cluster="small"}'
+TRIP = 'etcd_network_peer_round_trip_time_seconds_bucket{job="etcd",cluster="far",le="%s"}'
+TRIP_LIMIT = 'imagegen_built_round_trip_limit_seconds{cluster="far"}'
 TRIPS_OF_300_MS = {TRIP % 0.2048: "0x300", TRIP % 0.4096: "0+9x300", TRIP % "+Inf": "0+9x300"}
 ELECTIONS = 'etcd_server_leader_changes_seen_total{job="etcd",cluster="small",instance="a"}'
 CRL = 'imagegen_crl_number{cluster="small",instance="%s",file="peer-crl.der"}'
