@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import re
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
@@ -15,13 +13,13 @@ import pytest
 
 from imagegen.targets.target import load_target
 from imagegen.targets.terraform import LIFECYCLE_LINES
-from tests.conftest import EXAMPLES, ROOT, require_namespace, require_program
+from tests.conftest import EXAMPLES, require_program
 from tests.helpers.command import Run
 from tests.helpers.quotations import not_prose
+from tests.targets.isolation import run_isolated
 
 pytestmark = pytest.mark.clients
 
-NAMESPACE = ("--map-root-user", "--net")
 ADDRESS = "10.240.0.11"
 SPEC = f"cluster: demo\nmembers: [{{name: demo-1, address: {ADDRESS}}}]\n"
 
@@ -33,17 +31,6 @@ def list_printed(folder: Path, target: str, program: str) -> list[str]:
     run = Run("build", "cluster.yaml", "--target", target, cwd=folder)
     assert run.status == 0, run.err
     return re.findall(rf"(?m)^ {{7}}((?:.* )?{program}\b.*)", run.out)
-
-
-def run_isolated(folder: Path, *command: str, **variables: str) -> subprocess.CompletedProcess[str]:
-    """Run a command in a network namespace of its own."""
-    require_namespace(*NAMESPACE)
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin:/sbin"
-    environment = {"PATH": path, "PYTHONPATH": str(ROOT), "HOME": str(folder), **variables}
-    return subprocess.run(
-        ("unshare", *NAMESPACE, *command), cwd=folder, env=environment,
-        stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=900,
-    )  # fmt: skip
 
 
 @pytest.mark.parametrize(

@@ -1093,6 +1093,7 @@ def test_a_data_disk_that_the_platform_names_differently(name, device, kind):
 
 @pytest.mark.programs
 def test_the_openstack_client_accepts_the_printed_data_disk():
-    [_, command, _] = load_target("openstack").get_instructions(has_data_disk=True).split("`")
+    spec = render_example("hardened").cluster.spec
+    [_, command, _] = load_target("openstack").get_instructions(spec).split("`")
     server = parse_call(["server", "create", "--flavor", "m1", *command.split()[1:], "name"])
     assert server.block_devices[0]["source_type"] == "blank"

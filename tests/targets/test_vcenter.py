@@ -8,7 +8,7 @@ import pytest
 
 from tests.conftest import require_program
 from tests.helpers.command import Run, spec_of
-from tests.targets.test_clients import run_isolated
+from tests.targets.isolation import run_isolated
 
 pytestmark = pytest.mark.clients
 
