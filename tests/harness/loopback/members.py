@@ -174,7 +174,6 @@ class Member:
             "bundle": f"{config['state_dir']}/bundle",
             "user": config["owner"],
         }
-        (self.root / "usr/local/bin").mkdir(parents=True, exist_ok=True)
         for template, path in ((INSTALL, guest.INSTALL_SCRIPT), (START, guest.START_SCRIPT)):
             write(self.root / path.lstrip("/"), Templates().render(template, **variables))
 
