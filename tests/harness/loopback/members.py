@@ -337,7 +337,7 @@ class Loopback:
             member_id=member_id,
             program=self.program,
         )
-        for program in ("grep", "id", "ln", "rm", "uname"):  # for the scripts of the seed
+        for program in ("grep", "id", "ln", "mkdir", "rm", "uname"):  # for the scripts of the seed
             member.bring(program)
         member.unit()
         member.stand_in(
