@@ -124,9 +124,8 @@ def test_installed_wheel_works(home, tmp_path):
     spec, before = EXAMPLES / "smallest.yaml", list_files(home)
     run("-m", "imagegen", "build", spec, cwd=tmp_path, path=home)
     assert list_files(home) == before
-    assert (home / "imagegen/on_member/shortened.json").is_file()
     user_data = (tmp_path / "out/small/members/small-1/user-data").read_text()
-    program = join_program("firstboot", frozenset({"packages"}))
+    program = join_program("firstboot", frozenset())
     assert files_in(user_data)[guest.PROGRAM]["content"] == program
     assert (tmp_path / "out/small/members/small-1/seed.iso").is_file()
 

@@ -176,7 +176,7 @@ def test_the_package_of_etcd_is_held(alone: Member) -> None:
     alone.stand_in("apt-get", "exit 0")
     again = alone.folder / "again"
     alone.stand_in(
-        "apt-mark", f"[ -e {again} ] || {{ : >{again}; echo 'E: dpkg is locked'; exit 1; }}"
+        "apt-mark", f"[ -e {again} ] || {{ : >{again}; echo 'E: dpkg is locked'; exit 100; }}"
     )
     alone.configure(install={**PACKAGES, "minimum_version": None, "hold": "etcd-server"})
     run_until(alone, "install")

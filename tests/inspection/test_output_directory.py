@@ -346,7 +346,7 @@ FAULTS = {
         "10-imagegen.conf .* ExecCondition"
     ),
     "another host name": Fault(
-        edit("a/user-data", 'hostname: "a"', 'hostname: "z"'), "user-data: hostname is 'z'"
+        edit("a/user-data", 'hostname: a', 'hostname: z'), "user-data: hostname is 'z'"
     ),
     "member.json damaged": Fault(
         edit("a/user-data", '"cluster": "c",', '"cluster": "c"'), "member.json is not valid JSON"

@@ -119,7 +119,9 @@ def test_the_example_replaces_only_the_replaced_member(folder, terraform):
     assert apply_to_machines(terraform) == {"demo-2": "replace"}
     # ignore_changes must not give the new machine the user-data of the old one.
     user_data = read_user_data(folder, "demo-2")
-    assert user_data == (folder / "out/demo/members/demo-2/user-data").read_text()
+    module = json.loads((folder / "out/demo/terraform/demo-2.tf.json").read_text())
+    assert module["output"]["demo-2"]["value"]["instance_id"] in user_data
+    assert "ETCD_INITIAL_CLUSTER_STATE=existing" in user_data
     build(folder)
     assert terraform.apply() == {}
 

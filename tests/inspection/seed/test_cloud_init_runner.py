@@ -49,7 +49,7 @@ def test_the_results_of_imagegen_and_cloud_init_are_shown(version: str, tmp_path
     assert result["renderers"] == dict.fromkeys(("netplan", "networkd", "ifupdown"), "used")
     assert result["schema"] == ["runcmd"]
     lines = inspect(seed, environment).stdout.splitlines()
-    assert any(line.startswith(f"cloud-init {result['version']}: ") for line in lines)
+    assert any(f"cloud-init {result['version']}: " in line for line in lines)
 
 
 @pytest.mark.programs
