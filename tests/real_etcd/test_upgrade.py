@@ -78,8 +78,8 @@ def test_member_by_member_and_back(etcd, releases, tmp_path):
 
         with upgrades.cluster.written_to():
             # An unreadable WAL causes a snapshot too, if the minor version changes.
-            line = "\tlast=find_last_snapshot(config)\n"
-            with upgrades.changed_script(first, line, "\traise LookupError\n"):
+            line = "last = find_last_snapshot(config)\n"
+            with upgrades.changed_script(first, line, "raise LookupError\n"):
                 output = upgrades.apply(first)
             assert ("wal-unchecked" in list_kinds(output)) is (old_minor != new_minor)
             assert ("wal-compacted" in list_kinds(output)) is (old_minor != new_minor)
@@ -192,9 +192,7 @@ def test_members_marked_as_removed(releases, tmp_path, is_marked):
     """
     with running(tmp_path, releases, "3.4") as upgrades:
         for member in upgrades.in_order(upgrades.plan("3.5.35")):
-            with upgrades.changed_script(
-                member, "\tprepare_wal(etcd,running,release)\n", "\tpass\n"
-            ):
+            with upgrades.changed_script(member, "prepare_wal(etcd, running, release)\n", "pass\n"):
                 upgrades.apply(member)
         upgrades.plan("3.6")
         lowest, *marked = sorted(upgrades.members, key=lambda member: member.member_id)
@@ -364,7 +362,7 @@ def refused_without_a_snapshot(upgrades: Upgrades, member: Booted, words: str) -
     """Report a release that cannot read the WAL, and return to the previous one."""
     runs = member.ask("/version")["etcdserver"]
     began = time.monotonic()
-    with upgrades.changed_script(member, "\tprepare_wal(etcd,running,release)\n", "\tpass\n"):
+    with upgrades.changed_script(member, "prepare_wal(etcd, running, release)\n", "pass\n"):
         output = upgrades.apply(member, status=1)
     assert time.monotonic() - began < 40
     assert words in output
