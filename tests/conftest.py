@@ -25,6 +25,7 @@ pytest_plugins = [
     "tests.helpers.skip_summary",
     "tests.harness.simulation.fixtures",
     "tests.harness.versions",
+    "tests.harness.namespaces.ssh_server",
 ]
 
 ROOT = Path(__file__).parents[1]

@@ -52,7 +52,7 @@ def write_new_file(path: Path, data: bytes, *, mode: int = PRIVATE, durable: boo
         while remaining:
             remaining = remaining[os.write(descriptor, remaining) :]
         if durable:
-            os.fsync(descriptor)
+            _sync(descriptor)
     finally:
         os.close(descriptor)
 
@@ -163,10 +163,19 @@ def get_temporary_path(path: Path) -> Path:
     return path.with_name(f".{path.name}.new")
 
 
+def _sync(descriptor: int) -> None:
+    """Write a file to the disk. On macOS, fsync alone leaves it in the disk's cache."""
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        with suppress(OSError):  # some file systems do not support it
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+            return
+    os.fsync(descriptor)
+
+
 def sync_file(file: IO[bytes]) -> None:
     """Sync the content of a file to disk."""
     file.flush()
-    os.fsync(file.fileno())
+    _sync(file.fileno())
 
 
 def is_truncated(actual: bytes, expected: bytes) -> bool:
@@ -178,7 +187,7 @@ def sync_directory(directory: Path) -> None:
     """Sync the names in a directory to disk."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        _sync(descriptor)
     finally:
         os.close(descriptor)
 

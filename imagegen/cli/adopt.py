@@ -1,6 +1,7 @@
 """``imagegen adopt``: take over a running cluster that imagegen has not built."""
 
 import re
+from dataclasses import replace
 from pathlib import Path
 from shlex import quote
 from typing import Annotated
@@ -13,10 +14,13 @@ from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, parse_now, read_passphrase, read_password
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 from imagegen.cli.parameters import format_command
+from imagegen.cli.screen import SCREEN
 from imagegen.day2.adopt import adoption as adopting
 from imagegen.day2.adopt.adoption import Adoption, AdoptionRequest
 from imagegen.day2.member.safety import suggest_pinning
 from imagegen.etcd.ids import format_id
+from imagegen.live.access.machines import describe_machine_at
+from imagegen.live.access.member_access import MemberAccess
 from imagegen.live.client import Caller, PasswordLogin
 from imagegen.specification.setting_types import HOST_LABEL, LABEL
 
@@ -68,6 +72,14 @@ def adopt(
             "/etc/default/etcd, etcd.conf.yml or a systemd unit.",
         ),
     ] = None,
+    through_ssh: Annotated[
+        bool,
+        typer.Option(
+            "--ssh",
+            help="If there is no route, log in to the endpoint's machine and reach etcd from there."
+            " ssh's configuration sets the user and the jump host.",
+        ),
+    ] = False,
     dry_run: parameters.DryRun = False,
     output: Annotated[Path, typer.Option("-o", "--output", help="Spec to write.")] = Path(
         "cluster.yaml"
@@ -99,7 +111,11 @@ def adopt(
         now=parse_now(None),
         passphrase=read_passphrase(ca_passphrase_file),
     )
-    adoption = adopting.plan_adoption(request)
+    with MemberAccess([describe_machine_at(endpoint)], SCREEN) as access:
+        if through_ssh:
+            access.prepare()
+            request = replace(request, caller=replace(request.caller, dial=access.dial))
+        adoption = adopting.plan_adoption(request)
     _print_cluster(adoption, output)
     if dry_run:
         print_message(f"would write {pki / name}, and {output}:\n")
@@ -108,7 +124,7 @@ def adopt(
         return
     adopting.save_adoption(adoption, request)
     print_message(f"wrote {output}, and {pki / name} with the CA keys")
-    _print_next_steps(adoption, request, password_file)
+    _print_next_steps(adoption, request, password_file, through_ssh=through_ssh)
 
 
 def _create_caller(
@@ -151,12 +167,14 @@ def _print_cluster(adoption: Adoption, spec_path: Path) -> None:
 
 
 def _print_next_steps(
-    adoption: Adoption, request: AdoptionRequest, password_file: Path | None
+    adoption: Adoption, request: AdoptionRequest, password_file: Path | None, *, through_ssh: bool
 ) -> None:
     login: list[object] = []
     if adoption.has_authentication:
         login = ["--user", request.caller.user]
         login += ["--password-file", password_file] if password_file else []
+    if through_ssh:
+        login.append("--ssh")
     spec, pki = request.spec, request.pki
     print_message(f"""
 Next:

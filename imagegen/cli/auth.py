@@ -7,6 +7,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
 from imagegen.day2.authentication import (
@@ -21,6 +22,7 @@ from imagegen.day2.authentication import (
 def plan(
     spec: parameters.Spec,
     pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
     now: parameters.Now = None,
@@ -28,7 +30,8 @@ def plan(
     """Show how etcd's users and permissions differ from the spec. Nothing is changed."""
     loaded, options = load_spec_and_options(spec, now)
     caller = choose_caller(user, password_file)
-    made = plan_authentication(loaded.spec, pki, now=options.now, who=caller)
+    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        made = plan_authentication(loaded.spec, pki, now=options.now, who=who)
     _print_plan(made)
     if made.changes:
         print_message("To make these changes, run: imagegen auth apply SPEC")
@@ -37,6 +40,7 @@ def plan(
 def apply(
     spec: parameters.Spec,
     pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
     now: parameters.Now = None,
@@ -62,19 +66,21 @@ def apply(
         if not (yes or made.is_enabled):
             _confirm_loss_of_access(made)
 
-    apply_authentication(
-        loaded.spec,
-        pki,
-        now=options.now,
-        who=caller,
-        announce=announce,
-        say=lambda text: print_message(f"done: {text}", flush=True),
-    )
+    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        apply_authentication(
+            loaded.spec,
+            pki,
+            now=options.now,
+            who=who,
+            announce=announce,
+            say=lambda text: print_message(f"done: {text}", flush=True),
+        )
 
 
 def disable(
     spec: parameters.Spec,
     pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
 ) -> None:
@@ -84,7 +90,8 @@ def disable(
     """
     loaded, _ = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)
-    was_enabled = disable_authentication(loaded.spec, pki, who=caller)
+    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        was_enabled = disable_authentication(loaded.spec, pki, who=who)
     print_message(
         "disabled authentication" if was_enabled else "authentication is already disabled"
     )
@@ -95,6 +102,7 @@ def rotate(
     name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the client.")],
     output: parameters.Output = OUT,
     pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
     templates: parameters.Templates = None,
@@ -108,7 +116,10 @@ def rotate(
     loaded, options = load_spec_and_options(
         spec, now=now, output=output, pki=pki, templates=templates
     )
-    for path in rotate_password(loaded, options, name, who=choose_caller(user, password_file)):
+    caller = choose_caller(user, password_file)
+    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        written = rotate_password(loaded, options, name, who=who)
+    for path in written:
         print_message(f"wrote {path}")
 
 

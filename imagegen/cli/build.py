@@ -12,6 +12,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError, Problem, create_warning, raise_errors
 from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
 from imagegen.cli.build_report import print_build_report, select_content_changes
 from imagegen.cli.git import NOT_IGNORED, would_git_add
 from imagegen.cli.hints import complete_problems, select_spec
@@ -95,6 +96,10 @@ def build(
             "--offline", help="With --new-cluster: do not check whether the old cluster is running."
         ),
     ] = False,
+    ssh: Annotated[
+        bool,
+        typer.Option("--ssh", help="With --new-cluster: look for the old cluster through SSH."),
+    ] = False,
     existing_store: Annotated[
         bool,
         typer.Option(
@@ -121,6 +126,8 @@ def build(
     """
     if offline and not new_cluster:
         raise ImagegenError("--offline requires --new-cluster")
+    if ssh and not new_cluster:
+        raise typer.BadParameter("--ssh requires --new-cluster")
     options = Options(
         now=parse_now(now),
         output=output,
@@ -145,7 +152,7 @@ def build(
     )
     loaded = load_specs(specs, options, jobs=jobs)
     if new_cluster and not offline:
-        _check_old_clusters_stopped(loaded, options, has_run=from_snapshot is not None)
+        _check_old_clusters_stopped(loaded, options, has_run=from_snapshot is not None, ssh=ssh)
     if from_snapshot or bump_revision:
         options = replace(options, start=_read_start(loaded, options, from_snapshot, bump_revision))
     _warn_if_not_ignored(options.output, options.pki)
@@ -163,7 +170,9 @@ def _build_and_report(
     """Build the clusters, and report each one when it is done. Return results and failures."""
     results, failures = [], []
     printed: set[Problem] = set()
-    built = show_progress(build_fleet(loaded, options, jobs=jobs), len(loaded), "clusters")
+    built = build_fleet(loaded, options, jobs=jobs)
+    if not options.ca_signer:  # a signer may ask for a PIN at any time
+        built = show_progress(built, len(loaded), "clusters")
     for result, item in zip(built, loaded, strict=True):
         select_spec(item.path)
         if isinstance(result, FailedBuild):
@@ -209,18 +218,18 @@ def _print_failures(failures: list[FailedBuild], clusters: int) -> None:
 
 
 def _check_old_clusters_stopped(
-    loaded: list[LoadedSpec], options: Options, *, has_run: bool
+    loaded: list[LoadedSpec], options: Options, *, has_run: bool, ssh: bool
 ) -> None:
     """Raise an error if members of any of the old clusters still answer."""
     problems: list[Problem] = []
     for item in loaded:
         select_spec(item.path)
         try:
-            print_problems(
-                check_old_cluster_stopped(
-                    item.spec, options.pki, has_run=has_run, announce=_announce_requests
+            with reach_cluster(item.spec, options.pki, ssh=ssh) as who:
+                notes = check_old_cluster_stopped(
+                    item.spec, options.pki, who, has_run=has_run, announce=_announce_requests
                 )
-            )
+            print_problems(notes)
         except ImagegenError as error:
             problems += complete_problems(error.problems, item.path)
     raise_errors(problems)

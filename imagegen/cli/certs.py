@@ -12,10 +12,12 @@ import typer
 
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
 from imagegen.cli.hints import REBUILD, complete_problems
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options, parse_now
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 from imagegen.cli.rollout import open_rollout, print_rebuild
+from imagegen.cli.screen import SCREEN
 from imagegen.day2.certs import renew as renewal
 from imagegen.day2.certs import revoke as revocation
 from imagegen.day2.certs.certificate_selection import RevocationRequest
@@ -24,8 +26,9 @@ from imagegen.day2.certs.handover import Handover
 from imagegen.day2.certs.renew import RenewalPlan
 from imagegen.day2.certs.revoke import RevocationPlan
 from imagegen.documents.output_names import CLIENT, SCRIPT
-from imagegen.inputs.load import load_specs
+from imagegen.inputs.load import LoadedSpec, load_specs
 from imagegen.inputs.options import Options
+from imagegen.live.client import CallerFactory
 from imagegen.pki.pem import name_certificate_file
 from imagegen.store.store import Store
 
@@ -332,24 +335,49 @@ def revoke(
         templates=templates,
         dry_run=dry_run,
     )
-    plan = revocation.revoke(
-        loaded, options, request, directory=directory, announce=_print_revocation, over_ssh=ssh
-    )
-    if dry_run:
-        print_message(DRY_RUN)
-        return
-    if plan.added:
-        print_message(f"saved the revocations in {options.pki / plan.cluster.name}")
-    print_message(f"wrote {plan.directory}")
-    if ssh:
-        names = [member.name for member in plan.cluster.members]
+    save = partial(_save_revocation, loaded, options, request, directory, yes=yes, over_ssh=ssh)
+    if ssh and not dry_run:
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            plan = save(rollout.who)
+            rollout.reload()
+            names = [member.name for member in plan.cluster.members]
             rollout.run_scripts(revocation.describe_revocation(request), plan.directory, names)
         restart = "imagegen apply SPEC --ssh --restart"
         print_message(f"Revocation does not affect open connections. To close them, run: {restart}")
         print_rebuild()
         return
-    _print_steps_after_revocation(plan, options)
+    with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
+        plan = save(who)
+    if dry_run:
+        print_message(DRY_RUN)
+    else:
+        _print_steps_after_revocation(plan, options)
+
+
+def _save_revocation(
+    loaded: LoadedSpec,
+    options: Options,
+    request: RevocationRequest,
+    directory: Path | None,
+    who: CallerFactory,
+    *,
+    yes: bool,
+    over_ssh: bool,
+) -> RevocationPlan:
+    def announce(plan: RevocationPlan) -> None:
+        _print_revocation(plan)
+        if plan.is_unchecked and SCREEN.can_answer() and not (yes or options.dry_run):
+            question = "No member could be checked, and a revocation cannot be undone. Continue?"
+            typer.confirm(question, abort=True, err=True)
+
+    plan = revocation.revoke(
+        loaded, options, request, directory=directory, announce=announce, over_ssh=over_ssh, who=who
+    )
+    if not options.dry_run:
+        if plan.added:
+            print_message(f"saved the revocations in {options.pki / plan.cluster.name}")
+        print_message(f"wrote {plan.directory}")
+    return plan
 
 
 def _parse_serial(text: str) -> int:

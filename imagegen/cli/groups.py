@@ -11,8 +11,10 @@ from importlib import import_module
 from typing import Any, NamedTuple
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperCommand, TyperGroup, TyperOption
 from typer.main import get_command, get_group
+
+from imagegen.cli.debug import enable_debug_log
 
 #: The parameters of the running command by their names.
 running_parameters: dict[str, Any] = {}
@@ -89,7 +91,13 @@ def make_group_class(
 class _LoadedCommand(TyperCommand):
     """A command whose parameters are remembered for the hints that it prints."""
 
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        # `imagegen --help` lists this option, but people also add it at the end of a command.
+        self.params.append(TyperOption(param_decls=["--debug"], is_flag=True, hidden=True))
+
     def invoke(self, ctx: Any) -> Any:
+        enable_debug_log(ctx.params.pop("debug"))
         running_parameters.clear()
         running_parameters.update(ctx.params)
         return super().invoke(ctx)

@@ -45,6 +45,8 @@ def complete_commands(text: str, spec: Path | None = None) -> str:
 
     def complete(match: re.Match[str]) -> str:
         options = (*(match["options"] or "").split(), *_list_options(match["words"].split()))
+        if "--ssh" not in text[match.start() :].partition("\n")[0] and _needs_ssh(match["words"]):
+            options += ("--ssh",)
         return match["head"] + shlex.join(map(str, (path, *options)))
 
     return _COMMAND.sub(complete, text)
@@ -61,6 +63,12 @@ def _list_options(words: Sequence[str]) -> Iterator[object]:
         value = running_parameters.get(name)
         if value and Path(value) != Path(default) and name in _list_parameters(words):
             yield from (f"--{name}", value)
+
+
+def _needs_ssh(words: str) -> bool:
+    """Tell whether the running command uses SSH, and the command ``words`` can ask through it."""
+    uses_ssh = running_parameters.get("through_ssh") or running_parameters.get("ssh")
+    return bool(uses_ssh) and "through_ssh" in _list_parameters(words.split())
 
 
 def _list_parameters(words: Sequence[str]) -> Collection[str]:

@@ -13,9 +13,11 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors
 from imagegen.base.timestamps import parse_timestamp
 from imagegen.cli.output import print_problems
+from imagegen.cli.screen import SCREEN
 from imagegen.inputs.load import LoadedSpec, load_specs, read_spec_text
 from imagegen.inputs.options import Options
 from imagegen.live.client import CallerFactory, caller_as, create_caller
+from imagegen.pki.passphrase import Passphrase, PassphrasePrompt
 from imagegen.specification.model import Spec
 from imagegen.specification.read import parse_spec
 from imagegen.specification.secrets import Secrets
@@ -23,6 +25,8 @@ from imagegen.specification.secrets import Secrets
 #: The defaults of --pki and --output.
 PKI = Path("pki")
 OUT = Path("out")
+#: The file name for standard input or output.
+PIPE = Path("-")
 #: The default lifetime of a CA.
 CA_LIFETIME = timedelta(days=3650)
 
@@ -129,17 +133,34 @@ def read_password(file: Path | None) -> bytes | None:
     return _read_secret(file, "IMAGEGEN_ETCD_PASSWORD")
 
 
-def read_passphrase(file: Path | None) -> bytes | None:
-    """Return the passphrase of the CA keys, if there is one."""
-    return _read_secret(file, "IMAGEGEN_CA_PASSPHRASE")
+def read_passphrase(file: Path | None) -> Passphrase:
+    """Return the passphrase of the CA keys, or else a way to ask for it."""
+    given = _read_secret(file, "IMAGEGEN_CA_PASSPHRASE")
+    if given is None and SCREEN.can_answer():
+        return PassphrasePrompt(_ask_secret)
+    return given
+
+
+def _ask_secret(prompt: str) -> bytes | None:
+    """Ask on the terminal. A function can be sent to a build's workers, but the screen cannot."""
+    return SCREEN.ask_secret(prompt)
 
 
 def _read_secret(file: Path | None, variable: str) -> bytes | None:
     """Return the content of a file, or without a file the value of an environment variable."""
     if file is None:
         return os.environ.get(variable, "").encode() or None
-    with explain_os_errors(file):
-        secret = file.read_bytes().rstrip(b"\r\n")
+    return read_secret_file(file)
+
+
+def read_secret_file(file: Path) -> bytes:
+    """Return the secret in a file. For ``-``, read one line of standard input."""
+    if file != PIPE:
+        with explain_os_errors(file):
+            secret = file.read_bytes()
+    else:
+        secret = SCREEN.ask_secret("Password or passphrase") or sys.stdin.buffer.readline()
+    secret = secret.rstrip(b"\r\n")
     if not secret:
         raise ImagegenError(
             "is empty", where=str(file), hint="put the password or passphrase in this file"

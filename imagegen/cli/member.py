@@ -11,6 +11,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
 from imagegen.cli.build_report import summarize_notes
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, parse_duration
 from imagegen.cli.machine_steps import Build
@@ -45,6 +46,7 @@ def replace(
     dry_run: parameters.DryRun = False,
     output: parameters.Output = OUT,
     pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
     target: parameters.Targets = None,
@@ -77,17 +79,18 @@ def replace(
         dry_run=dry_run,
     )
     caller = choose_caller(user, password_file)
-    result = replace_member(
-        loaded,
-        options,
-        name,
-        lost=member_id,
-        who=caller,
-        wait=seconds,
-        say=partial(print_message, flush=True),
-        announce=partial(_print_plan, "replace"),
-        wrote=partial(_print_written, loaded, options, wait),
-    )
+    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        result = replace_member(
+            loaded,
+            options,
+            name,
+            lost=member_id,
+            who=who,
+            wait=seconds,
+            say=partial(print_message, flush=True),
+            announce=partial(_print_plan, "replace"),
+            wrote=partial(_print_written, loaded, options, wait),
+        )
     _print_result(result, loaded, options, wait)
 
 
@@ -98,6 +101,7 @@ def add(
     dry_run: parameters.DryRun = False,
     output: parameters.Output = OUT,
     pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
     target: parameters.Targets = None,
@@ -128,16 +132,17 @@ def add(
         dry_run=dry_run,
     )
     caller = choose_caller(user, password_file)
-    result = add_member(
-        loaded,
-        options,
-        name,
-        who=caller,
-        wait=seconds,
-        say=partial(print_message, flush=True),
-        announce=partial(_print_plan, "add"),
-        wrote=partial(_print_written, loaded, options, wait),
-    )
+    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        result = add_member(
+            loaded,
+            options,
+            name,
+            who=who,
+            wait=seconds,
+            say=partial(print_message, flush=True),
+            announce=partial(_print_plan, "add"),
+            wrote=partial(_print_written, loaded, options, wait),
+        )
     _print_result(result, loaded, options, wait)
 
 
@@ -164,7 +169,11 @@ def _print_steps(
     subject = result.plan.subject
     build = Build(result.built, loaded, dataclasses.replace(options, members=(subject.name,)))
     is_replacement = subject.known_id is not None
-    steps = format_steps_for_new_member(build, is_replacement=is_replacement, is_waiting=is_waiting)
+    is_imported = loaded.imported and subject.name in loaded.imported.members
+    has_old_keys = is_replacement and not (subject.is_adopted or is_imported)
+    steps = format_steps_for_new_member(
+        build, is_replacement=is_replacement, has_old_keys=has_old_keys, is_waiting=is_waiting
+    )
     print_message(steps, flush=True)
 
 
@@ -177,6 +186,9 @@ def send_keys(
             metavar="DURATION", help="Wait up to this long for machines that are still booting."
         ),
     ] = "15m",
+    _ssh: Annotated[
+        bool, typer.Option("--ssh", help="Has no effect, because this command always uses SSH.")
+    ] = False,
     dry_run: parameters.DryRun = False,
     pki: parameters.Pki = PKI,
     templates: parameters.Templates = None,
@@ -193,7 +205,7 @@ def send_keys(
     loaded, options = load_spec_and_options(
         spec, now, pki=pki, templates=templates, members=members, dry_run=dry_run
     )
-    with open_rollout(loaded, options, yes=True, as_json=False, asks_etcd=False) as rollout:
+    with open_rollout(loaded, options, yes=True, as_json=False) as rollout:
         sending.send_keys(rollout, wait=seconds)
     if dry_run:
         print_message(DRY_RUN)
@@ -232,6 +244,7 @@ def remove(
     name: parameters.MemberName,
     dry_run: parameters.DryRun = False,
     pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
     now: parameters.Now = None,
@@ -240,7 +253,8 @@ def remove(
     loaded, options = load_spec_and_options(spec, now, pki=pki, dry_run=dry_run)
     caller = choose_caller(user, password_file)
     announce = partial(_print_plan, "remove")
-    plan = remove_member(loaded, options, name, who=caller, say=print_message, announce=announce)
+    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        plan = remove_member(loaded, options, name, who=who, say=print_message, announce=announce)
     removed = f"{name} was removed from the cluster. {_suggest_cleanup(plan, spec)}"
     print_message(DRY_RUN if dry_run else removed)
 

@@ -73,7 +73,9 @@ def _format_dead_end(build: Build) -> str:
     )
 
 
-def format_steps_for_new_member(build: Build, *, is_replacement: bool, is_waiting: bool) -> str:
+def format_steps_for_new_member(
+    build: Build, *, is_replacement: bool, has_old_keys: bool, is_waiting: bool
+) -> str:
     """Return the steps of `member add` or `member replace`, which may be waiting for them."""
     if build.is_dead_end:
         return f"\n{_format_dead_end(build)}"
@@ -94,12 +96,26 @@ def format_steps_for_new_member(build: Build, *, is_replacement: bool, is_waitin
             "When the new machine's console shows that the member is a learner or is healthy, run"
             " the same command again. This promotes the member if it is still a learner."
         )
+    steps.append(format_key_removal(build))
+    if has_old_keys:
+        steps.append(_format_revocation(build, member))
     heading = "Next, in another terminal:" if is_waiting else "Next:"
-    return "\n".join(("", heading, *_number((*steps, format_key_removal(build)))))
+    return "\n".join(("", heading, *_number(steps)))
+
+
+def _format_revocation(build: Build, member: Member) -> str:
+    # With authentication, all members share the key that signs tokens.
+    selection = "" if build.spec.authentication else f" --member {member.name}"
+    return (
+        "The new machine has the old machine's keys. If others could read the old disks, replace"
+        " and revoke these keys:"
+        + build.format_command(f"certs renew SPEC{selection} --new-keys --ssh")
+        + build.format_command(f"certs revoke SPEC --member {member.name} --ssh")
+    )
 
 
 def _format_keygen(build: Build, member: Member) -> str:
-    address, port = member.plan.address, build.spec.ssh.port
+    address, port = member.plan.ssh_address or member.plan.address, build.spec.ssh.port
     return f"ssh-keygen -R {quote(str(address) if port in (None, 22) else f'[{address}]:{port}')}"
 
 

@@ -99,7 +99,8 @@ PassphraseFile = Annotated[
     Path | None,
     typer.Option(
         "--ca-passphrase-file",
-        help="File containing the passphrase for the CA keys; or set IMAGEGEN_CA_PASSPHRASE.",
+        help="File containing the passphrase for the CA keys; or set IMAGEGEN_CA_PASSPHRASE."
+        " Default: ask when a key is needed.",
     ),
 ]
 CaSigner = Annotated[
@@ -174,6 +175,14 @@ def _redirect_text(context: typer.Context, as_json: bool) -> bool:
 
 Ssh = Annotated[
     bool, typer.Option("--ssh", help="Run the scripts on the members over SSH, in a safe order.")
+]
+#: For commands that only ask etcd. Hints pass it on to parameters that are named ``through_ssh``.
+ThroughSsh = Annotated[
+    bool,
+    typer.Option(
+        "--ssh",
+        help="Reach etcd through SSH if there is no route. Default if the spec has a jump host.",
+    ),
 ]
 Yes = Annotated[bool, typer.Option("--yes", help="With --ssh: do not ask before changing members.")]
 JsonEvents = Annotated[

@@ -11,6 +11,7 @@ from rich.console import Console
 from rich.live import Live
 from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
+from imagegen.cli.screen import SCREEN
 from imagegen.cli.terminal import colour_text, escape_controls
 
 Item = TypeVar("Item")
@@ -40,15 +41,10 @@ def show_progress(items: Iterable[Item], total: int, noun: str) -> Iterator[Item
 @contextmanager
 def _show_bar(done: int, total: int, noun: str) -> Iterator[None]:
     sys.stdout.flush()
-    bar = Progress(
-        BarColumn(),
-        "{task.completed} of {task.total} {task.description}",
-        console=Console(stderr=True),
-        auto_refresh=False,  # a build forks its workers, which is not safe with threads
-        transient=True,
-    )
+    bar = Progress(BarColumn(), "{task.completed} of {task.total} {task.description}")
     bar.add_task(noun, total=total, completed=done)
-    with bar:
+    # A build forks its workers, which is not safe with a thread that refreshes the bar.
+    with SCREEN.show(Live(bar, console=Console(stderr=True), auto_refresh=False, transient=True)):
         yield
 
 
@@ -76,7 +72,7 @@ def show_waiting(file: TextIO) -> Iterator[Callable[[Iterable[str], Iterable[str
     """
     if sys.stderr.isatty():
         started = time.monotonic()
-        with Live(console=Console(stderr=True), transient=True) as live:
+        with SCREEN.show(Live(console=Console(stderr=True), transient=True)) as live:
 
             def update(table: Iterable[str], _: Iterable[str]) -> None:
                 waited = f"waiting for {time.monotonic() - started:.0f} s; {USUAL_DURATION}"

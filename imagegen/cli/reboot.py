@@ -34,6 +34,14 @@ def reboot(
             "--defrag", help="Defragment each member's database before etcd starts again."
         ),
     ] = False,
+    wait_for: Annotated[
+        str | None,
+        typer.Option(
+            metavar="COMMAND",
+            help="Wait until this shell command succeeds as root: on the other machines before"
+            " each reboot, and on the rebooted machine after it.",
+        ),
+    ] = None,
     yes: parameters.Yes = False,
     dry_run: parameters.DryRun = False,
     as_json: parameters.JsonEvents = False,
@@ -59,6 +67,12 @@ def reboot(
     with open_rollout(loaded, options, caller, yes=yes, as_json=as_json) as rollout:
         print_problems(note_skipped_members(rollout.expected.cluster))
         clock = partial(datetime.now, UTC)
-        reboot_members(rollout, if_required=if_required, defragment=defrag, clock=clock)
+        reboot_members(
+            rollout,
+            if_required=if_required,
+            defragment=defrag,
+            clock=clock,
+            wait_for=wait_for or "",
+        )
     if dry_run:
         print_message(DRY_RUN)

@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
 from imagegen.cli.inputs import PKI, choose_caller, read_spec
 from imagegen.day2.data.reclaim import reclaim_space
 
@@ -19,6 +20,7 @@ def reclaim(
         ),
     ] = 0,
     pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
 ) -> None:
@@ -29,4 +31,6 @@ def reclaim(
     another member becomes the leader before that.
     """
     caller = choose_caller(user, password_file)
-    reclaim_space(read_spec(spec), pki, keep=keep, who=caller, say=partial(print, flush=True))
+    parsed = read_spec(spec)
+    with reach_cluster(parsed, pki, caller, ssh=through_ssh) as who:
+        reclaim_space(parsed, pki, keep=keep, who=who, say=partial(print, flush=True))

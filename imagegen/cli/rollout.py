@@ -10,8 +10,10 @@ import typer
 from rich.live import Live
 from rich.text import Text
 
+from imagegen.cli.access import open_access
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.output import print_message
+from imagegen.cli.screen import SCREEN
 from imagegen.cli.terminal import escape_controls
 from imagegen.day2.rollout.events import KINDS_VARIABLE, MemberEvent, Observer, Progress
 from imagegen.day2.rollout.runner import Rollout
@@ -110,7 +112,7 @@ class Display(Observer):
     def _show_states(self) -> Iterator[None]:
         """Update the lines in place on a terminal. Otherwise print each state after a failure."""
         if sys.stdout.isatty() and not self._as_json:
-            with Live(self._format_states()) as self._live:
+            with SCREEN.show(Live(self._format_states())) as self._live:
                 yield
             return
         try:
@@ -129,16 +131,16 @@ def open_rollout(
     *,
     yes: bool,
     as_json: bool,
-    asks_etcd: bool = True,
 ) -> Iterator[Rollout]:
     """Open connections to the cluster, over SSH where its ports are unreachable from here."""
     session, display = Session(loaded, options), Display(yes=yes, as_json=as_json)
     check_not_renamed(loaded.spec, session.store)
     owner = describe_owner(os.environ.get("USER", str(os.getuid())), options.now)
     force = os.environ.get("IMAGEGEN_FORCE")
-    with SshHosts(session.cluster, owner=owner, interactive=sys.stdin.isatty()) as hosts:
-        if asks_etcd:
-            hosts.forward_ports(display.say)
+    with (
+        open_access(loaded.spec, options.pki) as access,
+        SshHosts(session.cluster, access, owner=owner) as hosts,
+    ):
         yield Rollout(session, hosts, who, display, [f"IMAGEGEN_FORCE={force}"] if force else [])
 
 

@@ -10,6 +10,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
@@ -93,9 +94,10 @@ def rotate_ca(
     )
     name = "peer-ca" if peer else "client-ca" if client else None
     if dry_run:
-        plan = rotation.plan_rotation(
-            loaded, options, name, go_on=go_on, offline=offline, directory=directory
-        )
+        with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
+            plan = rotation.plan_rotation(
+                loaded, options, name, go_on=go_on, offline=offline, directory=directory, who=who
+            )
         _print_step(plan, ssh)
         _print_next_steps(plan, loaded, options, ssh)
         print_message(DRY_RUN)
@@ -116,7 +118,8 @@ def rotate_ca(
             saved = partial(_print_saved, options=options)
             plan = rotation.rotate_over_ssh(rollout, take_step, go_on=go_on, saved=saved)
     else:
-        plan = take_step(go_on=go_on)
+        with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
+            plan = take_step(go_on=go_on, who=who)
         _print_saved(plan, options)
     _print_next_steps(plan, loaded, options, ssh)
 

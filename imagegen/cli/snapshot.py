@@ -12,6 +12,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
+from imagegen.cli.access import open_access, reach_cluster
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, read_spec
 from imagegen.cli.output import print_message, print_table
 from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
@@ -37,6 +38,7 @@ def save(
         ),
     ] = None,
     pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
 ) -> None:
@@ -47,9 +49,15 @@ def save(
     """
     loaded, _ = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)
-    saved = save_snapshot(
-        loaded.spec, pki, file, name=source, who=caller, say=partial(print_message, file=sys.stderr)
-    )
+    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        saved = save_snapshot(
+            loaded.spec,
+            pki,
+            file,
+            name=source,
+            who=who,
+            say=partial(print_message, file=sys.stderr),
+        )
     status, url = saved.source.status, saved.source.url
     cluster_id = format_id(status.cluster_id)
     names = ", ".join(saved.source.members) + (" (as recorded)" if saved.source.as_recorded else "")
@@ -102,14 +110,15 @@ def rescue(
     script = write_rescue_script(read_spec(spec), source, output=output, pki=pki)
     if ssh:
         owner = describe_owner(os.environ.get("USER", str(os.getuid())), datetime.now(UTC))
-        snapshot = fetch_rescued_snapshot(
-            script,
-            file,
-            owner=owner,
-            interactive=sys.stdin.isatty(),
-            say=print_message,
-            before_restore=before_restore,
-        )
+        with open_access(script.cluster.spec, pki) as access:
+            snapshot = fetch_rescued_snapshot(
+                script,
+                file,
+                access,
+                owner=owner,
+                say=print_message,
+                before_restore=before_restore,
+            )
         print_message(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
         _print_rescues(file)
         return

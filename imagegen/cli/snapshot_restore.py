@@ -12,6 +12,7 @@ import typer
 
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
 from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 from imagegen.cli.rollout import open_rollout
@@ -31,7 +32,6 @@ from imagegen.documents.output_names import SCRIPT
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
-from imagegen.live.client import create_caller
 
 
 def _parse_cluster_id(text: str) -> str:
@@ -77,10 +77,11 @@ def restore(
     if ssh and not dry_run:
         _restore_over_ssh(loaded, options, request, yes=yes)
         return
-    review = review_restore(loaded, options, request)
-    _show_and_ask(review, yes=yes or dry_run)
-    if not dry_run:
-        save_running_data(loaded, options, review, create_caller, print_message)
+    with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
+        review = review_restore(loaded, options, request, who)
+        _show_and_ask(review, yes=yes or dry_run)
+        if not dry_run:
+            save_running_data(loaded, options, review, who, print_message)
     scripts = prepare_restore(loaded, options, review)
     print_problems(scripts.problems)
     if dry_run:

@@ -16,6 +16,7 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
 from imagegen.cli.hints import select_spec
 from imagegen.cli.inputs import OUT, PKI, choose_caller, parse_duration, read_spec
 from imagegen.cli.output import format_table, print_message, print_problems
@@ -67,12 +68,14 @@ def status(
     verbose: parameters.Verbose = False,
     pki: parameters.Pki = PKI,
     output: parameters.Output = OUT,
+    through_ssh: parameters.ThroughSsh = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
 ) -> None:
     """Check the health of running clusters, and report what is wrong.
 
-    Exit status 0 means that all clusters are healthy. Several clusters are checked one after
+    Exit status 0 means that all clusters are healthy. A cluster that cannot be reached has the
+    health "unknown", and also exit status 1. Several clusters are checked one after
     another, and --wait limits the total time. With --json, each has its own document.
 
     At the client ports, imagegen uses the client certificate in the store. At the peer ports,
@@ -100,11 +103,14 @@ def status(
     for spec in specs:
         select_spec(spec)
         try:
-            expected = _load_cluster(spec, pki)
-            if accept:
-                expected = _accept_loss(expected, pki, caller)
-            report = _check_until_healthy(expected, caller, deadline)
-            report = _complete_report(report, spec, output, caller, compare_all=compare)
+            parsed = read_spec(spec)  # load_spec fails if an imported certificate has expired
+            with reach_cluster(parsed, pki, caller, ssh=through_ssh) as who:
+                expected = load_expected(parsed, pki, who)
+                print_problems(expected.stored.warnings)
+                if accept:
+                    expected = _accept_loss(expected, pki, who)
+                report = _check_until_healthy(expected, who, deadline)
+                report = _complete_report(report, spec, output, who, compare_all=compare)
         except ImagegenError as error:
             print_problems(error.problems)
             unknown.append(str(spec))
@@ -115,7 +121,9 @@ def status(
             print_report(report, verbose=verbose)
         sys.stdout.flush()
         _save_observation(report, pki)
-        if not report.healthy:
+        if report.health == "unknown":
+            unknown.append(report.known.cluster.name)
+        elif not report.healthy:
             unhealthy.append(report.known.cluster.name)
     if len(specs) > 1 and not as_json:
         print_message(f"\n{_summarize(len(specs), unhealthy, unknown)}")
@@ -128,14 +136,6 @@ def _summarize(clusters: int, unhealthy: list[str], unknown: list[str]) -> str:
     parts = [f"{state}: {', '.join(names)}" for state, names in groups.items() if names]
     healthy = clusters - len(unhealthy) - len(unknown)
     return "; ".join((*parts, f"healthy: {healthy} of {clusters} clusters"))
-
-
-def _load_cluster(spec: Path, pki: Path) -> ExpectedCluster:
-    """Return the cluster as its spec and its store describe it."""
-    parsed = read_spec(spec)  # load_spec fails if an imported certificate has expired
-    expected = load_expected(parsed, pki)
-    print_problems(expected.stored.warnings)
-    return expected
 
 
 def _accept_loss(expected: ExpectedCluster, pki: Path, caller: CallerFactory) -> ExpectedCluster:
@@ -226,7 +226,9 @@ def _print_unreachable(report: StatusReport) -> None:
         print_message(f"{probe.name}: unreachable at {probe.client_url}")
     causes = dict.fromkeys(describe_error(probe.error) for probe in probes)
     hints = dict.fromkeys(item.hint for item in report.findings if item.kind == "unreachable")
-    message = f"{report.health}; no member answers: {', '.join(causes)}"
+    message = f"not healthy; no member answers: {', '.join(causes)}"
+    if report.health == "unknown":
+        message = f"cannot reach any member, so its health is unknown: {', '.join(causes)}"
     problem = Problem(where=report.known.cluster.name, what=message, hint=" ".join(hints))
     print_problems([problem], file=sys.stdout)
 

@@ -1,6 +1,8 @@
 """``imagegen store``: back up, restore and roll back the store of CAs and keys."""
 
 import json
+import os
+import stat
 import sys
 from functools import partial
 from pathlib import Path
@@ -14,17 +16,25 @@ from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.git import NOT_IGNORED, would_git_add
 from imagegen.cli.hints import REBUILD
-from imagegen.cli.inputs import PKI, load_spec_and_options, parse_now, read_passphrase, read_spec
+from imagegen.cli.inputs import (
+    PIPE,
+    PKI,
+    parse_now,
+    read_passphrase,
+    read_secret_file,
+    read_spec,
+)
 from imagegen.cli.output import DRY_RUN, print_message, print_problems, print_table
 from imagegen.etcd.ids import format_id
+from imagegen.inputs.load import load_specs
+from imagegen.inputs.options import Options
 from imagegen.pki.model import Pki
 from imagegen.store.backup import restore_backup, write_backup
 from imagegen.store.history import Generation, list_generations, restore_generation
-from imagegen.store.passphrase import change_passphrase
+from imagegen.store.passphrase import change_passphrase, find_present_passphrase
 from imagegen.store.store import Store
 
 FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="Backup file, or - for a pipe.")]
-PIPE = Path("-")
 COLUMNS = ("GENERATION", "CREATED", "CLUSTER ID", "CHANGES")
 
 
@@ -71,10 +81,13 @@ def use(
     revoked, and the store keeps what it has recorded about the running cluster.
     """
 
+    passphrase = read_passphrase(ca_passphrase_file)
+
     def add_keys(keys: Pki) -> Pki:
         if all(authority.can_sign for authority in keys.authorities):
             return keys
-        loaded, _ = load_spec_and_options(spec, now, ca_passphrase_file, ca_signer=ca_signer)
+        options = Options(now=parse_now(now), passphrase=passphrase, ca_signer=ca_signer)
+        [loaded] = load_specs([spec], options)
         return loaded.imported.add_keys(keys) if loaded.imported else keys
 
     store = Store(pki, read_spec(spec).cluster)
@@ -82,7 +95,7 @@ def use(
         store,
         number,
         now=parse_now(now),
-        passphrase=read_passphrase(ca_passphrase_file),
+        passphrase=passphrase,
         dry_run=dry_run,
         add_keys=add_keys,
     )
@@ -131,6 +144,15 @@ def backup(
         with_ca_keys=with_ca_keys,
         pipe=sys.stdout.buffer if file == PIPE else None,
     )
+    if file == PIPE and sys.stderr.isatty() and stat.S_ISFIFO(os.fstat(1).st_mode):
+        # The next program of the pipe, such as age, may be asking for a passphrase.
+        if result.warnings:
+            print_message(file=sys.stderr)
+            print_problems(result.warnings)
+            print_message(
+                "If the next program has asked a question, answer it now.", file=sys.stderr
+            )
+        return
     print_problems(result.warnings)
     if file != PIPE and would_git_add(file):
         hint = f"Move it out of the repository, because it has CA keys: mv -- {quote(str(file))} ~/"
@@ -184,13 +206,13 @@ def passphrase(
 ) -> None:
     """Set, change or remove the passphrase of the CA keys, in all generations of a store.
 
-    Pass the present passphrase with --ca-passphrase-file. If the command is interrupted, run it
-    again with the same passphrases. The keys of members and clients are never encrypted.
+    On a terminal, this asks for the present passphrase first. If the command is interrupted, run
+    it again with the same passphrases. The keys of members and clients are never encrypted.
     """
     if remove and new_passphrase_file:
         raise typer.BadParameter("--remove cannot be combined with --new-passphrase-file")
     store = Store(pki, read_spec(spec).cluster)
-    old = read_passphrase(ca_passphrase_file)
+    old = find_present_passphrase(store, read_passphrase(ca_passphrase_file))
     new = None if remove else _read_new_passphrase(new_passphrase_file)
     change = change_passphrase(store, old=old, new=new)
     print_problems(change.warnings)
@@ -204,7 +226,7 @@ def passphrase(
 
 def _read_new_passphrase(file: Path | None) -> bytes | None:
     if file:
-        return read_passphrase(file)
+        return read_secret_file(file)
     if not sys.stdin.isatty():
         raise typer.BadParameter("without a terminal, pass --new-passphrase-file or --remove")
     return str(typer.prompt("New passphrase", hide_input=True, confirmation_prompt=True)).encode()

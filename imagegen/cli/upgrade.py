@@ -10,6 +10,7 @@ import typer
 
 from imagegen.base.problems import raise_errors
 from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, choose_caller, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
@@ -59,7 +60,8 @@ def upgrade(
         upgrading.plan_upgrade, loaded, options, via=releases, directory=directory
     )
     if dry_run:
-        plan = plan_upgrade(who=caller)
+        with reach_cluster(loaded.spec, pki, caller, ssh=ssh) as who:
+            plan = plan_upgrade(who=who)
         announce(plan)
         raise_errors(plan.first)
         if not as_json:
@@ -77,9 +79,10 @@ def upgrade(
         if not as_json:
             print_rebuild()
     else:
-        plan = upgrading.upgrade(
-            loaded, options, directory=directory, announce=announce, who=caller
-        )
+        with reach_cluster(loaded.spec, pki, caller, ssh=ssh) as who:
+            plan = upgrading.upgrade(
+                loaded, options, directory=directory, announce=announce, who=who
+            )
         if plan.order and not as_json:
             _print_next_steps(plan)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import datetime
 from functools import partial
 
@@ -12,14 +12,17 @@ from imagegen.cluster.adopted import find_adopted_among
 from imagegen.day2.member.executor import MembershipExecutor
 from imagegen.day2.rollout.health import check_health, list_errors
 from imagegen.day2.rollout.runner import HEALTH_TIMEOUT, Once, Rollout
-from imagegen.day2.rollout.ssh import LOST, SshError
+from imagegen.day2.rollout.ssh import LOST
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version
+from imagegen.live.access.ssh_errors import SshError
 from imagegen.live.report import StatusReport
 from imagegen.store.runs import Task, repeat_option
 
 #: Seconds to wait for a machine, and then for etcd, which may have to defragment a large database.
 BOOT_TIMEOUT = START_TIMEOUT = 900.0
+#: Seconds for one attempt of --wait-for, and the shell's exit status for a missing program.
+COMMAND_TIMEOUT, NOT_FOUND = 60, 127
 
 #: Waits for dpkg's lock, which is a POSIX lock and not one of flock(1). Printing fails if the
 #: connection is lost, so the machine does not reboot at an unexpected time.
@@ -64,16 +67,31 @@ sync {_DROPIN}
 
 
 def reboot_members(
-    rollout: Rollout, *, if_required: bool, defragment: bool, clock: Callable[[], datetime]
+    rollout: Rollout,
+    *,
+    if_required: bool,
+    defragment: bool,
+    clock: Callable[[], datetime],
+    wait_for: str = "",
 ) -> None:
-    """Reboot the machines that the options name, by default all. A dry run only asks them."""
+    """Reboot the machines that the options name, by default all. A dry run only asks them.
+
+    ``wait_for`` is a shell command that succeeds if a machine's other services are ready.
+    """
     cluster, chosen = rollout.expected.cluster, rollout.options.members
     raise_errors(find_adopted_among(cluster, chosen))
     names = [member.name for member in cluster.members if not chosen or member.name in chosen]
     flags = (*("--if-required",) * if_required, *("--defrag",) * defragment)
+    if wait_for:
+        flags += ("--wait-for", wait_for)
     task = Task(command="reboot", arguments=(*repeat_option("--member", chosen), *flags))
     change = partial(
-        reboot_member, rollout, if_required=if_required, defragment=defragment, clock=clock
+        reboot_member,
+        rollout,
+        if_required=if_required,
+        defragment=defragment,
+        clock=clock,
+        wait_for=wait_for,
     )
     # A machine that is asked knows better than the record whether it needs another reboot.
     once = Once(name="reboot", read_mark=lambda name: rollout.hosts[name].boot_id)
@@ -90,6 +108,7 @@ def reboot_member(
     if_required: bool = False,
     defragment: bool = False,
     clock: Callable[[], datetime],
+    wait_for: str = "",
 ) -> bool:
     """Reboot a member's machine, wait until it is healthy again, and return True.
 
@@ -109,6 +128,8 @@ def reboot_member(
     if if_required and run(NEEDS_REBOOT) == 1:
         say("does not need a reboot")
         return True
+    # An interrupted run may have left another machine that is not ready yet.
+    _wait_for_services(rollout, [other for other in rollout.hosts if other != name], wait_for, say)
     report = _wait_for_cluster(rollout, clock)
     [status] = (probe.status for probe in report.view.own_probes if probe.name == name)
     assert status  # tells mypy that own_probes have a status
@@ -126,7 +147,34 @@ def reboot_member(
     rollout.wait_until_healthy(name, START_TIMEOUT)
     if defragment:  # systemd still has the setting, although its file is gone
         host.run("systemctl daemon-reload")
+    _wait_for_services(rollout, [name], wait_for, say)
     return True
+
+
+def _wait_for_services(
+    rollout: Rollout, names: Iterable[str], command: str, say: Callable[[str], object]
+) -> None:
+    """Repeat the operator's command, if there is one, until it has succeeded on each machine."""
+    if not command:
+        return
+    deadline = rollout.clock.now() + START_TIMEOUT
+    program = shlex.join(("exec", "timeout", str(COMMAND_TIMEOUT), "sh", "-c", command))
+    for name in names:
+        say(f"waiting until the command of --wait-for succeeds on {name}")
+        while True:
+            output: list[str] = []
+            rollout.hosts[name].connect(say)
+            if not (status := rollout.hosts[name].run(program, say=output.append)):
+                break
+            if status == NOT_FOUND or rollout.clock.now() > deadline:
+                reason = output[-1] if output else f"exit status {status}"
+                raise ImagegenError(
+                    f"the command of --wait-for fails: {reason}",
+                    where=name,
+                    hint="Fix the service or the command, then run this command again",
+                    kind="service-not-ready",
+                )
+            rollout.clock.sleep(3)
 
 
 def _make_lost_error(name: str) -> ImagegenError:

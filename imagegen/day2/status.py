@@ -10,6 +10,7 @@ from pathlib import Path
 from imagegen.base.problems import Problem, Severity
 from imagegen.day2.certs.handover import Handover
 from imagegen.day2.data.old_cluster_check import check_not_running
+from imagegen.live.access.direct import Dialer
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.former_members import find_former_members
@@ -41,16 +42,16 @@ def status(
     may have. To save the result for the next comparison, pass it to
     :func:`imagegen.live.report.save_observation`.
     """
-    report = check_status(load_expected(spec, pki), clock=clock, who=who)
+    report = check_status(load_expected(spec, pki, who), clock=clock, who=who)
     return add_clients(compare_data(report, who=who, hashed_size=hashed_size), output)
 
 
-def load_expected(spec: Spec, pki: Path) -> ExpectedCluster:
+def load_expected(spec: Spec, pki: Path, who: CallerFactory) -> ExpectedCluster:
     """Load a cluster's store. If there is none, find out whether its members are running."""
     store = Store(pki, spec.cluster)
     if store.is_empty:
         check_not_renamed(spec, store)
-        check_not_running(spec, store)
+        check_not_running(spec, store, who(store.path).dial)
     return ExpectedCluster.load(spec, pki)
 
 
@@ -66,7 +67,7 @@ def check_status(
     if events := tuple(list_return_events(expected, report.view, report.at)):
         expected = expected.with_events(events)
         report = replace(_probe_cluster(expected, clock, who), unsaved_events=events)
-    crl_problems = _check_crls(report)
+    crl_problems = _check_crls(report, caller.dial)
     view = check_links(report.view, expected, caller)
     probed_urls = {probe.client_url for probe in view.probes}
     former_probes = find_former_members(expected, caller, skipped=probed_urls)
@@ -85,11 +86,13 @@ def _probe_cluster(
     return report
 
 
-def _check_crls(report: StatusReport) -> tuple[Problem, ...]:
+def _check_crls(report: StatusReport, dial: Dialer) -> tuple[Problem, ...]:
     """Test the CRL of each member that accepts imagegen's certificate, unless it is adopted."""
     known = report.known
     built = [probe for probe in report.view.own_probes if probe.name not in known.adopted]
-    return tuple(check_revocation_lists(known.store_path, known.stored.pki, built, now=report.at))
+    return tuple(
+        check_revocation_lists(known.store_path, known.stored.pki, built, dial, now=report.at)
+    )
 
 
 def compare_data(

@@ -39,6 +39,7 @@ from imagegen.inputs.pinned_files import check_bundle
 from imagegen.media.encodings import get_file_text
 from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import ImportedPki
+from imagegen.pki.passphrase import Passphrase
 from imagegen.specification.distributions import get_default_user
 from imagegen.specification.first_boot import PLAIN_LIMITS
 from imagegen.specification.model import Spec
@@ -123,7 +124,7 @@ def load_spec(
     data: bytes | None = None,
     *,
     now: datetime,
-    passphrase: bytes | None = None,
+    passphrase: Passphrase = None,
     ca_signer: str | None = None,
     checks_ca_keys: bool = False,
 ) -> LoadedSpec:

@@ -9,6 +9,7 @@ from pathlib import Path
 from imagegen.base.values import frozen
 from imagegen.inputs.remembered import Remembered
 from imagegen.inputs.snapshot import Snapshot
+from imagegen.pki.passphrase import Passphrase
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.software import Software
@@ -59,7 +60,7 @@ class Options:
     #: only warn.
     for_running_cluster: bool = False
     start: Start | None = None
-    passphrase: bytes | None = field(default=None, repr=False)
+    passphrase: Passphrase = field(default=None, repr=False)
     #: The program that signs for imported CAs without a key. :func:`load_specs` reads this.
     ca_signer: str | None = None
     #: The choices of the last build that no longer apply: values of the option --forget.

@@ -8,7 +8,6 @@ from __future__ import annotations
 import http.client
 import json
 import re
-import socket
 import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -21,9 +20,11 @@ from threading import Thread
 from typing import Any, TypeAlias, TypeVar
 from urllib.parse import urlsplit
 
+from imagegen.base.debug import log_duration
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.live import messages
+from imagegen.live.access.direct import Dialer, dial_directly, parse_endpoint
 from imagegen.live.errors import (
     Cause,
     HttpStatusError,
@@ -33,7 +34,7 @@ from imagegen.live.errors import (
     classify_refusal,
     create_invalid_response_error,
 )
-from imagegen.live.grpc import Connection, Dialer, GrpcError
+from imagegen.live.grpc import Connection, GrpcError
 from imagegen.live.messages import MemberList, Status
 from imagegen.live.protobuf import decode, encode
 from imagegen.pki import pem
@@ -129,7 +130,7 @@ class Caller:
     timeout: float = TIMEOUT
     login: PasswordLogin | None = None
     clock: SystemClock = field(default_factory=SystemClock, repr=False)
-    dial: Dialer = field(default=socket.create_connection, repr=False)
+    dial: Dialer = field(default=dial_directly, repr=False)
     #: False to find out whether a server requires a client certificate.
     sends_certificate: bool = True
 
@@ -169,8 +170,12 @@ class Caller:
 
     def fetch(self, url: str, path: str) -> HttpResponse:
         """Fetch a path from a member over HTTP."""
+        with log_duration(f"GET {url}{path}"):
+            return self._fetch(url, path)
+
+    def _fetch(self, url: str, path: str) -> HttpResponse:
         context, address, certificate = self.create_tls_context(), urlsplit(url), b""
-        host, port = address.hostname or "", address.port or 443
+        host, port = parse_endpoint(url)
         connection = http.client.HTTPConnection(host, port, timeout=self.timeout)
         try:
             connection.sock = self.dial((host, port), self.timeout)
@@ -218,9 +223,11 @@ def caller_as(user: str, password: bytes | None) -> CallerFactory:
     def create(store: Path) -> Caller:
         if password is not None:
             return replace(create_caller(store), login=PasswordLogin(user, password))
+        if not store.exists():  # the command explains a missing store
+            return create_caller(store)
         for file in sorted((locate_files(store) / CLIENTS).glob("[!.]*.pem")):
             caller = create_caller(store, client=file.stem)
-            if not file.name.endswith(pem.KEY_ENDING) and caller.user == user:
+            if caller.key.exists() and caller.user == user:
                 return caller
         message = f"no client in the store has the common name {user}"
         hint = (
@@ -240,7 +247,7 @@ class MemberClient(AbstractContextManager["MemberClient"]):
         self.certificate = b""
         #: Whether the member can exchange a password for a token, which needs a quorum.
         self._can_authenticate = True
-        with self._convert_errors():
+        with self._convert_errors(), log_duration(f"connect to {url}"):
             self._connection = Connection(url, context, caller.timeout, caller.dial)
         #: The server's certificate (DER).
         self.certificate = self._connection.certificate
@@ -347,7 +354,7 @@ class MemberClient(AbstractContextManager["MemberClient"]):
         if login and login.is_needed and login.token is None and can_authenticate:
             self._log_in(login)
         metadata = [("token", login.token)] if login and login.token else []
-        with self._convert_errors(call.right):
+        with self._convert_errors(call.right), log_duration(f"gRPC {self._url}{call.path}"):
             for data in self._connection.call(call.path, encode(request), metadata):
                 response = decode(call.answer, data)
                 header = getattr(response, "header", None)

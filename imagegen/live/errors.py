@@ -8,6 +8,11 @@ from enum import StrEnum
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.live.grpc import SilentError
 
+NO_ROUTE_HINT = (
+    "If this machine has no route to the members, use SSH: pass --ssh, or set `ssh.jump_host` in"
+    " the spec."
+)
+
 
 class Cause(StrEnum):
     """The reasons why a request has no answer, by the stage that the connection reached."""

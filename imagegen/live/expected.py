@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-import socket
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property, reduce
-from ipaddress import ip_address
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from imagegen.base.problems import ImagegenError, Severity
 from imagegen.base.values import renamed
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.cluster.identity import Identity, MemberAdopted
+from imagegen.live.access.direct import find_source_address, parse_endpoint
 from imagegen.live.client import Caller
 from imagegen.live.handshake import Chain
 from imagegen.pki import pem
@@ -188,10 +186,11 @@ class ExpectedCluster:
         """Return a caller for a member's peer port; None if the store has no key for it.
 
         At that port, etcd requires the client's IP address in its certificate (checkCertSAN). So
-        it answers only on the machine of a member. For other clients it closes the connection, but
-        they still see its certificate.
+        it answers only on the machine of a member, or through SSH. For other clients it closes
+        the connection, but they still see its certificate.
         """
-        pki, source, name = self.stored.pki, _find_source_address(member), member.name
+        pki, name = self.stored.pki, member.name
+        source = find_source_address(parse_endpoint(member.peer_url))
         for other, credentials in pki.members.items():
             with contextlib.suppress(ValueError):  # the certificate is damaged
                 certificate = pem.parse_certificates(credentials.peer.certificate_pem)[0]
@@ -212,13 +211,3 @@ def select_counters(select: Callable[..., int], sources: Collection[object]) -> 
         key: select((getattr(source, key) for source in sources), default=0)
         for key in ObservedStatus.COUNTERS
     }
-
-
-def _find_source_address(member: Member) -> object:
-    """Return this machine's address on the route to a member, without sending anything."""
-    url = urlsplit(member.peer_url)
-    family = socket.AF_INET6 if member.peer_address.version == 6 else socket.AF_INET
-    with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as udp_socket:
-        udp_socket.connect((url.hostname, url.port))
-        return ip_address(udp_socket.getsockname()[0])
-    return None

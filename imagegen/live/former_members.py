@@ -8,10 +8,10 @@ from dataclasses import replace
 from functools import partial
 
 from imagegen.base.problems import ImagegenError
+from imagegen.live.access.direct import Dialer
 from imagegen.live.client import Caller
 from imagegen.live.errors import Cause, get_cause
 from imagegen.live.expected import ExpectedCluster
-from imagegen.live.grpc import Dialer
 from imagegen.live.handshake import decode_certificates
 from imagegen.live.probe import (
     MemberProbe,
@@ -69,7 +69,7 @@ def _probe(caller: Caller, probe: MemberProbe, peer_url: str) -> MemberProbe:
     try:
         certificates = decode_certificates(caller.fetch(peer_url, "/members").certificate)
     except ImagegenError as error:
-        certificates = find_certificates(error, peer_url, caller.timeout)
+        certificates = find_certificates(error, peer_url, caller)
     return replace(probe, peer=PeerProbe(certificates=certificates))
 
 

@@ -5,12 +5,10 @@
 
 from __future__ import annotations
 
-import socket
 import ssl
 import struct
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import TypeAlias
+from collections.abc import Generator, Iterable, Iterator
 from urllib.parse import unquote, urlsplit
 
 from h2 import events
@@ -19,8 +17,7 @@ from h2.connection import H2Connection
 from h2.exceptions import H2Error
 from h2.settings import SettingCodes, Settings
 
-#: Type of a function that opens a connection to a host and port, within a time limit.
-Dialer: TypeAlias = Callable[[tuple[str, int], float], socket.socket]
+from imagegen.live.access.direct import Dialer, parse_endpoint
 
 #: Size limit of a message in bytes, as in gRPC's own clients. etcd's snapshot chunks are smaller.
 MAX_MESSAGE_SIZE = 4 * 1024**2
@@ -65,7 +62,7 @@ class Connection:
         context.set_alpn_protocols(["h2"])
         address = urlsplit(url)
         self._authority, self._timeout = address.netloc, timeout
-        tcp_socket = dial((address.hostname or "", address.port or 443), timeout)
+        tcp_socket = dial(parse_endpoint(url), timeout)
         try:
             self._socket = context.wrap_socket(tcp_socket, server_hostname=address.hostname)
         except BaseException as error:

@@ -5,7 +5,6 @@ They show why a connection fails. No client certificate and no request is sent.
 
 from __future__ import annotations
 
-import socket
 import ssl
 import time
 from collections.abc import Iterable, Iterator
@@ -13,9 +12,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import takewhile
 from typing import TypeAlias
-from urllib.parse import urlsplit
 
 from cryptography import x509
+
+from imagegen.base.debug import log_duration
+from imagegen.live.access.direct import Dialer, parse_endpoint
 
 #: The certificates of a server, beginning with its own.
 Chain: TypeAlias = tuple[x509.Certificate, ...]
@@ -24,7 +25,7 @@ TIMEOUT = 3.0
 _HANDSHAKE, _CERTIFICATE = 22, 11
 
 
-def fetch_certificates(url: str, *, timeout: float) -> Chain:
+def fetch_certificates(url: str, dial: Dialer, *, timeout: float) -> Chain:
     """Return the certificate chain of the server at a URL, its own certificate first.
 
     With TLS 1.3 the chain is encrypted, and OpenSSL provides only the first certificate, even if
@@ -34,7 +35,6 @@ def fetch_certificates(url: str, *, timeout: float) -> Chain:
     Raises:
         OSError: the connection was not accepted within ``timeout`` seconds.
     """
-    address = urlsplit(url)
     deadline = time.monotonic() + timeout
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -43,8 +43,11 @@ def fetch_certificates(url: str, *, timeout: float) -> Chain:
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     tls = context.wrap_bio(incoming, outgoing)
     received = b""
-    host, port = address.hostname or "", address.port or 443
-    with socket.create_connection((host, port), timeout) as connection, suppress(OSError):
+    with (
+        log_duration(f"TLS handshake with {url}"),
+        dial(parse_endpoint(url), timeout) as connection,
+        suppress(OSError),
+    ):
         while time.monotonic() < deadline:
             try:
                 tls.do_handshake()
@@ -60,13 +63,13 @@ def fetch_certificates(url: str, *, timeout: float) -> Chain:
 
 
 def fetch_all_certificates(
-    urls: Iterable[str], *, timeout: float = TIMEOUT
+    urls: Iterable[str], dial: Dialer, *, timeout: float = TIMEOUT
 ) -> dict[str, Chain | None]:
     """Return each server's certificate chain, fetched concurrently; None if it sent none."""
 
     def fetch(url: str) -> Chain | None:
         try:
-            return fetch_certificates(url, timeout=timeout) or None
+            return fetch_certificates(url, dial, timeout=timeout) or None
         except OSError:
             return None
 

@@ -254,7 +254,7 @@ def probe_client_port(caller: Caller, probe: MemberProbe) -> MemberProbe:
             probe = replace(probe, certificates=decode_certificates(etcd.certificate))
             return _query_etcd(etcd, caller.clock, probe)
     except ImagegenError as error:
-        certificates = find_certificates(error, probe.client_url, caller.timeout)
+        certificates = find_certificates(error, probe.client_url, caller)
         return replace(probe, error=error, certificates=certificates)
 
 
@@ -343,7 +343,7 @@ def _probe_peer_port(
         response = peer_caller.fetch(url, "/members")
         peer = parse_peer_response(response)
     except ImagegenError as error:
-        certificates = find_certificates(error, url, caller.timeout)
+        certificates = find_certificates(error, url, caller)
         return replace(probe, peer=PeerProbe(error=error, certificates=certificates))
     skew = None if peer.waiting else _measure_clock_skew(response, clock)
     return replace(probe, peer=peer, clock_skew=skew)
@@ -382,7 +382,7 @@ def parse_peer_response(response: HttpResponse) -> PeerProbe:
         raise create_invalid_response_error(response.url, reason, response.certificate) from None
 
 
-def find_certificates(error: ImagegenError, url: str, timeout: float) -> Chain:
+def find_certificates(error: ImagegenError, url: str, caller: Caller) -> Chain:
     """Return the server's certificates after a failed request: from the error, else fetched."""
     if isinstance(error, UnreachableError):
         if error.certificate:
@@ -390,6 +390,6 @@ def find_certificates(error: ImagegenError, url: str, timeout: float) -> Chain:
         if error.cause in (Cause.UNREACHABLE, Cause.CLOSED, Cause.SILENT):
             return ()
     try:
-        return fetch_certificates(url, timeout=timeout)
+        return fetch_certificates(url, caller.dial, timeout=caller.timeout)
     except OSError:
         return ()

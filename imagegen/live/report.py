@@ -103,11 +103,23 @@ class StatusReport(FindingContext):
 
     @property
     def health(self) -> str:
-        """Return "healthy" or "not healthy", or "unknown" if etcd denied access to the status."""
+        """Return "healthy" or "not healthy", or "unknown" if imagegen could not look."""
         if self.healthy:
             return "healthy"
         errors = {item.kind for item in self.findings if item.severity is Severity.ERROR}
-        return "unknown" if errors == {"authentication"} else "not healthy"
+        if self._lacks_only_routes:
+            errors -= {"unreachable", "quorum-unknown"}
+        return "unknown" if errors <= {"authentication"} else "not healthy"
+
+    @property
+    def _lacks_only_routes(self) -> bool:
+        """Tell whether all silent members are out of reach, and no other member has lost them."""
+        return all(
+            get_cause(probe.error) is Cause.UNREACHABLE
+            and (not self.view.own_probes or self.view.is_probe_connected(probe))
+            for probe in self.view.probes
+            if not probe.status
+        )
 
     def state_of(self, probe: MemberProbe) -> str:
         """Return the state of a member in one or two words."""
@@ -150,6 +162,7 @@ class StatusReport(FindingContext):
             "cluster_id": format_id(view.cluster_id),
             "at": format_timestamp(self.at),
             "healthy": self.healthy,
+            "health": self.health,
             "facts": view.facts.to_json(),
             "quorum": {
                 "voters": view.voter_count,

@@ -12,6 +12,7 @@ from cryptography import x509
 
 from imagegen.base.problems import Problem, create_note, create_warning
 from imagegen.base.timestamps import SOON
+from imagegen.live.access.direct import Dialer
 from imagegen.live.client import Caller, create_caller
 from imagegen.live.errors import Cause, RefusedError, UnreachableError
 from imagegen.live.probe import MemberProbe
@@ -44,7 +45,7 @@ def accepts_certificate(caller: Caller, url: str, role: Role, *, attempts: int =
 
 
 def check_revocation_lists(
-    store: Path, pki: Pki, members: Sequence[MemberProbe], *, now: datetime
+    store: Path, pki: Pki, members: Sequence[MemberProbe], dial: Dialer, *, now: datetime
 ) -> Iterator[Problem]:
     """Report expired CRLs, and members whose CRL is out of date.
 
@@ -71,7 +72,7 @@ def check_revocation_lists(
             hint += f"imagegen certs revoke SPEC {option} NAME"
             yield create_note(str(store / name), message, hint)
         else:
-            yield from _check_members(_create_revoked_caller(store, pki, port), urls, port)
+            yield from _check_members(_create_revoked_caller(store, pki, port, dial), urls, port)
 
 
 def _check_expiry(path: Path, pem: str, now: datetime) -> Iterator[Problem]:
@@ -86,10 +87,11 @@ def _check_expiry(path: Path, pem: str, now: datetime) -> Iterator[Problem]:
         yield create_warning(str(path), message, hint)
 
 
-def _create_revoked_caller(store: Path, pki: Pki, port: Role) -> Caller:
+def _create_revoked_caller(store: Path, pki: Pki, port: Role, dial: Dialer) -> Caller:
     folder, pair = locate_files(store), PEER_PROBE if port is Role.PEER else PROBE
     return replace(
         create_caller(store),
+        dial=dial,
         ca=folder / name_certificate_file(pki.get_authority_of(port).name),
         certificate=folder / name_certificate_file(pair),
         key=folder / name_key_file(pair),

@@ -103,6 +103,8 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
     changes = session.commit(
         record=record, pki=prepared.pki, received=received, files=files, build=build
     )
+    if not (stored or options.dry_run):  # the file system may have ignored the keys' modes
+        problems += session.store.load_existing().warnings
     return BuiltCluster(
         cluster=prepared.cluster,
         directory=session.directory,

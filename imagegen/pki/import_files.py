@@ -11,6 +11,7 @@ from imagegen.base.files import detect_encoding
 from imagegen.base.problems import ImagegenError
 from imagegen.pki import pem
 from imagegen.pki.file_formats import identify_format
+from imagegen.pki.passphrase import Passphrase
 from imagegen.pki.pem import PrivateKey
 
 #: Ten times the size of a certificate with its whole chain.
@@ -42,7 +43,7 @@ def read_pem_file(folder: Path, name: str, where: str) -> str:
     return text
 
 
-def parse_key_file(text: str, where: str, passphrase: bytes | None) -> PrivateKey:
+def parse_key_file(text: str, where: str, passphrase: Passphrase) -> PrivateKey:
     """Parse the private key in the text of a file."""
     try:
         return pem.parse_private_key(text, passphrase)

@@ -50,6 +50,7 @@ from imagegen.pki.model import (
     Role,
     find_members_common_name,
 )
+from imagegen.pki.passphrase import Passphrase, get_given
 from imagegen.pki.pem import PrivateKey
 from imagegen.specification.model import Import, ImportedCa, ImportedCredential, Spec
 
@@ -62,7 +63,7 @@ def read_imports(
     folder: Path,
     *,
     now: datetime,
-    passphrase: bytes | None = None,
+    passphrase: Passphrase = None,
     signer: str | None = None,
     checks_ca_keys: bool = True,
 ) -> tuple[ImportedPki | None, tuple[Problem, ...]]:
@@ -90,7 +91,7 @@ class _ImportReader:
     imports: Import
     folder: Path
     now: datetime
-    passphrase: bytes | None
+    passphrase: Passphrase
     signer: str | None
     checks_ca_keys: bool
     problems: list[Problem] = field(default_factory=list)
@@ -205,7 +206,7 @@ class _ImportReader:
             self.report(where, message, hint, Severity.WARNING)
             return None
         # Without a passphrase, an encrypted key is checked only when it has to sign.
-        return self.read_key(setting, name, self.passphrase)[1]
+        return self.read_key(setting, name, get_given(self.passphrase))[1]
 
     def put_signer_first(
         self, chain: tuple[x509.Certificate, ...], external: ExternalKey

@@ -33,6 +33,7 @@ from imagegen.pki.model import (
     Role,
     find_members_common_name,
 )
+from imagegen.pki.passphrase import Passphrase
 from imagegen.pki.pem import PrivateKey
 from imagegen.pki.sign import Signer, create_authority
 from imagegen.pki.trust import is_same_ca, keep_trust, warn_of_trusted_issuers
@@ -56,7 +57,7 @@ def issue_pki(
     now: datetime,
     reissue: bool = False,
     renewal: RenewedLeaves | None = None,
-    passphrase: bytes | None = None,
+    passphrase: Passphrase = None,
 ) -> IssuedPki:
     """Return all credentials of the cluster: stored, imported or new ones.
 
@@ -94,7 +95,7 @@ class _Issuer:
     imported: ImportedPki
     now: datetime
     reissue: bool
-    passphrase: bytes | None
+    passphrase: Passphrase
     renewal: RenewedLeaves | None
     problems: list[Problem] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)

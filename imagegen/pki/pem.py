@@ -25,6 +25,7 @@ from cryptography.x509.oid import NameOID
 
 from imagegen.base.values import frozen
 from imagegen.pki.key_encryption import encrypt_key
+from imagegen.pki.passphrase import Passphrase, list_candidates
 from imagegen.specification.setting_types import Address
 
 San: TypeAlias = str | Address
@@ -153,22 +154,24 @@ def parse_certificates(text: str) -> tuple[x509.Certificate, ...]:
     return certificates
 
 
-def parse_private_key(text: str, passphrase: bytes | None = None) -> PrivateKey:
+def parse_private_key(text: str, passphrase: Passphrase = None) -> PrivateKey:
     """Parse the private key of a PEM text, in PKCS#8, SEC1, PKCS#1 or OpenSSH's format.
 
     Raises:
         ValueError: there is no key, or it cannot be decoded. The message never quotes the text.
     """
     encoded = _find_blocks(text, "private key")
-    needs_passphrase = is_encrypted(text)
-    if needs_passphrase and passphrase is None:
-        raise ValueError("contains an encrypted private key")
     load = load_ssh_private_key if b"BEGIN OPENSSH" in encoded[0] else load_pem_private_key
-    try:
-        key = load(encoded[0], passphrase if needs_passphrase else None)
-    except Exception:  # cryptography raises InternalError for some of OpenSSL's errors
-        reason = "decrypted with this passphrase" if needs_passphrase else "decoded"
-        raise ValueError(f"contains a private key that cannot be {reason}") from None
+    failure = "contains an encrypted private key"
+    for candidate in list_candidates(passphrase) if is_encrypted(text) else [None]:
+        try:
+            key = load(encoded[0], candidate)
+            break
+        except Exception:  # cryptography raises InternalError for some of OpenSSL's errors
+            reason = "decoded" if candidate is None else "decrypted with this passphrase"
+            failure = f"contains a private key that cannot be {reason}"
+    else:
+        raise ValueError(failure)
     if isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey):
         return key
     raise ValueError("contains a private key that is not RSA, ECDSA or Ed25519")

@@ -14,6 +14,7 @@ from imagegen.pki import pem
 from imagegen.pki.external_key import locate_key, open_key, read_key
 from imagegen.pki.import_files import parse_key_file, read_pem_file
 from imagegen.pki.model import CLIENT_CA, ONE_CA, PEER_CA, ExternalKey
+from imagegen.pki.passphrase import Passphrase
 from imagegen.pki.pem import PrivateKey
 from imagegen.pki.sign import create_ca_name, sign_request
 from imagegen.specification.model import ImportedCa, Spec
@@ -26,7 +27,7 @@ def create_request(
     for_peers: bool = False,
     key_file: Path | None = None,
     signer: str | None = None,
-    passphrase: bytes | None = None,
+    passphrase: Passphrase = None,
 ) -> str:
     """Return the request as PEM text. ``folder`` is the directory of the spec.
 
@@ -70,7 +71,7 @@ def _read_present_certificates(
         raise ImagegenError(str(error), where=where, hint="correct or delete the file") from None
 
 
-def _open_key_file(file: Path, source: ExternalKey, passphrase: bytes | None) -> PrivateKey:
+def _open_key_file(file: Path, source: ExternalKey, passphrase: Passphrase) -> PrivateKey:
     where = f"--key ({file})"
     text = read_pem_file(Path(), str(file), where)
     if "PUBLIC KEY-----" not in text:

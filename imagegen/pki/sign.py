@@ -31,6 +31,7 @@ from imagegen.pki.model import (
     Role,
 )
 from imagegen.pki.name_constraints import remove_forbidden_names
+from imagegen.pki.passphrase import Passphrase, get_given
 from imagegen.pki.pem import PrivateKey, PublicKey
 
 #: Longer than ``BACKDATED``, so that a CA is valid before its leaves.
@@ -40,7 +41,7 @@ CA_BACKDATED = timedelta(hours=2)
 class Signer:
     """A CA that signs. Its key is decrypted when it is first needed."""
 
-    def __init__(self, authority: CertificateAuthority, passphrase: bytes | None) -> None:
+    def __init__(self, authority: CertificateAuthority, passphrase: Passphrase) -> None:
         self.authority = authority
         #: The CA as imagegen saves it in the store.
         self.stored_authority = authority
@@ -136,7 +137,7 @@ def create_authority(
     days: int,
     now: datetime,
     number: int = 1,
-    passphrase: bytes | None = None,
+    passphrase: Passphrase = None,
 ) -> CertificateAuthority:
     """Create a self-signed CA that can sign leaves but no CAs.
 
@@ -145,7 +146,7 @@ def create_authority(
     key = pem.KEY_MAKERS[algorithm]()
     certificate = _create_ca_certificate(create_ca_name(name, cluster, number), key, days, now)
     certificate_pem = pem.encode_certificates([certificate])
-    key_pem = pem.encode_private_key(key, passphrase)
+    key_pem = pem.encode_private_key(key, get_given(passphrase))
     return CertificateAuthority(name=name, certificate_pem=certificate_pem, key_pem=key_pem)
 
 
@@ -174,7 +175,7 @@ def sign_request(subject: x509.Name, key: PrivateKey) -> str:
 
 
 def renew_authority(
-    authority: CertificateAuthority, *, days: int, now: datetime, passphrase: bytes | None = None
+    authority: CertificateAuthority, *, days: int, now: datetime, passphrase: Passphrase = None
 ) -> CertificateAuthority:
     """Extend the validity of a CA.
 
@@ -205,7 +206,7 @@ def sign_crl(
     *,
     now: datetime,
     name: str,
-    passphrase: bytes | None = None,
+    passphrase: Passphrase = None,
 ) -> str:
     """Sign a CRL and return it as PEM text. It expires with the CA.
 
@@ -278,7 +279,7 @@ def update_crls(
     *,
     cluster: str,
     now: datetime,
-    passphrase: bytes | None = None,
+    passphrase: Passphrase = None,
 ) -> Pki:
     """Return the PKI with a new CRL for each port in ``revoked``. The CA of that port signs it.
 
@@ -326,7 +327,7 @@ def _create_probe(signer: Signer, common_name: str, now: datetime) -> Credential
 
 
 def resign_crls(
-    pki: Pki, name: str, *, cluster: str, now: datetime, passphrase: bytes | None = None
+    pki: Pki, name: str, *, cluster: str, now: datetime, passphrase: Passphrase = None
 ) -> Pki:
     """Sign the CRLs of this CA again after the CA has changed, and return the new PKI."""
     ports = [port for port in (Role.SERVER, Role.PEER) if pki.get_authority_of(port).name == name]

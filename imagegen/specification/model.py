@@ -129,6 +129,15 @@ class MemberSpec:
     client_address: Address | None = declare_setting(
         kinds.MEMBER_ADDRESS, "IP address that clients connect to. Default: `address`."
     )
+    ssh_address: str | None = declare_setting(
+        Text(
+            description="a host",
+            pattern=r"[A-Za-z0-9_][A-Za-z0-9_.-]*|[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*",
+            hint="such as 203.0.113.7, without a user or a port",
+        ),
+        "Address or name that imagegen passes to ssh, such as a public address or a `Host` of"
+        " ssh's configuration. Default: `address`.",
+    )
     dns_names: tuple[str, ...] = declare_setting(
         ListOf(kinds.DNS_NAME), "Additional DNS names in the member's certificates."
     )
@@ -182,6 +191,11 @@ class NetworkSpec:
     search: tuple[str, ...] = declare_setting(ListOf(kinds.DNS_NAME), "DNS search domains.")
     routes: tuple[Route, ...] = declare_setting(ListOf(_RouteSection(Route)), "Static routes.")
     mtu: int | None = declare_setting(Integer(576, 65535), "MTU in bytes.")
+    vpn: bool = declare_setting(
+        Boolean(),
+        "Another program, such as WireGuard, assigns `peer_address` and `client_address`.",
+        default=False,
+    )
     vlan: int | None = declare_setting(
         Integer(1, 4094), "VLAN ID (802.1Q). The members' addresses are on the VLAN."
     )
@@ -627,7 +641,7 @@ class SshSpec:
             pattern=r"[A-Za-z0-9_.][A-Za-z0-9_.@\\-]*",
             hint="such as debian",
         ),
-        "User to log in as: root, or a user with passwordless sudo.",
+        "User to log in as: root, or a user who may run sudo.",
     )
     port: int | None = declare_setting(Integer(1, 65535), "Port of the SSH server.")
     jump_host: str | None = declare_setting(
@@ -636,7 +650,8 @@ class SshSpec:
             pattern=r"[A-Za-z0-9_.\[][A-Za-z0-9_.@:,\[\]-]*",
             hint="such as admin@jump.example.org:2222",
         ),
-        "Jump host to connect through, in `ssh -J` format.",
+        "Jump host to connect through, in `ssh -J` format. Commands then use SSH by themselves if"
+        " they cannot reach etcd directly.",
     )
 
 

@@ -15,6 +15,10 @@ from imagegen.specification.yaml_nodes import Path, format_path
 #: Names that other tools use for a setting, and imagegen's name for it.
 _OTHER_NAMES: Mapping[str, str] = {
     **dict.fromkeys(("ca", "ca_cert", "ca_file", "ca_key"), "imports"),
+    **dict.fromkeys(
+        ("ansible_host", "ansible_ssh_host", "public_address", "public_ip", "ssh_host", "ssh_ip"),
+        "ssh_address",
+    ),
     "cert": "certificate",
     "cluster_name": "cluster",
     "days": "leaf_days",
@@ -36,6 +40,19 @@ _OTHER_NAMES: Mapping[str, str] = {
     "servers": "members",
     "ssh_keys": "ssh_authorized_keys",
 }
+
+#: Settings with which other tools turn TLS on or off.
+_TLS_SWITCHES = (
+    "tls",
+    "ssl",
+    "https",
+    "mtls",
+    "insecure",
+    "secure",
+    "use_tls",
+    "tls_enabled",
+    "auto_tls",
+)
 
 #: How many keys of a mapping are searched for the cause of each problem; a file may have thousands.
 SEARCHED_KEYS = 200
@@ -133,6 +150,8 @@ def suggest_setting(
         return "", COMMENT_HINT
     if name.startswith("ETCD_"):
         return "", "move it to etcd.settings"
+    if name in _TLS_SWITCHES and path[:-1] in ((), ("etcd",), ("pki",)):
+        return "", "remove it: clusters always use mutual TLS, and imagegen issues the certificates"
     if (suggestion := suggest_colon(name, names))[0]:
         return suggestion
     if (other_name := _OTHER_NAMES.get(name, "")) in names:

@@ -20,6 +20,7 @@ import zlib
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from shlex import quote
 from typing import IO
 
 from imagegen.base import files
@@ -39,6 +40,13 @@ _STATE_FILE = "|".join(map(re.escape, SUBJECTS))
 _STORE_FILE = re.compile(rf"{_NAME}/({GENERATIONS}/[0-9]+(/{_NAME})+|{_STATE_FILE})")
 _CURRENT_LINK = re.compile(rf"(?!{SPECS}/){_NAME}/{CURRENT}")
 _SPEC_FILE = re.compile(rf"{SPECS}(/(?!\.\.?(/|$))[^/]+)+")
+#: How encrypted files begin, and the programs that decrypt them.
+_ENCRYPTED = {
+    b"age-encryption.org/": "age",
+    b"-----BEGIN AGE ENCRYPTED FILE": "age",
+    b"-----BEGIN PGP MESSAGE": "gpg",
+    b"\x8c\x0d\x04": "gpg",
+}
 
 
 @frozen
@@ -120,8 +128,9 @@ def read_digests(file: Path, content: IO[bytes] | None = None) -> dict[str, str]
 
 def unpack(file: Path, folder: Path) -> None:
     """Write the files of a backup below ``folder``, accessible only to the current user."""
-    with _explain_damage(file):
-        for info, content in _read_files(file):
+    with _explain_damage(file), file.open("rb") as source:
+        _check_not_encrypted(file, source.peek())
+        for info, content in _read_files(file, source):
             path = folder / info.name
             files.make_private_directory(path.parent)
             if info.issym():
@@ -134,6 +143,14 @@ def unpack(file: Path, folder: Path) -> None:
     for generation in folder.glob(f"[!_]*/{GENERATIONS}/*"):
         for name in (MEMBERS, CLIENTS):
             files.make_private_directory(generation / name)
+
+
+def _check_not_encrypted(file: Path, beginning: bytes) -> None:
+    for header, program in _ENCRYPTED.items():
+        if beginning.startswith(header):
+            name = quote(str(file)) if file.parent != Path("/dev") else "FILE"
+            hint = f"Decrypt it in a pipe: `{program} --decrypt {name} | imagegen store restore -`"
+            raise ImagegenError(f"is encrypted with {program}", where=str(file), hint=hint)
 
 
 def _is_current_link(info: tarfile.TarInfo) -> bool:

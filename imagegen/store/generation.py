@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
@@ -60,9 +61,14 @@ def is_stray(path: Path) -> bool:
     return path.name.startswith(".") or path.name in ("Thumbs.db", "desktop.ini")
 
 
+def is_copy(path: Path) -> bool:
+    """Tell whether a sync program or an editor has named a file. imagegen never uses such names."""
+    return bool(re.search(r"[ (~]|-[A-Z]|[-_]conflict-\d{8}|\.(pem|json)\.(bak|orig)$", path.name))
+
+
 def list_entries(folder: Path) -> list[Path]:
-    """Return the files and directories in a folder of a store, without stray files."""
-    return sorted(path for path in folder.iterdir() if not is_stray(path))
+    """Return the files and directories in a folder of a store, without stray files and copies."""
+    return sorted(path for path in folder.iterdir() if not (is_stray(path) or is_copy(path)))
 
 
 def has_one_ca(folder: Path) -> bool:

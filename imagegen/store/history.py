@@ -19,6 +19,7 @@ from imagegen.base.timestamps import format_timestamp
 from imagegen.base.values import frozen
 from imagegen.etcd.ids import format_id
 from imagegen.pki.model import Pki, Role
+from imagegen.pki.passphrase import Passphrase
 from imagegen.pki.pem import KEY_ENDING, parse_revoked_serials
 from imagegen.pki.sign import update_crls
 from imagegen.store import generation
@@ -135,7 +136,7 @@ def restore_generation(
     number: int,
     *,
     now: datetime,
-    passphrase: bytes | None = None,
+    passphrase: Passphrase = None,
     dry_run: bool = False,
     add_keys: Callable[[Pki], Pki] = lambda pki: pki,
 ) -> ReturnToGeneration:

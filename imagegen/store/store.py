@@ -184,7 +184,11 @@ class Store:
                     self.path, "the `current` symlink does not point to a generation"
                 )
             record, pki = generation.read_generation(layout.folder, self.cluster)
-            warnings = (*layout.list_warnings(), *self._find_exposed(layout.folder))
+            warnings = (
+                *layout.list_warnings(),
+                *self._find_exposed(layout.folder),
+                *_find_copies(layout.folder),
+            )
             return StoreContents(record=record, pki=pki, warnings=warnings)
 
     def load_existing(self) -> StoreContents:
@@ -216,10 +220,10 @@ class Store:
         with explain_store_errors(self.path):
             for folder in self.list_generations().values():
                 for path in (folder / CLIENTS).glob("[!.]*.pem"):
-                    if not path.name.endswith(KEY_ENDING):
+                    if _is_certificate(path):
                         owners[generation.read_pem_text(path)] = Role.CLIENT, path.stem
                 for path in (folder / MEMBERS).glob("*/[!.]*.pem"):
-                    if not path.name.endswith(KEY_ENDING):
+                    if _is_certificate(path):
                         owners[generation.read_pem_text(path)] = Role(path.stem), path.parent.name
         return [
             (role, owner, certificate)
@@ -378,6 +382,18 @@ class Store:
         for folder in list(self.list_generations().values())[:-KEEPS_KEYS]:
             for path in filter(_is_secret, folder.rglob("*")):
                 path.unlink()
+
+
+def _find_copies(folder: Path) -> Iterator[Problem]:
+    for path in filter(generation.is_copy, sorted(folder.rglob("[!.]*"))):
+        message = "was ignored, because it looks like a copy from a sync program or an editor"
+        hint = "Compare it with the original, then move it out of the store"
+        yield create_warning(str(path), message, hint)
+
+
+def _is_certificate(path: Path) -> bool:
+    is_copy = generation.is_copy(path) or generation.is_copy(path.parent)
+    return not (is_copy or path.name.endswith(KEY_ENDING))
 
 
 def _is_secret(path: Path) -> bool:

@@ -15,6 +15,7 @@ from imagegen.pki.pem import KEY_MAKERS, parse_certificates
 from tests.conftest import require_program
 from tests.helpers.command import Run, tree
 from tests.helpers.project import Project
+from tests.helpers.terminal import Terminal
 from tests.pki.company import Company
 
 SPEC = """
@@ -186,3 +187,10 @@ def test_the_first_request_needs_a_key_or_a_signer_with_its_public_key(project, 
     peer = request(project, "--key ca.pub --peer --ca-signer ./signer")
     assert peer.subject.rfc4514_string() == "CN=etcd peer CA,O=c"
     assert (project.directory / "calls").read_text() == "c peer-ca sha256\n"
+
+
+def test_the_question_of_a_signer_is_shown(project):
+    use_signer(project, f"[ -e calls ] || {{ printf 'PIN: ' >&2; read -r _ </dev/tty; }}\n{SIGN}")
+    with Terminal("imagegen build cluster.yaml --ca-signer ./signer", project.directory) as tty:
+        tty.answer("PIN:", "1234")
+        tty.finish()

@@ -9,10 +9,10 @@ from unittest.mock import Mock
 import pytest
 
 from imagegen.cli.rollout import open_rollout
-from imagegen.day2.rollout.ssh import SshHosts
 from imagegen.day2.upgrade import plan_upgrade
 from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options
+from imagegen.live.access.member_access import MemberAccess
 from tests.conftest import EXAMPLES, NOW
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import Run
@@ -25,7 +25,7 @@ def test_planned_members_are_left_out(tmp_path: Path, monkeypatch: pytest.Monkey
     names = [member.name for member in cluster.spec.members]
     planned = "members:\n  - {name: planned, address: 192.0.2.99}\n"
     cluster.path.write_text(cluster.path.read_text().replace("members:\n", planned))
-    monkeypatch.setattr(SshHosts, "forward_ports", lambda *_: None)
+    monkeypatch.setattr(MemberAccess, "prepare", lambda *_: None)
     loaded, options = load_spec(cluster.path, now=NOW), Options(now=NOW, pki=cluster.pki)
     assert len(loaded.spec.members) == len(names) + 1
     with open_rollout(loaded, options, cluster.who, yes=True, as_json=False) as rollout:

@@ -13,10 +13,10 @@ from imagegen.base.problems import ImagegenError
 from imagegen.day2.member.send_keys import send_keys
 from imagegen.day2.rollout.events import Observer
 from imagegen.day2.rollout.runner import Rollout
-from imagegen.day2.rollout.ssh import NotUpError
 from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options
 from imagegen.inspection.member_documents import MemberDocuments
+from imagegen.live.access.ssh_errors import NotUpError
 from imagegen.output.build import build_cluster
 from imagegen.output.session import Session
 from tests.conftest import NOW

@@ -26,6 +26,7 @@ LINUX_ONLY = {
         "tests/harness/virtual/",
         "tests/kubernetes/",
         "tests/lab/",
+        "tests/live/access/test_member_access.py",
         "tests/machines/",
         "tests/real_etcd/",
         "tests/test_crashes.py",

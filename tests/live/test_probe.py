@@ -23,6 +23,7 @@ import typer
 from imagegen.base.problems import ImagegenError, Severity
 from imagegen.cli.inputs import parse_duration
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id, format_id
+from imagegen.live.access.direct import dial_directly
 from imagegen.live.client import HttpResponse
 from imagegen.live.errors import Cause, RefusedError, UnreachableError
 from imagegen.live.expected import ExpectedCluster
@@ -436,7 +437,9 @@ def test_certificates_are_fetched_with_tls_1_2(cluster):
     other_pki = issue_pki(cluster.model, stored=None, now=NOW).pki
     cluster.install_credentials(third, other_pki)
     expected = other_pki.members[third.name].server.certificate_pem
-    assert fetch_certificates(third.client_url, timeout=5) == parse_certificates(expected)
+    assert fetch_certificates(third.client_url, dial_directly, timeout=5) == parse_certificates(
+        expected
+    )
     report = cluster.report()
     assert ("server-certificate", f"{third.name}: server certificate") in get_errors(report)
 
@@ -464,7 +467,7 @@ def test_fetching_certificates_does_not_finish_the_handshake(cluster):
         server = Thread(target=serve)
         server.start()
         url = f"https://127.0.0.1:{listener.getsockname()[1]}"
-        certificates = fetch_certificates(url, timeout=5)
+        certificates = fetch_certificates(url, dial_directly, timeout=5)
         server.join(15)
     assert certificates == parse_certificates(pair[0].read_text())
     # The type of the error depends on the version of Python.

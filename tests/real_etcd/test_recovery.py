@@ -222,7 +222,7 @@ def test_the_cluster_was_renamed(etcd, tmp_path):
     with open_recovery(etcd, tmp_path, format_spec(1)) as recovery, recovery.cluster.written_to():
         recovery.write_spec(format_spec(1).replace("cluster: demo", "cluster: renamed"))
         for command in check, "imagegen build cluster.yaml":
-            assert "Restore `cluster: demo` in the spec" in recovery.run(command, status=1)
+            assert "`cluster: demo`" in recovery.run(command, status=1)
         assert "store-missing" in list_kinds(recovery.run(f"{check} --pki elsewhere", status=1))
         recovery.write_spec(format_spec(1))
         recovery.run(check)

@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from imagegen.base.problems import ImagegenError
+from imagegen.specification.read import parse_spec
 from tests.helpers.command import Run
 
 SPEC = """\
@@ -40,3 +42,30 @@ def test_a_member_that_could_not_reach_the_others_is_an_error(old, new, setting,
     run = Run("check", "c.yaml", cwd=tmp_path)
     assert run.status == 1
     assert setting in run.err
+
+
+@pytest.mark.parametrize(
+    ("member", "setting", "hint"),
+    [
+        ("ansible_host: 203.0.113.7", "", "use ssh_address"),
+        ("ssh_address: -oProxyCommand", "", "without a user or a port"),
+        ("", "tls: false", "always use mutual TLS"),
+        ("", "etcd: {ssl: false}", "always use mutual TLS"),
+        ("peer_address: 100.64.0.1", "network: {prefix: 24}", "network.vpn"),
+    ],
+)
+def test_hints_for_other_ways_to_reach_members(member, setting, hint):
+    text = f"cluster: c\nmembers: [{{name: a, address: 10.0.0.11, {member}}}]\n{setting}\n"
+    with pytest.raises(ImagegenError, match=hint):
+        parse_spec(text, source="c.yaml")
+
+
+def test_a_vpn_assigns_the_addresses_of_etcd(tmp_path):
+    member = "name: a, address: 10.0.0.11, peer_address: 100.64.0.1, client_address: 100.64.0.1"
+    spec = f"cluster: c\nmembers: [{{{member}}}]\nnetwork: {{prefix: 24, vpn: true}}\n"
+    (tmp_path / "c.yaml").write_text(spec)
+    for command in (("build", "c.yaml"), ("check", "out")):
+        run = Run(*command, cwd=tmp_path)
+        assert run.status == 0, run.err
+    user_data = (tmp_path / "out/c/members/a/user-data").read_text()
+    assert "ETCD_LISTEN_PEER_URLS=https://100.64.0.1:2380" in user_data

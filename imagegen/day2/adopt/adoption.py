@@ -38,6 +38,7 @@ from imagegen.live.client import Caller
 from imagegen.live.handshake import Chain
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
+from imagegen.pki.passphrase import Passphrase
 from imagegen.pki.pem import get_common_name, get_sans, parse_certificates
 from imagegen.specification.model import Spec
 from imagegen.store.identity import determine_identity
@@ -63,7 +64,7 @@ class AdoptionRequest:
     spec: Path
     pki: Path
     now: datetime
-    passphrase: bytes | None = field(default=None, repr=False)
+    passphrase: Passphrase = field(default=None, repr=False)
 
 
 @frozen

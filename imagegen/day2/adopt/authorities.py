@@ -30,6 +30,7 @@ from imagegen.live.revocation_check import accepts_certificate
 from imagegen.pki import pem
 from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import CLIENT_CA, PEER_CA, CertificateAuthority, Leaf, Pki, Role
+from imagegen.pki.passphrase import Passphrase, get_known
 from imagegen.pki.sign import PROBE, Signer
 from imagegen.specification.model import Import, ImportedCa, PkiSpec, Spec
 
@@ -60,7 +61,7 @@ class CaFiles:
 
 
 def read_authorities(
-    spec: Spec, ca: CaFiles, peer_ca: CaFiles | None, *, now: datetime, passphrase: bytes | None
+    spec: Spec, ca: CaFiles, peer_ca: CaFiles | None, *, now: datetime, passphrase: Passphrase
 ) -> Pki:
     """Return a PKI with only these CAs and their keys. They get the checks of `pki.imports`."""
     imports = Import(ca=_as_import(ca), peer_ca=_as_import(peer_ca) if peer_ca else None)
@@ -95,7 +96,7 @@ def _name_option(where: str) -> str:
 
 
 def _prepare_for_store(
-    authority: CertificateAuthority, name: str, passphrase: bytes | None
+    authority: CertificateAuthority, name: str, passphrase: Passphrase
 ) -> CertificateAuthority:
     """Return the CA with its key as the store keeps it: encrypted if there is a passphrase.
 
@@ -107,13 +108,13 @@ def _prepare_for_store(
         raise ProblemsError(
             [replace(problem, where=_name_option(problem.where)) for problem in error.problems]
         ) from None
-    key_pem = pem.encode_private_key(key, passphrase)
+    key_pem = pem.encode_private_key(key, get_known(passphrase))
     return CertificateAuthority(name=name, certificate_pem=authority.chain_pem, key_pem=key_pem)
 
 
 @contextmanager
 def open_test_callers(
-    caller: Caller, pki: Pki, *, now: datetime, passphrase: bytes | None
+    caller: Caller, pki: Pki, *, now: datetime, passphrase: Passphrase
 ) -> Iterator[dict[Role, Caller]]:
     """Yield a caller for each port, with a new certificate from the CA of that port.
 
@@ -153,7 +154,7 @@ def _check_port(caller: Caller, name: str, role: Role, url: str) -> Problem | No
     except UnreachableError as error:
         reason = error.problems[0].what
         if error.cause is Cause.SERVER_CERTIFICATE:
-            if uses_auto_tls(url, caller.timeout):
+            if uses_auto_tls(url, caller):
                 return explain_auto_tls(f"{name} {url}")
             return Problem(where=f"{name} {url}", what=reason, hint=_UNTRUSTED_HINTS[role])
         message = f"cannot tell whether this port accepts newly issued certificates: {reason}"

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from imagegen.base.problems import Problem
+from imagegen.live.client import Caller
 from imagegen.live.handshake import fetch_all_certificates
 
 
-def uses_auto_tls(url: str, timeout: float) -> bool:
+def uses_auto_tls(url: str, caller: Caller) -> bool:
     """Tell whether a port presents such a certificate (SelfCert in etcd's transport package)."""
-    chain = fetch_all_certificates([url], timeout=timeout)[url] or ()
+    chain = fetch_all_certificates([url], caller.dial, timeout=caller.timeout)[url] or ()
     return any(
         item.issuer == item.subject and item.subject.rfc4514_string() == "O=etcd"
         for item in chain[:1]

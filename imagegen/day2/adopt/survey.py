@@ -58,7 +58,7 @@ def survey_cluster(caller: Caller, endpoint: str) -> Survey:
             error.problems[0].what, where=endpoint, hint=hint, kind="needs-root-role"
         ) from None
     except UnreachableError as error:
-        if error.cause is Cause.SERVER_CERTIFICATE and uses_auto_tls(endpoint, caller.timeout):
+        if error.cause is Cause.SERVER_CERTIFICATE and uses_auto_tls(endpoint, caller):
             raise ProblemsError([explain_auto_tls(endpoint)]) from None
         hint = _HINTS.get(error.cause, "Pass the client URL of a running member")
         raise ImagegenError(error.problems[0].what, where=endpoint, hint=hint) from None

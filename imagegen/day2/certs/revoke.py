@@ -11,7 +11,7 @@ Open connections are not checked again. They end when either side restarts.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field, replace
 from pathlib import Path
 
@@ -38,7 +38,8 @@ from imagegen.documents.output_names import REVOKE
 from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
-from imagegen.live.handshake import fetch_all_certificates
+from imagegen.live.client import CallerFactory, create_caller
+from imagegen.live.handshake import Chain, fetch_all_certificates
 from imagegen.output.session import Session, open_session
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Credential, Pki, Role
@@ -63,6 +64,8 @@ class RevocationPlan(ResultWithProblems):
     #: Whether imagegen's own client certificate is revoked. A new one is then signed.
     own: bool
     directory: Path
+    #: Whether members may be using a newly revoked certificate, and none of them has answered.
+    is_unchecked: bool = False
 
 
 def plan_revocation(
@@ -71,9 +74,10 @@ def plan_revocation(
     request: RevocationRequest,
     *,
     directory: Path | None = None,
+    who: CallerFactory = create_caller,
 ) -> RevocationPlan:
     """Return what :func:`revoke` would revoke and write. Save nothing."""
-    return revoke(loaded, replace(options, dry_run=True), request, directory=directory)
+    return revoke(loaded, replace(options, dry_run=True), request, directory=directory, who=who)
 
 
 def revoke(
@@ -84,6 +88,7 @@ def revoke(
     directory: Path | None = None,
     announce: Callable[[RevocationPlan], object] = do_nothing,
     over_ssh: bool = False,
+    who: CallerFactory = create_caller,
 ) -> RevocationPlan:
     """Add certificates to the CRLs permanently, and write a script for each member.
 
@@ -91,7 +96,16 @@ def revoke(
     ``over_ssh`` is for imagegen's own runner.
     """
     with open_session(loaded, options) as session:
-        plan = _make_plan(session, request, directory)
+        plan = _make_plan(session, request, directory, who)
+        if over_ssh and plan.is_unchecked:
+            raise ImagegenError(
+                "no member answers, so imagegen cannot check whether these certificates are in"
+                " use. They were not revoked",
+                where=plan.cluster.name,
+                hint="Run `imagegen status SPEC --ssh` to find the cause. To revoke them without"
+                " this check, omit --ssh and run the scripts later",
+                kind="unchecked",
+            )
         announce(plan)
         updates = [
             MemberUpdate(
@@ -126,7 +140,7 @@ def _compose_crl_settings(plan: RevocationPlan) -> dict[str, str]:
 
 
 def _make_plan(
-    session: Session, request: RevocationRequest, directory: Path | None
+    session: Session, request: RevocationRequest, directory: Path | None, who: CallerFactory
 ) -> RevocationPlan:
     loaded, options, spec = session.loaded, session.options, session.spec
     cluster, stored = session.cluster, session.stored
@@ -144,9 +158,12 @@ def _make_plan(
     certificates = session.store.list_issued_certificates()
     entries = select_certificates(request, cluster, pki, certificates, options.now)
     own = _replace_own_certificate(cluster, pki, entries, loaded, options)
-    unconfirmed = []
+    unconfirmed, is_unchecked = [], False
     if request.members or request.serials or request.certificates:
-        unconfirmed = list(_find_users(cluster, entries))
+        urls = _name_urls(cluster)
+        served = fetch_all_certificates(urls, who(session.store.path).dial)
+        unconfirmed = list(_find_users(urls, served, entries))
+        is_unchecked = not any(served.values())
         raise_errors(unconfirmed)
     added = tuple(
         entry
@@ -162,6 +179,7 @@ def _make_plan(
         entries=entries,
         added=added,
         own=own is not None,
+        is_unchecked=is_unchecked and bool(added),
         problems=(
             *session.problems,
             *unconfirmed,
@@ -201,17 +219,23 @@ def _replace_own_certificate(
     return Credential(certificate_pem=certificate_pem, key_pem=encode_private_key(key))
 
 
-def _find_users(cluster: Cluster, entries: Iterable[RevocationEntry]) -> Iterator[Problem]:
-    """Yield members that still use one of the certificates, or cannot be checked."""
+def _name_urls(cluster: Cluster) -> dict[str, str]:
+    """Return the name of the member for each client URL and peer URL."""
     urls = {url: m.name for m in cluster.members for url in (m.client_url, m.peer_url)}
-    urls |= {
+    return urls | {
         url: name
         for name, old in cluster.identity.adopted.items()
         for url in (old.client_url, old.peer_url)
     }
+
+
+def _find_users(
+    urls: Mapping[str, str], served: Mapping[str, Chain | None], entries: Iterable[RevocationEntry]
+) -> Iterator[Problem]:
+    """Yield members that still use one of the certificates, or cannot be checked."""
     serials = {entry.serial for entry in entries}
     unreachable = {}
-    for url, certificates in fetch_all_certificates(urls).items():
+    for url, certificates in served.items():
         if certificates is None:
             unreachable[urls[url]] = url
         elif certificates and (serial := certificates[0].serial_number) in serials:

@@ -46,6 +46,7 @@ from imagegen.pki import pem
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 from imagegen.pki.model import CertificateAuthority, Leaf, Pki, RenewedLeaves, Role, Rotation
+from imagegen.pki.passphrase import get_known
 from imagegen.pki.sign import PROBE, Signer, create_authority, resign_crls
 from imagegen.store.runs import Task
 from imagegen.store.store import Store, StoreContents
@@ -237,6 +238,12 @@ def _start_rotation(cluster: Cluster, pki: Pki, name: str, options: Options) -> 
     settings = cluster.spec.pki
     old = _get_authority(pki, name)
     old_certificate = Signer(old, None).certificate
+    if (expiry := old_certificate.not_valid_after_utc) < options.now:
+        message = f"expired on {expiry:%Y-%m-%d}, so all certificates that it signed are rejected"
+        hint = "Renew it first: run `imagegen certs renew SPEC`"
+        raise ImagegenError(message, where=name, hint=hint)
+    # Read the key now, so that a missing key or wrong passphrase does not stop the rotation later.
+    _ = Signer(old, options.passphrase).key
     # Give the new CA its own subject name, because people and programs find an issuer by name.
     number = re.search(r" ([0-9]+)$", pem.get_common_name(old_certificate))
     new = create_authority(
@@ -246,14 +253,8 @@ def _start_rotation(cluster: Cluster, pki: Pki, name: str, options: Options) -> 
         days=settings.ca_days,
         now=options.now.replace(microsecond=0),
         number=int(number[1]) + 1 if number else 2,
-        passphrase=options.passphrase,
+        passphrase=get_known(options.passphrase),
     )
-    if (expiry := old_certificate.not_valid_after_utc) < options.now:
-        message = f"expired on {expiry:%Y-%m-%d}, so all certificates that it signed are rejected"
-        hint = "Renew it first: run `imagegen certs renew SPEC`"
-        raise ImagegenError(message, where=name, hint=hint)
-    # Read the key now, so that a missing key or wrong passphrase does not stop the rotation later.
-    _ = Signer(old, options.passphrase).key
     # The old file may have further CAs, which members have to trust until step 3.
     earlier = pem.encode_certificates(pem.parse_certificates(old.certificate_pem))
     combined = replace(old, certificate_pem=earlier + _get_signing_pem(new))

@@ -5,8 +5,8 @@ from __future__ import annotations
 from imagegen.base.problems import ImagegenError, Problem, ProblemsError
 from imagegen.day2.rollout.events import Progress
 from imagegen.day2.rollout.runner import Rollout
-from imagegen.day2.rollout.ssh import SshError
 from imagegen.documents import guest
+from imagegen.live.access.ssh_errors import SshError
 
 #: The programs of imagegen 0.2.0 would take any argument for `publish`.
 _COMMAND = f"""\

@@ -14,7 +14,8 @@ from cryptography import x509
 
 from imagegen.base.problems import ImagegenError, Problem, create_note, create_warning, raise_errors
 from imagegen.etcd.destructive_advice import suggest_rescue_of_all
-from imagegen.live.client import Caller
+from imagegen.live.access.direct import Dialer
+from imagegen.live.client import Caller, CallerFactory
 from imagegen.live.handshake import fetch_all_certificates
 from imagegen.live.probe import parse_peer_response
 from imagegen.pki import pem
@@ -35,7 +36,12 @@ STOP_FIRST = (
 
 
 def check_old_cluster_stopped(
-    spec: Spec, pki: Path, *, has_run: bool = False, announce: Callable[[Iterable[str]], None]
+    spec: Spec,
+    pki: Path,
+    who: CallerFactory,
+    *,
+    has_run: bool = False,
+    announce: Callable[[Iterable[str]], None],
 ) -> list[Problem]:
     """Raise an error if an old member still answers. Return notes on members that do not answer.
 
@@ -57,14 +63,15 @@ def check_old_cluster_stopped(
     ]
     urls = list(_list_urls(spec, stored.record if stored else None))
     announce(url for _, url in urls)
-    served = fetch_all_certificates((url for _, url in urls))
+    dial = who(store.path).dial
+    served = fetch_all_certificates((url for _, url in urls), dial)
     problems, without_data, unreachable = [], [], []
     for name, url in urls:
         certificates = served[url]
         if certificates is None:
             unreachable.append(name)
         elif stored and any(is_issued_by(certificates[0], root) for root in roots):
-            if _is_waiting(stored.pki, locate_files(store.path), name, url):
+            if _is_waiting(stored.pki, locate_files(store.path), name, url, dial):
                 without_data.append(name)
             else:
                 message = (
@@ -117,10 +124,10 @@ def _warn_of_old_disks(names: Sequence[str]) -> Problem:
     return create_warning(", ".join(names), message, hint)
 
 
-def check_not_running(spec: Spec, store: Store) -> None:
+def check_not_running(spec: Spec, store: Store, dial: Dialer) -> None:
     """Raise an error if the members of a spec are running, although its store is missing."""
     urls = list(_list_urls(spec, None))
-    served = fetch_all_certificates(url for _, url in urls)
+    served = fetch_all_certificates((url for _, url in urls), dial)
     running = {
         name: certificates[0]
         for name, url in urls
@@ -146,13 +153,14 @@ def _is_for_member(certificate: x509.Certificate, name: str, url: str) -> bool:
     return bool({str(san.value) for san in extension or ()} & {name, urlsplit(url).hostname})
 
 
-def _is_waiting(pki: Pki, store: Path, name: str, url: str) -> bool:
+def _is_waiting(pki: Pki, store: Path, name: str, url: str, dial: Dialer) -> bool:
     """Return whether the first-boot program answers at a URL, as on a member without data."""
     pair = name_member_pair(name, pki.get_role_at(Role.PEER))
     caller = Caller(
         ca=store / pem.name_certificate_file(pki.peer_ca.name),
         certificate=store / pem.name_certificate_file(pair),
         key=store / pem.name_key_file(pair),
+        dial=dial,
     )
     try:
         return parse_peer_response(caller.fetch(url, "/members")).waiting

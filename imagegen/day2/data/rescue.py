@@ -24,6 +24,7 @@ from imagegen.documents.output_names import RESCUE, SCRIPT
 from imagegen.documents.templates import Templates
 from imagegen.inputs.rescues import Rescue, record_rescue
 from imagegen.inputs.snapshot import Snapshot, write_snapshot
+from imagegen.live.access.member_access import MemberAccess
 from imagegen.output.artifacts import Artifact, write_artifacts
 from imagegen.specification.model import Spec
 from imagegen.store.former_members import list_addresses, list_former_records
@@ -82,16 +83,16 @@ def _was_added(name: str, record: ClusterRecord) -> bool:
 def fetch_rescued_snapshot(
     script: RescueScript,
     file: Path,
+    access: MemberAccess,
     *,
     owner: str,
-    interactive: bool,
     say: Callable[[str], object],
     before_restore: bool = False,
 ) -> Snapshot:
     """Run the script over SSH, and move its snapshot to ``file``. ``owner`` locks the member."""
     name = script.name
     manually = f"Copy {script.path} to {name}, and run it there as root"
-    with SshHosts(script.cluster, owner=owner, interactive=interactive) as hosts:
+    with SshHosts(script.cluster, access, owner=owner) as hosts:
         if name not in hosts:
             raise ImagegenError("has no address in the spec", where=name, hint=manually)
         host = hosts[name]

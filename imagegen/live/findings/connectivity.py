@@ -11,7 +11,7 @@ from imagegen.documents import guest
 from imagegen.etcd.destructive_advice import RESCUE, Advice, Evidence
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id, format_id
 from imagegen.live.cluster_state import describe_error
-from imagegen.live.errors import Cause, DeniedError, get_cause
+from imagegen.live.errors import NO_ROUTE_HINT, Cause, DeniedError, get_cause
 from imagegen.live.findings.adopted import has_left
 from imagegen.live.findings.context import (
     FIX_CERTIFICATE_FIRST,
@@ -142,6 +142,8 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
             )
         if cause is Cause.UNREACHABLE:
             hint = f"If the machine is running, {_suggest_firewall(probe)} {hint}"
+            if not (context.view.own_probes or context.known.cluster.spec.ssh.jump_host):
+                hint = f"{NO_ROUTE_HINT} {hint}"
         elif cause is Cause.CLOSED and is_connected is None:
             hint += (
                 " If etcd is running or first boot is still in progress,"

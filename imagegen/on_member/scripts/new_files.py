@@ -169,4 +169,5 @@ def check_new_crl(file: NewFile) -> None:
             f"this script's CRL lacks certificates that {file.path} revokes",
             "use the newest script. If this is the newest, add the revocations that the store"
             f" lacks: imagegen certs revoke SPEC {options}",
+            kind="outdated-script",
         )

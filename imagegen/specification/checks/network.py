@@ -284,7 +284,7 @@ def _check_shared_network(
 
 def check_listening_addresses(draft: Draft) -> Iterator[SettingProblem]:
     """Check that the addresses on which a member listens are assigned to its NICs."""
-    if draft.get(str, "etcd", "listen") == "any":
+    if draft.get(str, "etcd", "listen") == "any" or draft.get(bool, "network", "vpn"):
         return
     for path, member in draft.iterate(MemberSpec, "members", int):
         if member.network_config:
@@ -303,7 +303,8 @@ def check_listening_addresses(draft: Draft) -> Iterator[SettingProblem]:
                 yield SettingProblem(
                     (*path, key),
                     f"{address} is not assigned to any of this member's NICs",
-                    "add it to the member's `nics` or `network_config`. If it is a NAT address,"
+                    "add it to the member's `nics` or `network_config`. If a VPN or another program"
+                    " assigns it, set `network.vpn: true`. If it is a NAT address,"
                     " instead set `etcd.listen: any`",
                     severity,
                 )

@@ -28,9 +28,9 @@ from imagegen.day2.member.change import (
     remove_member,
     replace_member,
 )
-from imagegen.day2.rollout.ssh import SshHosts
 from imagegen.day2.upgrade import upgrade
 from imagegen.etcd.ids import format_id
+from imagegen.live.access.member_access import MemberAccess
 from imagegen.live.report import save_observation
 from imagegen.live.returned_members import list_return_events
 from imagegen.output.build import build_cluster
@@ -274,7 +274,7 @@ def test_a_script_checks_the_old_members_and_its_machine(mixed):
 
 
 def test_ssh_does_not_know_old_machines(mixed, monkeypatch):
-    monkeypatch.setattr(SshHosts, "forward_ports", lambda *_: None)
+    monkeypatch.setattr(MemberAccess, "prepare", lambda *_: None)
     with open_rollout(mixed.loaded, mixed.options, mixed.who, yes=True, as_json=False) as rollout:
         assert list(rollout.hosts) == ["etcd1"]
 

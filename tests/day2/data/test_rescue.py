@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -73,6 +74,6 @@ def test_the_file_on_the_member_is_deleted_only_after_it_was_saved(
     spec, _ = parse_spec(SPEC, source="cluster.yaml")
     script = write_rescue_script(spec, "b", output=folder / "out", pki=folder / "pki")
     with nullcontext() if is_saved else pytest.raises(ImagegenError):
-        fetch_rescued_snapshot(script, folder / "saved.db", owner="", interactive=False, say=print)
+        fetch_rescued_snapshot(script, folder / "saved.db", Mock(), owner="", say=print)
     assert (folder / "saved.db").exists() is is_saved
     assert programs == ["rm -- /var/tmp/b.db"] * is_saved

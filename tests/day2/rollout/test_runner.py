@@ -16,7 +16,8 @@ from imagegen.base.problems import ImagegenError, ProblemsError
 from imagegen.day2.reboot import NEEDS_REBOOT, reboot_members
 from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
 from imagegen.day2.rollout.runner import Rollout
-from imagegen.day2.rollout.ssh import LOST, LockedError, SshError, SshHost
+from imagegen.day2.rollout.ssh import LOST, LockedError, SshHost
+from imagegen.live.access.ssh_errors import SshError
 from imagegen.output.session import Session
 from imagegen.store.runs import Task
 from tests.conftest import NOW
@@ -380,8 +381,32 @@ def test_a_linked_file_is_sent_with_its_content(small_cluster, tmp_path) -> None
     (tmp_path / "apply.sh").touch()
     (tmp_path / "download").write_bytes(b"a release")
     (link := tmp_path / "etcd.tar.gz").symlink_to("download")
-    host = SshHost(small_cluster.members[0], tmp_path / "control", "", ())
+    host = SshHost(small_cluster.members[0], Mock(), "", Mock())
     host.run = Mock()
     host.run_script(tmp_path, ["sh", "apply.sh"], print, [link])
     with tarfile.open(fileobj=io.BytesIO(host.run.call_args.args[1])) as archive:
         assert archive.extractfile(link.name).read() == b"a release"
+
+
+def test_a_reboot_waits_for_the_other_services(cluster, monkeypatch):
+    """The first machine's service does not return. A continued run waits for it too."""
+    run = Host.run
+
+    def run_with_service(host, program, *arguments, **options):
+        if "pg_isready" in program:
+            return int(host.name in broken and host.boots > 0)
+        return run(host, program, *arguments, **options)
+
+    def count_boots() -> int:
+        return sum(host.boots for host in cluster.hosts.values())
+
+    monkeypatch.setattr(Host, "run", run_with_service)
+    broken = set(cluster.names)
+    options = {"if_required": False, "defragment": False, "clock": lambda: NOW}
+    for _ in range(2):
+        with pytest.raises(ImagegenError, match="service-not-ready"):
+            reboot_members(cluster.rollout, wait_for="pg_isready", **options)
+        assert count_boots() == 1
+    broken.clear()
+    reboot_members(cluster.rollout, wait_for="pg_isready", **options)
+    assert count_boots() == 3

@@ -13,6 +13,7 @@ from zlib import crc32
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from imagegen.live.access.direct import Dialer, parse_endpoint
 from imagegen.live.client import Caller, HttpResponse, SystemClock, create_caller
 from imagegen.live.errors import Cause, UnreachableError, classify_refusal
 from imagegen.live.handshake import Chain
@@ -196,8 +197,9 @@ def simulate(real: Caller, cluster: Simulated) -> SimulatedCaller:
     return SimulatedCaller(*files, timeout=real.timeout, clock=clock, cluster=cluster)
 
 
-def fetch_certificates(cluster: Simulated, url: str, *, timeout: float) -> Chain:
+def fetch_certificates(cluster: Simulated, url: str, dial: Dialer, *, timeout: float) -> Chain:
     """Return the certificate of the server at a URL, like imagegen.live.handshake."""
+    dial(parse_endpoint(url), timeout)
     for server in cluster.servers:
         if server.running and server.reachable and url in (server.client_url, server.peer_url):
             role = "PEER_" if url == server.peer_url else ""

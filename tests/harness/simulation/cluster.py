@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import errno
 import io
 import shutil
 import sys
@@ -14,6 +15,7 @@ from itertools import takewhile
 from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Self
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,7 +24,9 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.inputs.load import LoadedSpec, load_spec
 from imagegen.inputs.options import Options
 from imagegen.live import handshake, probe
+from imagegen.live.access.direct import parse_endpoint
 from imagegen.live.client import Caller, CallerFactory, SystemClock
+from imagegen.live.errors import classify_connection_error
 from imagegen.output.build import build_cluster
 from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClusterRecord
@@ -33,7 +37,7 @@ from tests.harness.simulation.client import SimulatedClock, caller_for, fetch_ce
 from tests.harness.simulation.etcd import Simulated
 from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.scripts import run_script
-from tests.harness.simulation.ssh import SimulatedHosts
+from tests.harness.simulation.ssh import SimulatedAccess, SimulatedHosts
 from tests.live.builders import SPEC
 
 
@@ -43,6 +47,9 @@ class SimulatedCluster(BaseCluster):
     Until `install_seeds` gives the members their disks, they have no certificates and cannot run
     scripts. Commands and scripts use the real time, so a test of them has to pass it as ``now``.
     """
+
+    #: Whether commands reach the members' ports without SSH.
+    has_route = True
 
     def __init__(
         self, folder: Path, spec: str = SPEC, *, now: datetime = NOW, version: str = "3.5.33"
@@ -168,10 +175,27 @@ class SimulatedCluster(BaseCluster):
     @contextmanager
     def _replace_network(self) -> Iterator[pytest.MonkeyPatch]:
         """Let every client connect to this cluster, and wait by its clock."""
-        etcd, clock = self.etcd, SimulatedClock(self.etcd)
+        etcd, clock, connection = self.etcd, SimulatedClock(self.etcd), Mock()
+
+        def create_connection(*_: object) -> Mock:
+            if not self.has_route:
+                raise OSError(errno.ENETUNREACH, "Network is unreachable")
+            return connection
+
+        def reach(real: Caller, url: str) -> Caller:
+            try:
+                real.dial(parse_endpoint(url), real.timeout)
+            except OSError as error:
+                raise classify_connection_error(error, url, real.timeout, b"") from error
+            return simulate(real, etcd)
+
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Caller, "connect", lambda real, url: simulate(real, etcd).connect(url))
-            patch.setattr(Caller, "fetch", lambda real, *what: simulate(real, etcd).fetch(*what))
+            patch.setattr(Caller, "connect", lambda real, url: reach(real, url).connect(url))
+            patch.setattr(
+                Caller, "fetch", lambda real, url, path: reach(real, url).fetch(url, path)
+            )
+            patch.setattr("socket.create_connection", create_connection)
+            patch.setattr("imagegen.cli.access.MemberAccess", SimulatedAccess)
             for method in ("now", "sleep", "run_concurrently"):
                 patch.setattr(SystemClock, method, getattr(clock, method))
             for module in (handshake, probe):

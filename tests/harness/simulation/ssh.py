@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
+from unittest.mock import Mock
 
 from imagegen.base.callbacks import do_nothing
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2.rollout.ssh import SshError
-from imagegen.live.client import CallerFactory
+from imagegen.live.access.direct import Endpoint
+from imagegen.live.access.member_access import MemberAccess
+from imagegen.live.access.ssh_errors import SshError
 
 if TYPE_CHECKING:
     from tests.harness.simulation.cluster import SimulatedCluster
@@ -48,7 +50,10 @@ class SimulatedHost:
 class SimulatedHosts(dict[str, SimulatedHost]):
     """The connections to all members, by name."""
 
-    def __init__(self, simulated: SimulatedCluster, cluster: Cluster, **_: object) -> None:
+    def __init__(
+        self, simulated: SimulatedCluster, cluster: Cluster, access: MemberAccess, **_: object
+    ) -> None:
+        self.route = access.route
         super().__init__({m.name: SimulatedHost(simulated, m.name) for m in cluster.members})
 
     def __enter__(self) -> Self:
@@ -57,8 +62,12 @@ class SimulatedHosts(dict[str, SimulatedHost]):
     def __exit__(self, *_: object) -> None:
         pass
 
-    def forward_ports(self, say: Say) -> None:
+
+class SimulatedAccess(MemberAccess):
+    """Has a tunnel to every port. The simulated client answers in place of the socket."""
+
+    def prepare(self) -> None:
         pass
 
-    def route(self, who: CallerFactory) -> CallerFactory:
-        return who
+    def dial(self, endpoint: Endpoint, timeout: float) -> Mock:
+        return Mock()

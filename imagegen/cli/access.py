@@ -1,0 +1,39 @@
+"""Decide how a command reaches its cluster."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from imagegen.base.problems import ImagegenError, create_note
+from imagegen.cli.screen import SCREEN
+from imagegen.live.access.direct import RouteWitness
+from imagegen.live.access.machines import list_machines
+from imagegen.live.access.member_access import MemberAccess
+from imagegen.live.client import CallerFactory, create_caller
+from imagegen.live.errors import NO_ROUTE_HINT
+from imagegen.specification.model import Spec
+
+
+def open_access(spec: Spec, pki: Path) -> MemberAccess:
+    """Return the connections to a cluster's machines. They log in when they are first needed."""
+    return MemberAccess(list_machines(spec, pki), SCREEN)
+
+
+@contextmanager
+def reach_cluster(
+    spec: Spec, pki: Path, who: CallerFactory = create_caller, *, ssh: bool
+) -> Iterator[CallerFactory]:
+    """Yield a factory for clients. With ``ssh`` or a jump host, they do not need a route."""
+    if ssh or spec.ssh.jump_host:
+        with open_access(spec, pki) as access:
+            yield access.route(who)
+        return
+    witness = RouteWitness()
+    try:
+        yield lambda store: replace(who(store), dial=witness.dial)
+    except ImagegenError as error:
+        if witness.lacks_route:
+            message = "imagegen could not reach any member, so the cluster's state is unknown"
+            error.problems += (create_note(spec.cluster, message, NO_ROUTE_HINT, kind="no-route"),)
+        raise

@@ -1,0 +1,137 @@
+"""imagegen.live.access: reach ports over a real sshd.
+
+The tests' network guard makes the member unreachable without ssh.
+"""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+import tempfile
+
+import pytest
+
+from imagegen.live.access.ssh_errors import NotUpError, SshError, suggest_remedy
+from imagegen.live.access.ssh_login import SshLogin
+from tests.conftest import ROOT
+from tests.harness.namespaces.ssh_server import ADDRESS, JUMP_HOST, open_access, open_hosts
+from tests.harness.namespaces.sshd import create_key
+from tests.harness.waiting import eventually
+
+pytestmark = pytest.mark.programs
+
+
+@pytest.fixture
+def web(ssh_server, ssh_config, tmp_path):
+    """Serve a file of 20 MB at the client port."""
+    (tmp_path / "large").write_bytes(bytes(20_000_000))
+    command = ("python3", "-m", "http.server", "2379", "--bind", ADDRESS, "-d", str(tmp_path))
+    with ssh_server.while_running(*command):
+        eventually(lambda: ":2379" in ssh_server.run("ss", "-ltn").stdout, "the port is open")
+        yield
+
+
+def download(access) -> int:
+    """Return the length of the file. Reading ends only if the tunnel passes on the server's end."""
+    access.prepare()
+    with access.dial((ADDRESS, 2379), 60) as connection, connection.makefile("rb") as answer:
+        connection.sendall(b"GET /large HTTP/1.0\r\n\r\n")
+        return len(answer.read().partition(b"\r\n\r\n")[2])
+
+
+@pytest.mark.parametrize("jump", ["", f", jump_host: root@{JUMP_HOST}"])
+def test_a_port_needs_neither_root_nor_the_lock(web, jump):
+    with open_hosts() as other_run, open_access(f"user: reader{jump}") as access:
+        other_run["a"].connect()
+        assert download(access) == 20_000_000
+        with pytest.raises(ConnectionRefusedError):
+            access.dial((ADDRESS, 2380), 60)
+
+
+def test_the_jump_host_reaches_a_member_that_denies_the_login(web, capsys):
+    with open_access(f"user: unknown, jump_host: root@{JUMP_HOST}") as access:
+        assert download(access) == download(access) == 20_000_000
+    assert capsys.readouterr().err.count("warning[login]: a: ") == 1
+
+
+def test_a_member_has_its_own_address_for_ssh(web, ssh_config):
+    aliases = f"Host {ADDRESS}\nPort 9\nHost public_a\nHostName {JUMP_HOST}\n"
+    ssh_config.write_text(ssh_config.read_text() + aliases)
+    with open_access(member=", ssh_address: public_a") as access:
+        assert download(access)
+
+
+def test_a_lost_login_is_renewed(web):
+    with open_access() as access:
+        assert download(access)
+        connection = access.get_connection("a")
+        connection.close()
+        eventually(lambda: (access.prepare(), connection.is_open)[1], "it logs in again")
+        assert download(access)
+
+
+def test_an_sshd_without_forwarding_is_named(web):
+    with open_access("user: u") as access, pytest.raises(SshError) as caught:
+        access.prepare()
+    assert caught.value.problems[0].kind == "no-forwarding"
+
+
+def test_a_stopped_etcd_does_not_need_forwarding(ssh_config):
+    with open_access("user: u") as access:
+        access.prepare()
+        assert access.get_connection("a").is_open
+
+
+def test_a_long_temporary_directory(web, tmp_path, monkeypatch):
+    (folder := tmp_path / ("%long" * 20)).mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(folder))
+    with open_access() as access:
+        assert download(access)
+
+
+@pytest.mark.parametrize(
+    ("jump_host", "hint"),
+    [
+        ("root@127.0.0.1", "ssh-keygen -R 127.0.0.1"),
+        (f"unknown@{JUMP_HOST}", f"ssh -l unknown {JUMP_HOST}"),
+        (f"{JUMP_HOST}:9", f"ssh -p 9 {JUMP_HOST}"),
+        ("misspelt.invalid", "name"),
+    ],
+    ids=["changed key", "denied", "closed port", "unknown name"],
+)
+def test_a_failed_jump_host_is_named_at_once(ssh_config, tmp_path, jump_host, hint):
+    with (tmp_path / "known").open("a") as known_hosts:
+        known_hosts.write(f"127.0.0.1 {create_key(tmp_path / 'other')}")
+    with open_access(f"jump_host: '{jump_host}'") as access, pytest.raises(SshError) as caught:
+        access.get_connection("a").open()
+    [problem] = caught.value.problems
+    assert not isinstance(caught.value, NotUpError)
+    assert problem.where.startswith("jump host ")
+    assert "kex_exchange_identification" not in problem.what
+    assert hint in problem.hint
+
+
+def test_a_member_behind_a_jump_host_may_be_booting(ssh_config):
+    ssh_config.write_text(f"{ssh_config.read_text()}Host {ADDRESS}\nProxyJump {JUMP_HOST}\n")
+    with open_access("port: 9") as access, pytest.raises(NotUpError, match=r"jump host .*refused"):
+        access.get_connection("a").open()
+
+
+def test_a_login_ends_when_imagegen_is_killed(ssh_server, ssh_config, tmp_path, monkeypatch):
+    program = (
+        "import os; from tests.harness.namespaces.ssh_server import open_access;"
+        " access = open_access(); access.get_connection('a').open(); os.kill(os.getpid(), 9)"
+    )
+    assert subprocess.run((sys.executable, "-c", program), cwd=ROOT).returncode == -signal.SIGKILL
+    find_ssh = ("pgrep", "--full", str(ssh_config))
+    eventually(lambda: subprocess.run(find_ssh, capture_output=True).returncode, "ssh ends")
+
+
+@pytest.mark.parametrize(
+    ("setting", "name"), [("Port 2222", f"'[{ADDRESS}]:2222'"), ("HostKeyAlias etcd-a", "etcd-a")]
+)
+def test_a_host_key_is_removed_by_its_name_in_known_hosts(ssh_config, setting, name):
+    ssh_config.write_text(f"{ssh_config.read_text()}{setting}\n")
+    hint = suggest_remedy("HOST IDENTIFICATION HAS CHANGED", SshLogin(host=ADDRESS))
+    assert f"ssh-keygen -R {name}`" in hint
