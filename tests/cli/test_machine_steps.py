@@ -105,8 +105,10 @@ def test_a_replaced_member_gets_the_steps_of_its_platform(simulated):
         ["hcloud", "server", "attach-to-network"],
         ["hcloud", "server", "poweron"],
         ["imagegen", "member", "send-keys"],
+        ["imagegen", "certs", "renew"],
+        ["imagegen", "certs", "revoke"],
     ]
-    assert commands[-1].endswith("--member b")
+    assert all("--member b" in command for command in commands[-3:])
 
 
 @pytest.mark.parametrize(

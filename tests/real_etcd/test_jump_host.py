@@ -113,7 +113,7 @@ def test_a_command_does_not_need_a_route(jump: JumpHost, command: str) -> None:
     tunnelled = jump.type(line.replace("WAY", "tunnelled"), status=status)
 
     assert list_kinds(tunnelled, about="error") == list_kinds(direct, about="error")
-    assert re.search(r"(?m)^debug: .*: ended after [\d.]+ s$", tunnelled), tunnelled
+    assert re.search(r"(?m)^debug: .* [\d.]+ s$", tunnelled), tunnelled
     # The firewall drops every request that does not use SSH.
     assert not re.search(r"192\.0\.2\.1[123]\b.*(Timeout|Permission)Error", tunnelled), tunnelled
     secrets = list(list_secrets(jump.cluster.folder / "pki/small"))

@@ -56,8 +56,9 @@ class Operator:
         self.started: dict[str, list[str]] = {}
 
     def edit_spec(self, text: str) -> None:
-        with (self.folder / "cluster.yaml").open("a") as spec:
-            spec.write(text)
+        """Add sections to the spec, or replace them."""
+        spec = self.folder / "cluster.yaml"
+        spec.write_text(yaml.safe_dump(yaml.safe_load(spec.read_text()) | yaml.safe_load(text)))
 
     def type(self, command: str) -> str:
         """Run a command in a terminal, answer its question with yes, and return its output."""

@@ -33,6 +33,8 @@ def expand_kinds(node: ast.expr) -> Iterator[str]:
 def find_kinds_in_code() -> set[str]:
     kinds = set[str]()
     for path in (ROOT / "imagegen/live").rglob("*.py"):
+        if path.parent.name == "access":  # errors of SSH are not findings about the cluster
+            continue
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call) and ast.unparse(node.func) not in OTHER_PROBLEMS:
                 arguments = [k.value for k in node.keywords if k.arg == "kind"]

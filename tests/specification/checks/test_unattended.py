@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import pytest
+import yaml
 
 from imagegen.specification.read import parse_spec
-from tests.helpers.command import spec_of
+from tests.helpers.command import Run, spec_of
 
 GRANTS = "grants: [{prefix: /a/, access: read}]"
 
@@ -44,3 +45,20 @@ def test_the_unit_for_renewal_has_to_see_its_directory(path, is_hidden):
 def test_permissions_have_to_limit_a_client(clients, advice):
     settings = f"authentication: true\ninstall: {{mode: preinstalled}}\nclients: [{clients}]"
     assert [advice in error for error in list_seed_errors(settings)] == [True] * bool(advice)
+
+
+def test_ubuntu_22_04_gets_backups_that_its_systemd_can_run(tmp_path):
+    """The specifier %d came with systemd 251."""
+    backup = "backup: {repository: 'rest:https://backup.example.org/', password_file: password}"
+    (tmp_path / "password").write_text("a long password of the repository\n")
+    spec = "cluster: c\nmembers: [{name: a, address: 10.0.0.1}]\ndistribution: ubuntu-22.04\n"
+    (tmp_path / "c.yaml").write_text(
+        f"{spec}install: {{mode: preinstalled}}\netcd: {{version: '3.5'}}\n{backup}\n"
+    )
+    run = Run("build", "c.yaml", cwd=tmp_path)
+    assert run.status == 0, run.err
+    assert "restic 0.14" in run.err
+    files = yaml.safe_load((tmp_path / "out/c/members/a/user-data").read_text())["write_files"]
+    [unit] = (file["content"] for file in files if file["path"].endswith("imagegen-backup.service"))
+    assert "/run/credentials/%n/" in unit
+    assert "%d/" not in unit
