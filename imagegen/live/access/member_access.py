@@ -28,9 +28,9 @@ from imagegen.live.access.ssh_errors import NotUpError, SshError
 from imagegen.live.access.ssh_login import SshLogin
 from imagegen.live.client import Caller, CallerFactory
 
-#: Seconds for a direct connection. Logins start after the first of them, because a firewall that
-#: drops packets would otherwise delay every command.
-DIRECT_TIMEOUT, HEAD_START = 2.0, 0.1
+#: Seconds for a direct connection, and seconds until logins start beside it. A firewall that drops
+#: packets would otherwise delay every command.
+DIRECT_TIMEOUT, HEAD_START = 2.0, 0.05
 #: Seconds to wait for further logins once one has succeeded. Their machines may be down.
 STRAGGLER_TIMEOUT = 5.0
 #: The path of a socket has at most 104 bytes, and ssh expands tokens in it.

@@ -40,6 +40,9 @@ _MASTER = (
 _SHARED = ("-oControlMaster=no", "-oProxyCommand=false", "-oLogLevel=ERROR")
 #: Runs its arguments when its input ends, which happens even if imagegen is killed.
 _AT_EXIT = ("sh", "-c", 'read -r _; exec "$@" 2>/dev/null', "sh")
+#: A login that times out hangs up on its proxy. That must still wait for the jump host's answer, or
+#: the ssh that all members share would exit.
+_IGNORING_HANGUP = ("sh", "-c", 'trap "" HUP; exec "$@"', "sh")
 _TUNNEL_FAILURE = re.compile(r"open failed: (?:connect failed: )?([ -~]+)")
 
 
@@ -150,7 +153,8 @@ class SshConnection:
         login, options = self.login, [f"-S{self._control}", f"-E{self._log}", *_NO_EXTRAS, *_MASTER]
         if self.jump:
             login = replace(login, jump_host=None)
-            options.append(f"-oProxyCommand={shlex.join(self.jump.compose_command('-W[%h]:%p'))}")
+            proxy = (*_IGNORING_HANGUP, *self.jump.compose_command("-W[%h]:%p"))
+            options.append(f"-oProxyCommand={shlex.join(proxy)}")
         if not on_terminal:
             options.append("-oBatchMode=yes")
         command = ("ssh", *options, *login.arguments)

@@ -40,8 +40,12 @@ def open_tunnel(control: Path, endpoint: Endpoint, timeout: float) -> socket.soc
         resources.callback(os.close, answer)
         try:
             _request_forwarding(session, endpoint, far.fileno(), ssh_output)
-        except BaseException:
+        except OSError as error:
             near.close()
+            if isinstance(error, TimeoutError):
+                Thread(
+                    target=_await_reply, args=(session, resources.pop_all()), daemon=True
+                ).start()
             raise
         finally:
             os.close(ssh_output)
@@ -70,10 +74,19 @@ def _with_length(data: bytes) -> bytes:
 
 
 def _receive_type(session: socket.socket) -> int:
-    """Read a message, and return its type; 0 if ssh has closed the session."""
+    """Read a message, and return its type."""
     with session.makefile("rb") as stream:
         message = stream.read(int.from_bytes(stream.read(4)))
+    if not message:
+        raise ConnectionResetError
     return int.from_bytes(message[:4])
+
+
+def _await_reply(session: socket.socket, resources: ExitStack) -> None:
+    """Keep an abandoned request open. ssh exits if a server answers one whose session is gone."""
+    with resources, suppress(OSError):
+        session.settimeout(None)
+        session.recv(1)
 
 
 def _copy_answer(answer: int, far: socket.socket, resources: ExitStack) -> None:

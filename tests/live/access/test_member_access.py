@@ -9,9 +9,11 @@ import signal
 import subprocess
 import sys
 import tempfile
+from functools import partial
 
 import pytest
 
+from imagegen.live.access import ssh_connection
 from imagegen.live.access.ssh_errors import NotUpError, SshError, suggest_remedy
 from imagegen.live.access.ssh_login import SshLogin
 from tests.conftest import ROOT
@@ -135,3 +137,27 @@ def test_a_host_key_is_removed_by_its_name_in_known_hosts(ssh_config, setting, n
     ssh_config.write_text(f"{ssh_config.read_text()}{setting}\n")
     hint = suggest_remedy("HOST IDENTIFICATION HAS CHANGED", SshLogin(host=ADDRESS))
     assert f"ssh-keygen -R {name}`" in hint
+
+
+@pytest.mark.parametrize("request_kind", ["tunnel", "login"])
+def test_a_late_answer_does_not_end_the_shared_connection(
+    web, ssh_server, request_kind, monkeypatch
+):
+    """A machine that is down takes longer to fail than imagegen waits."""
+    chain = "add table inet t; add chain inet t in {type filter hook input priority 0;}"
+    with open_access(f"port: 9, jump_host: {JUMP_HOST}") as access:
+        member = access.get_connection("a")
+        member.jump.open()
+        impatient = ("-oConnectTimeout=1", *ssh_connection._MASTER)
+        monkeypatch.setattr(ssh_connection, "_MASTER", impatient)
+        ssh_server.run("nft", f"{chain}; add rule inet t in tcp dport 9 drop").check_returncode()
+        request = (
+            member.open if request_kind == "login" else partial(member.jump.dial, (ADDRESS, 9), 0.5)
+        )
+        try:
+            with pytest.raises((TimeoutError, NotUpError)):
+                request()
+        finally:
+            ssh_server.run("nft", "delete table inet t")
+        eventually(lambda: "refused" in member.jump.read_tunnel_failure(), "the server answers")
+        member.jump.dial((ADDRESS, 2379), 60).close()
