@@ -327,7 +327,7 @@ FUNCTIONS_WITH_KEYS = {
     "imagegen.output.packaging:build_manifest": "build split.yaml --force",
     "imagegen.pki.issue:Signer": "build changed.yaml --new-cluster --force",
     "imagegen.day2.certs.certificates:find_certificate_faults": "certs renew embed.yaml --new-keys",
-    "imagegen.day2.rollout.scripts:commit_scripts": "certs renew embed.yaml --new-keys",
+    "imagegen.day2.rollout.scripts:plan_scripts": "certs renew embed.yaml --new-keys",
     "imagegen.output.session:Session.commit": "certs renew embed.yaml --new-keys",
     "imagegen.pki.sign:sign_crl": "certs revoke embed.yaml --client client",
     "imagegen.day2.certs.rotate_ca:create_authority": "certs rotate-ca split.yaml --peer",

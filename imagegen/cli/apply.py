@@ -1,5 +1,6 @@
 """``imagegen apply``: apply the spec's etcd settings to running members."""
 
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -8,9 +9,11 @@ from imagegen.cli import parameters
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.rollout import open_rollout, print_rebuild
-from imagegen.day2.apply import apply_settings, describe_apply
+from imagegen.cli.rollout import Display, open_rollout, print_rebuild
+from imagegen.day2.apply import SettingsDelivery, plan_settings
+from imagegen.day2.rollout.events import MemberEvent, Progress
 from imagegen.documents.output_names import SCRIPT
+from imagegen.output.session import open_session
 
 
 def apply(
@@ -41,29 +44,41 @@ def apply(
     loaded, options = load_spec_and_options(
         spec, now, pki=pki, output=output, templates=templates, members=members, dry_run=dry_run
     )
-    delivery = apply_settings(loaded, options, directory=directory, record=not ssh)
+    with open_session(loaded, options) as session:
+        delivery, change = plan_settings(session, directory, restart=restart)
+        if not ssh:
+            change.commit(session)
     print_problems(delivery.problems)
     if dry_run:
+        display = Display(yes=True, as_json=as_json)
         for name in delivery.members:
-            changed = [change.what for change in delivery.changes if change.member == name]
-            effect = (
-                "would restart etcd"
-                if changed or restart
-                else "would restart etcd only if the script changes a file"
-            )
-            print_message(f"{name}: {effect}" + (f", for {', '.join(changed)}" if changed else ""))
+            effect = _describe_effect(delivery, name, restart=restart)
+            display.tell(MemberEvent(member=name, progress=Progress.PLANNED, message=effect))
+        display.show_removals(change.removals)
         print_message(DRY_RUN)
-        return
-    if not delivery.members:
-        return
+    elif delivery.members and ssh:
+        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            rollout.execute(change, partial(_print_written, delivery), restart=restart)
+        print_rebuild()
+    elif delivery.members:
+        _print_written(delivery)
+        _print_next_steps(delivery)
+
+
+def _describe_effect(delivery: SettingsDelivery, name: str, *, restart: bool) -> str:
+    if changed := [change.what for change in delivery.changes if change.member == name]:
+        return f"would restart etcd, for {', '.join(changed)}"
+    if restart:
+        return "would restart etcd"
+    return "would restart etcd only if the script changes a file"
+
+
+def _print_written(delivery: SettingsDelivery) -> None:
     for name in delivery.members:
         print_message(f"wrote {delivery.directory / name / SCRIPT}")
-    if ssh:
-        task = describe_apply(options, restart=restart)
-        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
-            rollout.run_scripts(task, delivery.directory, delivery.members, restart=restart)
-        print_rebuild()
-        return
+
+
+def _print_next_steps(delivery: SettingsDelivery) -> None:
     print_message(f"""
 Next:
   1. Copy each member's directory from {delivery.directory} to that member. There, run as root:

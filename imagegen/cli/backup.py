@@ -49,6 +49,7 @@ def list_(spec: parameters.Spec) -> None:
 def now(
     spec: parameters.Spec,
     ssh: Annotated[bool, typer.Option("--ssh", help="Required: ask a member over SSH.")] = False,
+    _yes: parameters.NeedlessYes = False,
     start_over: Annotated[
         bool,
         typer.Option(

@@ -107,6 +107,14 @@ def build(
             help="If the store is missing, fail instead of creating it. Useful in CI.",
         ),
     ] = False,
+    frozen_store: Annotated[
+        bool,
+        typer.Option(
+            "--frozen-store",
+            help="Fail instead of creating keys, certificates or IDs. For a job that does not save"
+            " the store.",
+        ),
+    ] = False,
     from_snapshot: Annotated[
         Path | None,
         typer.Option(help="With --new-cluster: start every member from this snapshot."),
@@ -145,7 +153,8 @@ def build(
         force=force,
         dry_run=dry_run,
         new_cluster=new_cluster,
-        existing_store=existing_store,
+        existing_store=existing_store or frozen_store,
+        frozen_store=frozen_store,
         passphrase=read_passphrase(ca_passphrase_file),
         ca_signer=ca_signer,
         forget=(*(forget or ()), *([Remembered.ENCODING] if encoding else ())),

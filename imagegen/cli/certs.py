@@ -25,10 +25,11 @@ from imagegen.day2.certs.certificates import StoredCertificate, list_certificate
 from imagegen.day2.certs.handover import Handover
 from imagegen.day2.certs.renew import RenewalPlan
 from imagegen.day2.certs.revoke import RevocationPlan
+from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents.output_names import CLIENT, SCRIPT
-from imagegen.inputs.load import LoadedSpec, load_specs
+from imagegen.inputs.load import load_specs
 from imagegen.inputs.options import Options
-from imagegen.live.client import CallerFactory
+from imagegen.output.session import open_session
 from imagegen.pki.pem import name_certificate_file
 from imagegen.store.store import Store
 
@@ -190,21 +191,28 @@ def renew(
         if dry_run:
             print_message(DRY_RUN)
         return
-    announce = partial(_print_renewal, pki=pki)
-    plan = renewal.renew(loaded, options, request, announce=announce, over_ssh=ssh)
+    with open_session(loaded, options) as session:
+        plan, change = renewal.prepare_renewal(session, request, may_continue=ssh)
+        _print_renewal(plan, pki)
+        if not (ssh and plan.members):
+            change.commit(session)
     if dry_run:
         print_message(DRY_RUN)
-        return
+    elif ssh and plan.members:
+        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            rollout.execute(change, partial(_print_saved_renewal, plan, pki))
+        print_rebuild()
+    else:
+        _print_saved_renewal(plan, pki)
+        if plan.members:
+            _print_steps_after_renewal(plan, options)
+
+
+def _print_saved_renewal(plan: RenewalPlan, pki: Path) -> None:
     if plan.signed:
-        print_message(f"saved the certificates in {options.pki / plan.cluster.name}")
+        print_message(f"saved the certificates in {pki / plan.cluster.name}")
     if plan.members:
         print_message(f"wrote {plan.directory}")
-    if ssh and plan.members:
-        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
-            rollout.run_scripts(renewal.describe_renewal(request), plan.directory, plan.members)
-        print_rebuild()
-    elif plan.members:
-        _print_steps_after_renewal(plan, options)
 
 
 def _print_renewal(plan: RenewalPlan, pki: Path) -> None:
@@ -335,49 +343,45 @@ def revoke(
         templates=templates,
         dry_run=dry_run,
     )
-    save = partial(_save_revocation, loaded, options, request, directory, yes=yes, over_ssh=ssh)
     if ssh and not dry_run:
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
-            plan = save(rollout.who)
-            rollout.reload()
-            names = [member.name for member in plan.cluster.members]
-            rollout.run_scripts(revocation.describe_revocation(request), plan.directory, names)
-        restart = "imagegen apply SPEC --ssh --restart"
-        print_message(f"Revocation does not affect open connections. To close them, run: {restart}")
-        print_rebuild()
+            _revoke_over_ssh(rollout, request, directory)
         return
+    announce = partial(_announce_revocation, may_ask=not (yes or dry_run))
     with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
-        plan = save(who)
+        plan = revocation.revoke(
+            loaded, options, request, directory=directory, announce=announce, over_ssh=ssh, who=who
+        )
     if dry_run:
         print_message(DRY_RUN)
     else:
+        _print_saved_revocation(plan, pki)
         _print_steps_after_revocation(plan, options)
 
 
-def _save_revocation(
-    loaded: LoadedSpec,
-    options: Options,
-    request: RevocationRequest,
-    directory: Path | None,
-    who: CallerFactory,
-    *,
-    yes: bool,
-    over_ssh: bool,
-) -> RevocationPlan:
-    def announce(plan: RevocationPlan) -> None:
-        _print_revocation(plan)
-        if plan.is_unchecked and SCREEN.can_answer() and not (yes or options.dry_run):
-            question = "No member could be checked, and a revocation cannot be undone. Continue?"
-            typer.confirm(question, abort=True, err=True)
+def _revoke_over_ssh(rollout: Rollout, request: RevocationRequest, directory: Path | None) -> None:
+    with open_session(rollout.loaded, rollout.options) as session:
+        plan, change = revocation.prepare_revocation(
+            session, request, directory, rollout.who, over_ssh=True
+        )
+    _print_revocation(plan)
+    rollout.execute(change, partial(_print_saved_revocation, plan, rollout.options.pki))
+    restart = "imagegen apply SPEC --ssh --restart"
+    print_message(f"Revocation does not affect open connections. To close them, run: {restart}")
+    print_rebuild()
 
-    plan = revocation.revoke(
-        loaded, options, request, directory=directory, announce=announce, over_ssh=over_ssh, who=who
-    )
-    if not options.dry_run:
-        if plan.added:
-            print_message(f"saved the revocations in {options.pki / plan.cluster.name}")
-        print_message(f"wrote {plan.directory}")
-    return plan
+
+def _announce_revocation(plan: RevocationPlan, *, may_ask: bool) -> None:
+    _print_revocation(plan)
+    if plan.is_unchecked and may_ask and SCREEN.can_answer():
+        question = "No member could be checked, and a revocation cannot be undone. Continue?"
+        typer.confirm(question, abort=True, err=True)
+
+
+def _print_saved_revocation(plan: RevocationPlan, pki: Path) -> None:
+    if plan.added:
+        print_message(f"saved the revocations in {pki / plan.cluster.name}")
+    print_message(f"wrote {plan.directory}")
 
 
 def _parse_serial(text: str) -> int:

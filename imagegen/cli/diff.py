@@ -14,6 +14,7 @@ from imagegen.cli.hints import select_output
 from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
 from imagegen.documents.output_names import MANIFEST
+from imagegen.output.artifacts import FileChanges
 from imagegen.output.changes import Change, ChangeEffect
 from imagegen.output.comparison import Comparison, compare_cluster
 
@@ -29,6 +30,13 @@ def diff(
     exit_code: Annotated[
         bool,
         typer.Option("--exit-code", help="Exit with status 2 if a build would change anything."),
+    ] = False,
+    ignore_output: Annotated[
+        bool,
+        typer.Option(
+            "--ignore-output",
+            help="Compare only with the store's record of the last build, as on a new CI runner.",
+        ),
     ] = False,
     now: parameters.Now = None,
     ca_passphrase_file: parameters.PassphraseFile = None,
@@ -54,10 +62,14 @@ def diff(
         options = replace(options, output=output)
     print_problems(loaded.problems)
     comparison = compare_cluster(loaded, options)
+    if ignore_output:
+        comparison = replace(comparison, files=FileChanges())
     if as_json:
         print(json.dumps(comparison.to_json(), indent=2))
     elif comparison:
         _print_comparison(comparison, len(loaded.spec.members))
+    elif ignore_output:
+        print_message(f"{spec}: no change since the last build")
     else:
         print_message(f"{output / loaded.spec.cluster}: a build would change nothing")
     if comparison and exit_code:
@@ -78,7 +90,8 @@ def _print_comparison(comparison: Comparison, members: int) -> None:
             names = members_by_change[change]
             affected = "all" if len(names) == members > 1 else ", ".join(names)
             print_message("\n".join(_format_change(change, affected)), wrap=False)
-    print_message("Files that a build would write or remove:")
+    if comparison.files:
+        print_message("Files that a build would write or remove:")
     for line in format_changed_files(comparison.files):
         print_message(line)
 

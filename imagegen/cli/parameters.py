@@ -185,6 +185,8 @@ ThroughSsh = Annotated[
     ),
 ]
 Yes = Annotated[bool, typer.Option("--yes", help="With --ssh: do not ask before changing members.")]
+#: Scripts pass --yes to every command with --ssh.
+NeedlessYes = Annotated[bool, typer.Option("--yes", hidden=True)]
 JsonEvents = Annotated[
     bool,
     typer.Option(

@@ -3,7 +3,7 @@
 import json
 import os
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 import typer
@@ -56,6 +56,15 @@ class Display(Observer):
         """Print the order in which the members would be changed now."""
         lines = [f"  {name}{'  (leader)' if name == leader else ''}" for name in names]
         self.say("\n".join(("over SSH, one member at a time:", *lines)))
+
+    def show_removals(self, removals: Mapping[str, Sequence[str]]) -> None:
+        """Print each setting and file that members would lose."""
+        members_by_item: dict[str, list[str]] = {}
+        for name, items in removals.items():
+            for item in items:
+                members_by_item.setdefault(item, []).append(name)
+        for item, names in members_by_item.items():
+            self.say(f"remove from {', '.join(names)}: {item}")
 
     def confirm(self) -> None:
         """Ask once, even if a command has several runs."""

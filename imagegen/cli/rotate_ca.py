@@ -104,22 +104,31 @@ def rotate_ca(
         return
     if go_on and not yes and sys.stdin.isatty():
         _ask_whether_clients_are_ready(loaded, options)
-    take_step = partial(
-        rotation.rotate_ca,
-        loaded,
-        options,
-        name,
-        offline=offline,
-        directory=directory,
-        announce=partial(_print_step, ssh=ssh),
-    )
+    announce = partial(_print_step, ssh=ssh)
     if ssh:
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             saved = partial(_print_saved, options=options)
-            plan = rotation.rotate_over_ssh(rollout, take_step, go_on=go_on, saved=saved)
+            plan = rotation.rotate_over_ssh(
+                rollout,
+                name,
+                go_on=go_on,
+                offline=offline,
+                directory=directory,
+                announce=announce,
+                saved=saved,
+            )
     else:
         with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
-            plan = take_step(go_on=go_on, who=who)
+            plan = rotation.rotate_ca(
+                loaded,
+                options,
+                name,
+                go_on=go_on,
+                offline=offline,
+                directory=directory,
+                announce=announce,
+                who=who,
+            )
         _print_saved(plan, options)
     _print_next_steps(plan, loaded, options, ssh)
 

@@ -88,6 +88,7 @@ def rescue(
     ssh: Annotated[
         bool, typer.Option("--ssh", help="Run the rescue script over SSH, and fetch the snapshot.")
     ] = False,
+    _yes: parameters.NeedlessYes = False,
     before_restore: Annotated[
         bool,
         typer.Option("--before-restore", help="Save the data that the last restore moved aside."),

@@ -222,6 +222,10 @@ def passphrase(
         "This change does not affect existing backups. Create a new backup: imagegen store backup"
         " FILE"
     )
+    if not remove and would_git_add(store.path / "key"):
+        message = "is in a git work tree, and earlier commits keep the CA keys as they were"
+        hint = "If others can read those commits, replace the CAs: `imagegen certs rotate-ca SPEC`"
+        print_problems([create_warning(str(store.path), message, hint)])
 
 
 def _read_new_passphrase(file: Path | None) -> bytes | None:

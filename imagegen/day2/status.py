@@ -11,12 +11,13 @@ from imagegen.base.problems import Problem, Severity
 from imagegen.day2.certs.handover import Handover
 from imagegen.day2.data.old_cluster_check import check_not_running
 from imagegen.live.access.direct import Dialer
+from imagegen.live.anonymous_check import find_open_members
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.former_members import find_former_members
 from imagegen.live.hash_check import HASHED_SIZE, hash_members
 from imagegen.live.link_check import check_links
-from imagegen.live.probe import LOOK_AGAIN, probe_members
+from imagegen.live.probe import LOOK_AGAIN, MemberProbe, probe_members
 from imagegen.live.report import StatusReport, create_report
 from imagegen.live.returned_members import list_return_events
 from imagegen.live.revocation_check import check_revocation_lists
@@ -71,7 +72,14 @@ def check_status(
     view = check_links(report.view, expected, caller)
     probed_urls = {probe.client_url for probe in view.probes}
     former_probes = find_former_members(expected, caller, skipped=probed_urls)
-    return replace(report, view=view, lists=crl_problems, former_probes=former_probes)
+    open_members = tuple(find_open_members(caller, _list_built_members(report)))
+    return replace(
+        report,
+        view=view,
+        open_members=open_members,
+        lists=crl_problems,
+        former_probes=former_probes,
+    )
 
 
 def _probe_cluster(
@@ -86,10 +94,13 @@ def _probe_cluster(
     return report
 
 
+def _list_built_members(report: StatusReport) -> list[MemberProbe]:
+    """Return the members that accept imagegen's certificate, unless they are adopted."""
+    return [probe for probe in report.view.own_probes if probe.name not in report.known.adopted]
+
+
 def _check_crls(report: StatusReport, dial: Dialer) -> tuple[Problem, ...]:
-    """Test the CRL of each member that accepts imagegen's certificate, unless it is adopted."""
-    known = report.known
-    built = [probe for probe in report.view.own_probes if probe.name not in known.adopted]
+    known, built = report.known, _list_built_members(report)
     return tuple(
         check_revocation_lists(known.store_path, known.stored.pki, built, dial, now=report.at)
     )

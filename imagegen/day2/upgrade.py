@@ -26,6 +26,7 @@ from imagegen.cluster.adopted import note_skipped_members
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2.rollout.health import check_health, list_errors
 from imagegen.day2.rollout.old_scripts import render_old_upgrade_script
+from imagegen.day2.rollout.plan import ScriptFolder
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import firstboot_config, guest
 from imagegen.documents.contents import MachineSources, render_etcd_dropin, render_etcd_unit
@@ -266,14 +267,29 @@ def upgrade_over_ssh(
         if loaded is not announced:
             announce(plan)
         announced = loaded
-        _commit_upgrade(loaded, rollout.options, plan, rollout.who, over_ssh=True)
         names = [
             name
             for name in plan.order
             if loaded is target or plan.running.get(name, release) <= release
         ]
-        files = [loaded.path.parent / file.file for file in loaded.spec.install.bundled_files]
-        rollout.run_scripts(task, plan.directory, names, files=files)
+        _deliver_release(rollout, task, loaded, plan, names)
+
+
+def _deliver_release(
+    rollout: Rollout, task: Task, loaded: LoadedSpec, plan: UpgradePlan, names: Sequence[str]
+) -> None:
+    raise_errors(plan.first)
+    files = [loaded.path.parent / file.file for file in loaded.spec.install.bundled_files]
+    folders: dict[str, ScriptFolder] = {}
+
+    def commit() -> None:
+        _commit_upgrade(loaded, rollout.options, plan, rollout.who, over_ssh=True)
+        folders.update({name: ScriptFolder.read(plan.directory / name) for name in names})
+
+    def upgrade_member(name: str) -> bool:
+        return rollout.run_script(folders[name], files=files)
+
+    rollout.deliver(task, names, upgrade_member, commit=commit)
 
 
 def _refresh_member_records(plan: UpgradePlan, caller: Caller) -> None:

@@ -56,6 +56,8 @@ class Options:
     new_cluster: bool = False
     #: Whether a missing store is an error. If not, the build creates it.
     existing_store: bool = False
+    #: Whether a build fails instead of saving new keys, certificates or IDs.
+    frozen_store: bool = False
     #: Whether the command looks after a running cluster. Checks that are newer than the spec then
     #: only warn.
     for_running_cluster: bool = False

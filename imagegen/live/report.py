@@ -61,6 +61,8 @@ class StatusReport(FindingContext):
 
     #: Problems with revocation lists. Finding them requires further connections to the members.
     lists: tuple[Problem, ...] = ()
+    #: Members that answer without a certificate, which also takes further connections.
+    open_members: tuple[Finding, ...] = ()
     #: What the repository of the backups shows, if it was read.
     backups: BackupAges | None = None
     #: Clients that may still use an earlier certificate. Finding them requires the build's output.
@@ -72,6 +74,7 @@ class StatusReport(FindingContext):
     def _all_findings(self) -> tuple[Finding, ...]:
         """Return each finding once, even if several members report it."""
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
+        findings += self.open_members
         findings += [Finding.from_problem(item, kind="revocation-list") for item in self.lists]
         findings += [Finding.from_problem(item, kind="certificate-expiry") for item in self.clients]
         if self.backups and (backup := self.known.cluster.spec.backup):

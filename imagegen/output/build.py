@@ -84,6 +84,13 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
     check_store_matches(previous, session.store, options)
     prepared = prepare_with_store(session, options, stored)
     record = build_record(prepared.cluster, stored.record if stored else None)
+    if options.frozen_store and not session.stored.includes(record, prepared.pki):
+        raise ImagegenError(
+            "this build needs new keys, certificates or IDs, which --frozen-store does not allow",
+            where=str(session.store.path),
+            hint="Run `imagegen build SPEC --force` where the store is saved afterwards",
+            kind="frozen-store",
+        )
     check_choices(session, options.members or [m.name for m in prepared.cluster.members])
     packaged = package_members(prepared, session)
     files, build = assemble_output(prepared, packaged, previous, session)

@@ -34,7 +34,7 @@ class Comparison:
     files: FileChanges
 
     def __bool__(self) -> bool:
-        return bool(self.files or self.changes)
+        return bool(self.files or self.changes or self.removed_members)
 
     def to_json(self) -> dict[str, Any]:
         """Return the comparison as ``diff --json`` prints it."""

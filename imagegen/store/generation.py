@@ -176,6 +176,7 @@ def read_record(path: Path, cluster: str) -> ClusterRecord:
     except FileNotFoundError:
         raise make_damage_error(path, "is missing") from None
     except (ValueError, RecursionError) as error:
+        check_not_merged(path)
         raise make_damage_error(path, f"is unreadable: {error}") from None
     if record.cluster != cluster:
         message = f"belongs to cluster {record.cluster}, not to {cluster}"
@@ -184,6 +185,18 @@ def read_record(path: Path, cluster: str) -> ClusterRecord:
         )
         raise WrongClusterError(message, where=str(path), hint=hint)
     return record
+
+
+def check_not_merged(path: Path) -> None:
+    """Raise an error if git has left its conflict markers in a file."""
+    if re.search(rb"(?m)^<{7} ", path.read_bytes()):
+        raise ImagegenError(
+            "has git's conflict markers: two copies of the store were changed separately",
+            where=str(path),
+            hint="Stores cannot be merged. Run `git merge --abort` or `git rebase --abort`, and"
+            " keep both copies. Continue with the whole copy that has changed the members last",
+            kind="merge-conflict",
+        )
 
 
 def _read_authority(base: Path, name: str) -> CertificateAuthority:

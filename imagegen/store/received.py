@@ -99,6 +99,12 @@ class Received:
         programs = self.programs.add(delivery.programs, certainty)
         return replace(added, programs=programs, knows_settings=True)
 
+    def list_removals(self, delivery: Delivery) -> tuple[str, ...]:
+        """Return the settings and files that the member may have, and that a delivery removes."""
+        present = {*self.settings, *self.files}
+        values = {**delivery.settings, **delivery.files}
+        return tuple(name for name, value in values.items() if name in present and not value)
+
     def may_have_other(self, path: str, content: bytes) -> bool:
         """Tell whether the member may have a file with another content than this one."""
         digests = self.files.get(path, Item()).possible_values

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from imagegen.base.json_values import parse_json
 from imagegen.base.problems import ImagegenError
-from imagegen.store.generation import explain_store_errors
+from imagegen.store.generation import check_not_merged, explain_store_errors
 
 T = TypeVar("T")
 
@@ -33,6 +33,7 @@ def read_state(store: Path, name: str, kind: type[T]) -> T | None:
         except FileNotFoundError:
             return None
         except (ValueError, RecursionError) as error:
+            check_not_merged(path)
             hint = (
                 "Copy this file from a backup of the store, or delete it. If you delete it,"
                 f" imagegen loses its record of {SUBJECTS[name]}"

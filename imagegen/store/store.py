@@ -63,6 +63,25 @@ class StoreContents:
     pki: Pki = field(repr=False)
     warnings: tuple[Problem, ...] = ()
 
+    def complete(self, pki: Pki) -> Pki:
+        """Return a PKI with the stored members, clients and CRLs that it lacks."""
+        old = self.pki
+        return replace(
+            pki,
+            members={**old.members, **pki.members},
+            client=pki.client or old.client,
+            clients={**old.clients, **pki.clients},
+            crl_pem=pki.crl_pem or old.crl_pem,
+            peer_crl_pem=pki.peer_crl_pem or old.peer_crl_pem,
+            probe=pki.probe or old.probe,
+            peer_probe=pki.peer_probe or old.peer_probe,
+        )
+
+    def includes(self, record: ClusterRecord, pki: Pki) -> bool:
+        """Tell whether saving this record and this PKI would change nothing."""
+        saved = generation.list_generation_files(self.record, self.pki)
+        return generation.list_generation_files(record, self.complete(pki)) == saved
+
 
 class Store:
     """The store of one cluster, in the directory ``ROOT/CLUSTER``."""
@@ -259,24 +278,12 @@ class Store:
         """
         if not self._held:
             raise RuntimeError("call Store.save only while Store.lock is held")
-        stored = self.load()
-        if stored is not None:
-            old = stored.pki
-            pki = replace(
-                pki,
-                members={**old.members, **pki.members},
-                client=pki.client or old.client,
-                clients={**old.clients, **pki.clients},
-                crl_pem=pki.crl_pem or old.crl_pem,
-                peer_crl_pem=pki.peer_crl_pem or old.peer_crl_pem,
-                probe=pki.probe or old.probe,
-                peer_probe=pki.peer_probe or old.peer_probe,
-            )
-            saved = generation.list_generation_files(stored.record, old)
-            if generation.list_generation_files(record, pki) == saved:
+        if stored := self.load():
+            if stored.includes(record, pki):
                 with suppress(ImagegenError):  # a store that cannot be written can still be used
                     self.restore_links()
                 return False
+            pki = stored.complete(pki)
         self.replace(record, pki)
         return True
 

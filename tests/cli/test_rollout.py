@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -13,9 +12,9 @@ from imagegen.day2.upgrade import plan_upgrade
 from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options
 from imagegen.live.access.member_access import MemberAccess
-from tests.conftest import EXAMPLES, NOW
+from tests.conftest import NOW
 from tests.harness.simulation.cluster import SimulatedCluster
-from tests.helpers.command import Run
+from tests.harness.simulation.ssh import SimulatedHost
 from tests.helpers.kinds import list_kinds
 
 
@@ -33,15 +32,12 @@ def test_planned_members_are_left_out(tmp_path: Path, monkeypatch: pytest.Monkey
     assert sorted(plan_upgrade(loaded, options, who=cluster.who).order) == names
 
 
-def test_check_accepts_the_output_of_an_interrupted_renewal(tmp_path, monkeypatch):
-    shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
-    assert Run("build", "smallest.yaml", cwd=tmp_path).status == 0
-    monkeypatch.setattr("imagegen.cli.certs.open_rollout", Mock(side_effect=KeyboardInterrupt))
-    renew = ("certs", "renew", "smallest.yaml", "--ssh", "--yes")
-    assert Run(*renew, cwd=tmp_path).status == 130
-    assert "resuming an interrupted renewal" in Run(*renew, cwd=tmp_path).out
-    run = Run("check", "out", cwd=tmp_path)
-    assert run.status == 0, run.err
+def test_check_accepts_the_output_of_an_interrupted_renewal(simulated, monkeypatch):
+    monkeypatch.setattr(SimulatedHost, "run_script", Mock(side_effect=KeyboardInterrupt))
+    renew = ("certs", "renew", "cluster.yaml", "--ssh", "--yes")
+    simulated.imagegen(*renew, status=130)
+    assert "resuming an interrupted renewal" in simulated.imagegen(*renew, status=130)
+    simulated.imagegen("check", "out")
 
 
 def test_the_kinds_of_a_script_reach_the_operator(simulated, monkeypatch):

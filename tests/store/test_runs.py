@@ -7,7 +7,6 @@ import shlex
 import shutil
 from dataclasses import replace
 from datetime import timedelta
-from pathlib import Path
 
 import pytest
 
@@ -28,7 +27,7 @@ def interrupt(cluster: SimulatedCluster, *command: str) -> str:
     """Lose the connection before the second member's script. Return the first member."""
     names, run_script = [], SimulatedHost.run_script
 
-    def run_once(host: SimulatedHost, folder: Path, *arguments) -> int:
+    def run_once(host: SimulatedHost, folder, *arguments) -> int:
         names.append(folder.name)
         return LOST if names[1:] else run_script(host, folder, *arguments)
 
@@ -152,3 +151,22 @@ def test_a_run_ends_when_its_last_member_has_left(simulated):
     assert list_unfinished(simulated) == ["imagegen certs renew SPEC --ssh"]
     simulated.imagegen("member", "remove", "cluster.yaml", "c")
     assert list_unfinished(simulated) == []
+
+
+def test_a_continued_revocation_spares_the_replacement(simulated):
+    command = ("certs", "revoke", "cluster.yaml", "--client", "app")
+    interrupt(simulated, *command)
+    simulated.imagegen("build", "cluster.yaml", "--force")
+    revoked = Store(simulated.pki, "made").load_existing().pki.revoked
+    assert "warning[newer-certificate]" in simulated.imagegen(*command, *SSH)
+    assert Store(simulated.pki, "made").load_existing().pki.revoked == revoked
+    assert list_unfinished(simulated) == []
+
+
+def test_a_renewal_that_was_undone_creates_new_keys_again(simulated):
+    keys = [server.locate("/etc/etcd/peer-key.pem") for server in simulated.etcd.servers]
+    before = {key.read_text() for key in keys}
+    interrupt(simulated, *RENEW)
+    simulated.imagegen("store", "use", "1", "cluster.yaml")
+    simulated.imagegen(*RENEW, *SSH)
+    assert before.isdisjoint(key.read_text() for key in keys)

@@ -25,7 +25,8 @@ from imagegen.cluster.cluster import TOKEN_KEY, Cluster
 from imagegen.day2.certs import certificates
 from imagegen.day2.certs.publish import check_published_directory, publish
 from imagegen.day2.rollout.member_update import MemberUpdate, list_outdated_keys
-from imagegen.day2.rollout.scripts import commit_scripts
+from imagegen.day2.rollout.plan import ChangePlan
+from imagegen.day2.rollout.scripts import plan_scripts
 from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import RENEW
 from imagegen.inputs.load import LoadedSpec
@@ -42,8 +43,9 @@ from imagegen.pki.model import (
     Role,
 )
 from imagegen.pki.pem import parse_certificates
-from imagegen.pki.sign import renew_authority, resign_crls
+from imagegen.pki.sign import name_crls, renew_authority, resign_crls
 from imagegen.store.earlier import has_trusted_issuers, list_earlier_authorities
+from imagegen.store.received import compute_digest
 from imagegen.store.runs import Run, Task, repeat_option
 
 
@@ -125,22 +127,50 @@ def renew(
     ``announce`` receives the plan before anything is saved. If a run is interrupted after signing,
     run it again with ``before=0``: it signs nothing more and writes the scripts from the store.
     If a certificate cannot be signed, or etcd would reject it, the store does not change.
-    ``over_ssh`` is for imagegen's own runner, which continues an interrupted run by itself.
+    ``over_ssh`` records the renewal as a run over SSH, or continues such a run.
     """
     if request.publish:
         check_published_directory(request.publish, options, loaded.spec.cluster)
-    task = describe_renewal(request)
     with open_session(loaded, options) as session:
-        plan = _make_plan(session, request, session.runs.find(task) if over_ssh else None)
-        announce(plan)
         if not request.publish:
-            updates = _list_updates(session, plan)
-            commit_scripts(session, task, updates, plan.directory, pki=plan.pki, over_ssh=over_ssh)
+            plan, change = prepare_renewal(session, request, may_continue=over_ssh)
+            announce(plan)
+            change.commit(session, over_ssh=over_ssh)
             return plan
+        plan = _make_plan(session, request, None)
+        announce(plan)
         session.commit(pki=plan.pki)
         if options.dry_run:
             return plan
         return replace(plan, published=publish(plan.cluster, plan.pki, request.publish))
+
+
+def prepare_renewal(
+    session: Session, request: RenewalRequest, *, may_continue: bool
+) -> tuple[RenewalPlan, ChangePlan]:
+    """Return what a renewal reports, and the change itself."""
+    task = describe_renewal(request)
+    run = session.runs.find(task) if may_continue else None
+    if run and run.subjects:
+        present = _list_subjects(session.stored.pki, run.members, request)
+        if not {*present} <= {*run.subjects}:  # as after `imagegen store use`
+            run = None
+    plan = _make_plan(session, request, run)
+    updates, subjects = (
+        _list_updates(session, plan),
+        _list_subjects(plan.pki, plan.members, request),
+    )
+    return plan, plan_scripts(
+        session, task, updates, plan.directory, pki=plan.pki, subjects=subjects
+    )
+
+
+def _list_subjects(pki: Pki, names: Collection[str], request: RenewalRequest) -> list[str]:
+    """Return the digests of what a renewal replaces on these members: keys, or certificates."""
+    credentials = [member.peer for name, member in pki.members.items() if name in names]
+    if request.new_keys:
+        return [compute_digest(credential.key_pem.encode()) for credential in credentials]
+    return [compute_digest(credential.certificate_pem.encode()) for credential in credentials]
 
 
 def describe_renewal(request: RenewalRequest) -> Task:
@@ -199,6 +229,8 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
         passphrase=options.passphrase,
     )
     pki, token_lines, token_warnings = _renew_token_key(cluster, issued.pki, request, names)
+    if request.publish:
+        pki = _name_crls(session, pki)
     raise_errors(certificates.find_certificate_faults(cluster, stored, pki, now))
     old, new = stored.client_credentials, pki.client_credentials
     changed = tuple(name for name in new if new[name] != old.get(name))
@@ -227,6 +259,18 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
         new_keys=tuple(n for n in changed if n not in old or new[n].key_pem != old[n].key_pem),
         continues=interrupted.started if interrupted else None,
     )
+
+
+def _name_crls(session: Session, pki: Pki) -> Pki:
+    """Return the PKI with CRLs that members accept. The keys of imported CAs stay out of it."""
+    imported, options = session.loaded.imported, session.options
+    named = name_crls(
+        imported.add_keys(pki) if imported else pki,
+        cluster=session.spec.cluster,
+        now=options.now.replace(microsecond=0),
+        passphrase=options.passphrase,
+    )
+    return replace(named, ca=pki.ca, peer_ca=pki.peer_ca)
 
 
 def _renew_authorities(

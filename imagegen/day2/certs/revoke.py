@@ -32,7 +32,8 @@ from imagegen.day2.certs.certificate_selection import (
     select_certificates,
 )
 from imagegen.day2.rollout.member_update import MemberUpdate
-from imagegen.day2.rollout.scripts import commit_scripts
+from imagegen.day2.rollout.plan import ChangePlan
+from imagegen.day2.rollout.scripts import plan_scripts
 from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import REVOKE
 from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
@@ -46,7 +47,7 @@ from imagegen.pki.model import DEFAULT_CLIENT, Credential, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, encode_private_key, parse_certificates
 from imagegen.pki.sign import Signer, update_crls
 from imagegen.specification.model import Spec
-from imagegen.store.runs import Task, repeat_option
+from imagegen.store.runs import Run, Task, repeat_option
 
 #: The etcd settings that name the CRL of each port.
 CRL_SETTINGS = {Role.SERVER: "ETCD_CLIENT_CRL_FILE", Role.PEER: "ETCD_PEER_CRL_FILE"}
@@ -93,32 +94,50 @@ def revoke(
     """Add certificates to the CRLs permanently, and write a script for each member.
 
     Certificates that are already revoked are not an error: the scripts are written again.
-    ``over_ssh`` is for imagegen's own runner.
+    ``over_ssh`` records the revocation as a run over SSH, or continues such a run.
     """
     with open_session(loaded, options) as session:
-        plan = _make_plan(session, request, directory, who)
-        if over_ssh and plan.is_unchecked:
-            raise ImagegenError(
-                "no member answers, so imagegen cannot check whether these certificates are in"
-                " use. They were not revoked",
-                where=plan.cluster.name,
-                hint="Run `imagegen status SPEC --ssh` to find the cause. To revoke them without"
-                " this check, omit --ssh and run the scripts later",
-                kind="unchecked",
-            )
+        plan, change = prepare_revocation(session, request, directory, who, over_ssh=over_ssh)
         announce(plan)
-        updates = [
-            MemberUpdate(
-                purpose="Revoked certificates",
-                sources=session.get_sources(member, plan.pki),
-                kinds=(FileKind.CRL,),
-                settings=_compose_crl_settings(plan),
-            )
-            for member in plan.cluster.members
-        ]
-        task = describe_revocation(request)
-        commit_scripts(session, task, updates, plan.directory, pki=plan.pki, over_ssh=over_ssh)
+        change.commit(session, over_ssh=over_ssh)
     return plan
+
+
+def prepare_revocation(
+    session: Session,
+    request: RevocationRequest,
+    directory: Path | None,
+    who: CallerFactory,
+    *,
+    over_ssh: bool,
+) -> tuple[RevocationPlan, ChangePlan]:
+    """Return what a revocation reports, and the change itself."""
+    task = describe_revocation(request)
+    plan = _make_plan(
+        session, request, directory, who, session.runs.find(task) if over_ssh else None
+    )
+    if over_ssh and plan.is_unchecked:
+        raise ImagegenError(
+            "no member answers, so imagegen cannot check whether these certificates are in"
+            " use. They were not revoked",
+            where=plan.cluster.name,
+            hint="Run `imagegen status SPEC --ssh` to find the cause. To revoke them without"
+            " this check, omit --ssh and run the scripts later",
+            kind="unchecked",
+        )
+    updates = [
+        MemberUpdate(
+            purpose="Revoked certificates",
+            sources=session.get_sources(member, plan.pki),
+            kinds=(FileKind.CRL,),
+            settings=_compose_crl_settings(plan),
+        )
+        for member in plan.cluster.members
+    ]
+    serials = [f"{entry.serial:x}" for entry in plan.entries]
+    return plan, plan_scripts(
+        session, task, updates, plan.directory, pki=plan.pki, subjects=serials
+    )
 
 
 def describe_revocation(request: RevocationRequest) -> Task:
@@ -140,7 +159,11 @@ def _compose_crl_settings(plan: RevocationPlan) -> dict[str, str]:
 
 
 def _make_plan(
-    session: Session, request: RevocationRequest, directory: Path | None, who: CallerFactory
+    session: Session,
+    request: RevocationRequest,
+    directory: Path | None,
+    who: CallerFactory,
+    interrupted: Run | None,
 ) -> RevocationPlan:
     loaded, options, spec = session.loaded, session.options, session.spec
     cluster, stored = session.cluster, session.stored
@@ -157,6 +180,8 @@ def _make_plan(
     )
     certificates = session.store.list_issued_certificates()
     entries = select_certificates(request, cluster, pki, certificates, options.now)
+    newer = [entry for entry in entries if interrupted and _is_newer(entry, interrupted, pki)]
+    entries = tuple(entry for entry in entries if entry not in newer)
     own = _replace_own_certificate(cluster, pki, entries, loaded, options)
     unconfirmed, is_unchecked = [], False
     if request.members or request.serials or request.certificates:
@@ -183,11 +208,27 @@ def _make_plan(
         problems=(
             *session.problems,
             *unconfirmed,
+            *map(_warn_of_newer_certificate, newer),
             *_find_ignored_crl(spec),
             *(_list_shared_secrets(spec) if request.members else ()),
             *warn_of_missing_crl(cluster),
         ),
         directory=directory or session.directory / REVOKE,
+    )
+
+
+def _is_newer(entry: RevocationEntry, run: Run, pki: Pki) -> bool:
+    """Tell whether a run did not mean a certificate, such as a revoked client's replacement."""
+    return f"{entry.serial:x}" not in run.subjects and entry.serial not in pki.revoked
+
+
+def _warn_of_newer_certificate(entry: RevocationEntry) -> Problem:
+    return create_warning(
+        entry.of,
+        f"serial {entry.serial:x} stays valid, because this command continues an earlier run that"
+        " did not include it",
+        f"To revoke it too, run `imagegen certs revoke SPEC --serial {entry.serial:x} --ssh`",
+        kind="newer-certificate",
     )
 
 

@@ -17,6 +17,7 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import field, replace
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 from cryptography import x509
@@ -29,8 +30,9 @@ from imagegen.cluster.adopted import find_rotation_obstacles
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2.certs.certificates import find_certificate_faults
 from imagegen.day2.rollout.member_update import MemberUpdate, list_outdated_keys
+from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.day2.rollout.runner import Rollout
-from imagegen.day2.rollout.scripts import commit_scripts
+from imagegen.day2.rollout.scripts import plan_scripts
 from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import ROTATE_CA
 from imagegen.inputs.load import LoadedSpec
@@ -116,36 +118,40 @@ def rotate_ca(
 
     ``name`` is the name of the CA's files. None selects the only CA, or the CA being rotated.
     Without ``go_on``, a repeated call shows the same step and writes the same scripts.
-    ``over_ssh`` is for imagegen's own runner.
+    ``over_ssh`` records the step as a run over SSH.
     """
     with open_session(loaded, options) as session:
         plan = _make_plan(session, name, go_on, offline, directory, who)
         announce(plan)
-        updates = list(_list_updates(plan, session)) if plan.step else []
-        commit_scripts(session, TASK, updates, plan.directory, pki=plan.pki, over_ssh=over_ssh)
+        _plan_change(session, plan).commit(session, over_ssh=over_ssh)
     return plan
 
 
 def rotate_over_ssh(
     rollout: Rollout,
-    take_step: Callable[..., RotationPlan],
+    name: str | None,
     *,
     go_on: bool,
-    saved: Callable[[RotationPlan], object] = do_nothing,
+    offline: bool,
+    directory: Path | None,
+    announce: Callable[[RotationPlan], object],
+    saved: Callable[[RotationPlan], object],
 ) -> RotationPlan:
-    """Take one step, or all remaining ones if clients do not use this CA. Return the last one.
-
-    ``take_step`` is :func:`rotate_ca` with the arguments that stay the same.
-    """
+    """Take one step, or all remaining ones if clients do not use this CA. Return the last one."""
     while True:
-        plan = take_step(go_on=go_on, who=rollout.who, over_ssh=True)
-        saved(plan)
-        rollout.reload()
-        if plan.step:
-            rollout.run_scripts(TASK, plan.directory, plan.order)
+        with open_session(rollout.loaded, rollout.options) as session:
+            plan = _make_plan(session, name, go_on, offline, directory, rollout.who)
+            change = _plan_change(session, plan)
+        announce(plan)
+        rollout.execute(change, partial(saved, plan))
         if not plan.step or plan.concerns_clients:
             return plan
         go_on = True
+
+
+def _plan_change(session: Session, plan: RotationPlan) -> ChangePlan:
+    updates = list(_list_updates(plan, session)) if plan.step else []
+    return plan_scripts(session, TASK, updates, plan.directory, pki=plan.pki)
 
 
 def _list_updates(plan: RotationPlan, session: Session) -> Iterator[MemberUpdate]:

@@ -16,6 +16,7 @@ from imagegen.base.problems import ImagegenError
 from imagegen.base.transfer import report_pieces
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
+from imagegen.day2.rollout.plan import ScriptFolder
 from imagegen.day2.rollout.script_result import run_for_result
 from imagegen.day2.rollout.ssh import SshHosts
 from imagegen.documents.contents import MachineSources
@@ -99,7 +100,10 @@ def fetch_rescued_snapshot(
         host.connect(say)
         arguments = ("before-restore",) if before_restore else ()
         result = run_for_result(
-            host, script.path.parent, lambda line, _kind: say(line), arguments=arguments
+            host,
+            ScriptFolder.read(script.path.parent),
+            lambda line, _kind: say(line),
+            arguments=arguments,
         )
         if not (path := result.get("snapshot")):
             raise ImagegenError("the script did not produce a snapshot", where=name, hint=manually)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict
 from enum import StrEnum
@@ -16,6 +16,7 @@ KINDS_VARIABLE = "IMAGEGEN_KINDS"
 class Progress(StrEnum):
     """The stages of a change to one member."""
 
+    PLANNED = "planned"
     RUNNING = "running"
     DONE = "done"
     FAILED = "failed"
@@ -44,6 +45,9 @@ class Observer:
 
     def show_order(self, names: Sequence[str], leader: str) -> None:
         """Receive the order in which the members would be changed now."""
+
+    def show_removals(self, removals: Mapping[str, Sequence[str]]) -> None:
+        """Receive the settings and files that each member would lose."""
 
     def confirm(self) -> None:
         """Raise an exception if the members may not be changed."""

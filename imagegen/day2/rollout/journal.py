@@ -18,7 +18,9 @@ from imagegen.store.received import Certainty, Delivery
 from imagegen.store.runs import Run, Task
 
 
-def begin_run(session: Session, task: Task, names: Sequence[str]) -> Run:
+def begin_run(
+    session: Session, task: Task, names: Sequence[str], subjects: tuple[str, ...] = ()
+) -> Run:
     """Record that a task begins for these members, or continue its unfinished run."""
     generation, run = session.store.current_generation, session.runs.find(task)
     if run is None:
@@ -31,7 +33,9 @@ def begin_run(session: Session, task: Task, names: Sequence[str]) -> Run:
         )
     elif run.generation != generation:
         run = run.forget_progress()
-    run = replace(run, generation=generation, members=tuple(names))
+    run = replace(
+        run, generation=generation, members=tuple(names), subjects=subjects or run.subjects
+    )
     session.commit(runs=session.runs.hand_over(task, names).update(run))
     return run
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from imagegen.base.problems import ImagegenError
 from imagegen.day2.rollout.events import KINDS_VARIABLE
+from imagegen.day2.rollout.plan import ScriptFolder
 from imagegen.day2.rollout.ssh import LOST, SshHost
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.output_names import SCRIPT
@@ -22,7 +23,7 @@ RESULT_REQUEST, RESULT_PREFIX = "IMAGEGEN_RESULT=1", "imagegen-result "
 
 def run_for_result(
     host: SshHost,
-    folder: Path,
+    folder: ScriptFolder,
     say: Callable[[str, str], object],
     *,
     arguments: Sequence[str] = (),

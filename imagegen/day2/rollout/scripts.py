@@ -1,4 +1,4 @@
-"""Write the scripts that update running members, and the secrets next to them.
+"""Render the scripts that update running members, and the secrets next to them.
 
 The operator copies a script to its member and runs it there, or the runner does so over SSH.
 The program in it is :mod:`imagegen.on_member.scripts.apply`.
@@ -11,9 +11,9 @@ from pathlib import Path, PurePosixPath
 
 from imagegen.cluster.cluster import TOKEN_KEY, Cluster, Member
 from imagegen.cluster.identity import MemberAdopted
-from imagegen.day2.rollout.journal import begin_run
 from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.day2.rollout.old_scripts import render_old_apply_script
+from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
 from imagegen.documents.firstboot_config import compose_tls_config
@@ -25,7 +25,6 @@ from imagegen.output.artifacts import Artifact
 from imagegen.output.session import OutputFiles, Session
 from imagegen.pki import pem
 from imagegen.pki.model import Pki
-from imagegen.store.received import Certainty
 from imagegen.store.runs import Task
 
 #: Every name that a secret next to a script can have.
@@ -37,41 +36,37 @@ _USAGE = (
 )
 
 
-def commit_scripts(
+def plan_scripts(
     session: Session,
     task: Task,
     updates: Sequence[MemberUpdate],
     directory: Path,
     *,
     pki: Pki | None = None,
-    over_ssh: bool = False,
-) -> None:
-    """Save the PKI, record what the scripts deliver, and write a folder for each update.
+    subjects: Sequence[str] = (),
+) -> ChangePlan:
+    """Render a folder for each update, and return the plan that saves them with this PKI.
 
-    Outdated secrets in these folders are deleted. Folders of other members do not change. With
-    ``over_ssh``, the runner brings the scripts to the members, which then confirm them.
+    The plan deletes outdated secrets in these folders. Folders of other members do not change.
     """
     artifacts: list[Artifact] = []
-    received = {}
-    certainty = Certainty.POSSIBLE if over_ssh else Certainty.WRITTEN
+    deliveries, removals = {}, {}
     for update in updates:
         member, files = update.sources.member, update.render_files()
         artifacts += _render_folder(update, files)
-        delivery = update.describe_delivery(files)
-        received[member.member_id] = session.get_received(member).add(delivery, certainty)
+        deliveries[member.name] = delivery = update.describe_delivery(files)
+        removals[member.name] = session.get_received(member).list_removals(delivery)
     written = {str(artifact.path) for artifact in artifacts}
     secrets = {f"{artifact.path.parent}/{name}" for artifact in artifacts for name in _SECRETS}
-    scripts = OutputFiles(directory=directory, artifacts=artifacts, obsolete=secrets - written)
-    names = [update.sources.member.name for update in updates]
-    changes_store = pki is not None and pki != session.stored.pki
-    session.commit(
+    return ChangePlan(
+        task=task,
+        subjects=tuple(subjects),
+        basis=session.stored,
         pki=pki,
-        received=received,
-        runs=None if over_ssh else session.runs.hand_over(task, names),
-        files=scripts if updates else None,
+        scripts=OutputFiles(directory=directory, artifacts=artifacts, obsolete=secrets - written),
+        deliveries=deliveries,
+        removals=removals,
     )
-    if over_ssh and changes_store:  # the change has begun, even if no member can be reached
-        begin_run(session, task, names)
 
 
 def _render_folder(update: MemberUpdate, files: Sequence[RenderedFile]) -> list[Artifact]:
@@ -108,6 +103,7 @@ def _compose_config(update: MemberUpdate, files: Sequence[RenderedFile]) -> Appl
         "timers": guest.list_timers(paths),
         "needs_restic": guest.BACKUP_PROGRAM in paths,
         "lines": update.format_lines(),
+        "environment": [f"{name}={value}" for name, value in update.settings.items()],
         "programs": update.program_version,
         "known_settings": update.known_settings,
         "named_files": {

@@ -24,9 +24,11 @@ from typing import Self
 
 from imagegen.base.callbacks import do_nothing
 from imagegen.base.debug import log_duration
+from imagegen.base.files import PRIVATE
 from imagegen.base.problems import explain_os_errors
 from imagegen.base.transfer import report_pieces
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.day2.rollout.plan import ScriptFolder
 from imagegen.day2.rollout.sudo import SudoPassword, compose_root_command
 from imagegen.documents.output_names import SCRIPT
 from imagegen.live.access import ssh_errors
@@ -66,7 +68,7 @@ flock --nonblock 8 || { echo "another script is running on this member"; exit 1;
 folder=$(mktemp --directory /run/imagegen.XXXXXX)
 trap 'rm -rf "$folder"' EXIT
 cd "$folder"
-tar --extract --no-same-owner
+tar --extract --no-same-owner --touch
 : >log  # tail must find it, even if it starts before the command
 env COMMAND >>log 2>&1 &
 tail --lines=+1 --follow --pid=$! log || :
@@ -197,7 +199,7 @@ class SshHost:
 
     def run_script(
         self,
-        folder: Path,
+        folder: ScriptFolder,
         command: Sequence[str],
         say: Callable[[str], object],
         files: Iterable[Path] = (),
@@ -205,9 +207,13 @@ class SshHost:
         """Run a command in a copy of this folder and files on the member, and remove the copy."""
         archive = io.BytesIO()
         with tarfile.open(fileobj=archive, mode="w", dereference=True) as tar:
-            # The script is last. If it is there, no other file is missing.
-            for path in (*files, *list_secrets(folder), folder / SCRIPT):
+            for path in files:
                 tar.add(path, path.name)
+            # The script is last. If it is there, no other file is missing.
+            for name in (*folder.secrets, SCRIPT):
+                entry = tarfile.TarInfo(name)
+                entry.size, entry.mode = len(folder.contents[name]), PRIVATE
+                tar.addfile(entry, io.BytesIO(folder.contents[name]))
         program = _RUN_SCRIPT.replace("COMMAND", shlex.join(command))
         return self.run(program, archive.getvalue(), say)
 
@@ -312,8 +318,3 @@ def _send_signs_of_life(process: subprocess.Popen[bytes]) -> None:
         while process.stdin:
             os.write(process.stdin.fileno(), b".")
             time.sleep(ALIVE_INTERVAL)
-
-
-def list_secrets(folder: Path) -> list[Path]:
-    """Return the private keys and passwords next to a member's script."""
-    return sorted({*folder.glob("*-key.pem"), *folder.glob("backup-*")})

@@ -73,6 +73,7 @@ class SshConnection:
         self._process: subprocess.Popen[bytes] | None = None
         self._watchdog: subprocess.Popen[bytes] | None = None
         self._started, self._was_on_terminal = 0.0, False
+        self._has_worked = False
 
     @property
     def is_open(self) -> bool:
@@ -101,11 +102,15 @@ class SshConnection:
         Raises:
             SshError: the login failed, here or at the jump host.
         """
-        if self.is_open:
-            return
+        if not self.is_open:
+            self._log_in()
+        self._has_worked = True
+
+    def _log_in(self) -> None:
         if self.jump:
             self.jump.open()
-        if self._may_try_again():
+        # After a reboot, a machine denies a valid user until its directory service has started.
+        if self._may_try_again() or (self._has_worked and self.has_failed):
             self._start()
         self.wait()
         self.ask_operator()

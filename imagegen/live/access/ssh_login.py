@@ -1,4 +1,4 @@
-"""Whom ssh logs in as, and where: from the spec, and from ssh's own configuration."""
+"""The user, port and jump host of a login, from the spec and ssh's own configuration."""
 
 from __future__ import annotations
 

@@ -217,6 +217,8 @@ class ApplyConfig(SettingsConfig):
     timers: Sequence[str]
     needs_restic: bool
     programs: str
+    #: NAME=VALUE for each of the lines, as the running etcd must have it.
+    environment: list[str]
     known_settings: Sequence[str]
     named_files: dict[str, str]
     restarts: bool

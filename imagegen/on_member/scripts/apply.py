@@ -36,6 +36,7 @@ from imagegen.on_member.scripts.settings import (
     check_named_files,
     drop_outdated_copy,
     list_changed_settings,
+    list_inactive_settings,
     report_unknown_settings,
 )
 from imagegen.on_member.scripts.timers import update_timers
@@ -57,7 +58,8 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         check_named_files(config)
         check_new_files(files, staged, config["member"])
         check_new_cas(config, files, tls)
-        must_restart = always_restart or bool(settings) or any(map(needs_restart, files))
+        has_new_settings = bool(settings or list_inactive_settings(config))
+        must_restart = always_restart or has_new_settings or any(map(needs_restart, files))
         if must_restart or (may_restart and restart.is_due):
             restart.check_others()
 
@@ -77,6 +79,9 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
             trouble := wait_until(partial(check_health, tls, config["http_url"]), 20)
         ):
             raise FailedError(f"etcd is unhealthy: {trouble}", "check its log")
+    if inactive := list_inactive_settings(config):
+        message = f"warning: etcd does not use the new {', '.join(inactive)}"
+        announce(config, f"{message}; to see why, run: systemctl cat etcd", kind="inactive-setting")
     update_timers(config)
     announce(config, "done")
     paths = (*(str(file.path) for file in files), *config["obsolete"])

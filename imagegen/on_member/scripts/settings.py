@@ -53,18 +53,31 @@ def drop_outdated_copy(config: ApplyConfig) -> None:
     saved = Path(config["saved_settings"])
     if not saved.exists():
         return
+    environment = read_etcd_environment()
+    old, new = read_variables(saved), read_variables(Path(config["settings"]))
+    if environment and new - old <= environment and not (old - new) & environment:
+        saved.unlink()
+
+
+def read_etcd_environment() -> set[str]:
+    """Return each NAME=VALUE of the running etcd; none if it is stopped, or cannot be found."""
     try:
         unit = show_unit("etcd", "ActiveState", "MainPID")
-        environment = set(Path("/proc", unit["MainPID"], "environ").read_text().split("\0"))
-    except (FailedError, OSError):
-        return
-    old, new = read_variables(saved), read_variables(Path(config["settings"]))
-    if (
-        unit["ActiveState"] == "active"
-        and new - old <= environment
-        and not (old - new) & environment
-    ):
-        saved.unlink()
+        text = Path("/proc", unit["MainPID"], "environ").read_text(errors="replace")
+    except (FailedError, KeyError, OSError):
+        return set()
+    return set(text.split("\0")) if unit["ActiveState"] == "active" else set()
+
+
+def list_inactive_settings(config: ApplyConfig) -> list[str]:
+    """Return the settings that the running etcd has with another value, whatever the file has."""
+    if not config["environment"]:
+        return []
+    running = dict(entry.partition("=")[::2] for entry in read_etcd_environment())
+    if "ETCD_NAME" not in running:
+        return []
+    wanted = dict(entry.partition("=")[::2] for entry in config["environment"])
+    return [name for name, value in wanted.items() if running.get(name, "") != value]
 
 
 def read_variables(path: Path) -> set[str]:

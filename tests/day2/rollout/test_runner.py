@@ -15,6 +15,7 @@ import pytest
 from imagegen.base.problems import ImagegenError, ProblemsError
 from imagegen.day2.reboot import NEEDS_REBOOT, reboot_members
 from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
+from imagegen.day2.rollout.plan import ScriptFolder
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.day2.rollout.ssh import LOST, LockedError, SshHost
 from imagegen.live.access.ssh_errors import SshError
@@ -58,7 +59,7 @@ class Host:
 
     def run_script(
         self,
-        folder: Path,
+        folder: ScriptFolder,
         command: Sequence[str],
         say: Callable[[str], object],
         files: Iterable[Path],
@@ -107,7 +108,12 @@ class ScriptedCluster(SimulatedCluster):
         self.etcd.start(name)
 
     def roll_out(self) -> None:
-        self.rollout.run_scripts(TASK, self.output / "apply", self.names)
+        def run(name: str) -> bool:
+            path = self.output / "apply" / name
+            contents = {file.name: file.read_bytes() for file in path.glob("*")}
+            return self.rollout.run_script(ScriptFolder(path=path, contents=contents))
+
+        self.rollout.deliver(TASK, self.names, run)
 
 
 @pytest.fixture
@@ -383,7 +389,7 @@ def test_a_linked_file_is_sent_with_its_content(small_cluster, tmp_path) -> None
     (link := tmp_path / "etcd.tar.gz").symlink_to("download")
     host = SshHost(small_cluster.members[0], Mock(), "", Mock())
     host.run = Mock()
-    host.run_script(tmp_path, ["sh", "apply.sh"], print, [link])
+    host.run_script(ScriptFolder.read(tmp_path), ["sh", "apply.sh"], print, [link])
     with tarfile.open(fileobj=io.BytesIO(host.run.call_args.args[1])) as archive:
         assert archive.extractfile(link.name).read() == b"a release"
 

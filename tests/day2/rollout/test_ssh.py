@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from imagegen.day2.rollout.plan import ScriptFolder
 from imagegen.day2.rollout.ssh import LOST
 from imagegen.day2.rollout.sudo import SudoPassword
 from imagegen.live.access.ssh_errors import NotUpError, SshError
@@ -18,10 +19,10 @@ from tests.helpers.quotations import not_prose
 pytestmark = pytest.mark.programs
 
 
-def write_script(folder: Path, text: str) -> Path:
-    (folder / "apply.sh").write_text(text)
-    (folder / "peer-key.pem").write_text("secret\n")
-    return folder
+def write_script(folder: Path, text: str) -> ScriptFolder:
+    return ScriptFolder(
+        path=folder, contents={"apply.sh": text.encode(), "peer-key.pem": b"secret\n"}
+    )
 
 
 @pytest.mark.parametrize("user", ["root", "u"])

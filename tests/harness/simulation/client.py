@@ -133,6 +133,9 @@ class SimulatedCaller(Caller):
 
     def _shake_hands(self, server: Server, url: str, role: str = "") -> bytes:
         """Return the server's certificate, unless it or that of this client is rejected."""
+        needs_certificate = not server.disk or f"ETCD_{role}CLIENT_CERT_AUTH" in server.settings
+        if needs_certificate and not self.sends_certificate:
+            raise UnreachableError("TLS failed", where=url, cause=Cause.CLIENT_CERTIFICATE)
         if not server.disk:
             return b""
         certificate, cause = server.read_certificate(role), None
@@ -194,7 +197,13 @@ def caller_for(cluster: Simulated) -> Callable[[Path], Caller]:
 def simulate(real: Caller, cluster: Simulated) -> SimulatedCaller:
     """Return a caller with the same credentials that connects to this cluster."""
     files, clock = (real.ca, real.certificate, real.key), SimulatedClock(cluster)
-    return SimulatedCaller(*files, timeout=real.timeout, clock=clock, cluster=cluster)
+    return SimulatedCaller(
+        *files,
+        timeout=real.timeout,
+        sends_certificate=real.sends_certificate,
+        clock=clock,
+        cluster=cluster,
+    )
 
 
 def fetch_certificates(cluster: Simulated, url: str, dial: Dialer, *, timeout: float) -> Chain:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Self
 from unittest.mock import Mock
 
 from imagegen.base.callbacks import do_nothing
 from imagegen.cluster.cluster import Cluster
+from imagegen.day2.rollout.plan import ScriptFolder
 from imagegen.live.access.direct import Endpoint
 from imagegen.live.access.member_access import MemberAccess
 from imagegen.live.access.ssh_errors import SshError
@@ -33,9 +35,12 @@ class SimulatedHost:
         return self._run(("sh", "-c", program), say)
 
     def run_script(
-        self, folder: Path, command: Sequence[str], say: Say, files: Iterable[Path] = ()
+        self, folder: ScriptFolder, command: Sequence[str], say: Say, files: Iterable[Path] = ()
     ) -> int:
-        return self._run([str(folder / w) if w.endswith(".sh") else w for w in command], say)
+        with TemporaryDirectory(dir=self._cluster.folder) as copy:
+            for name, data in folder.contents.items():
+                Path(copy, name).write_bytes(data)
+            return self._run([f"{copy}/{w}" if w.endswith(".sh") else w for w in command], say)
 
     def _run(self, command: Sequence[str], say: Say) -> int:
         done = self._cluster.run(self._name, *command)

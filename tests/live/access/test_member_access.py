@@ -161,3 +161,16 @@ def test_a_late_answer_does_not_end_the_shared_connection(
             ssh_server.run("nft", "delete table inet t")
         eventually(lambda: "refused" in member.jump.read_tunnel_failure(), "the server answers")
         member.jump.dial((ADDRESS, 2379), 60).close()
+
+
+def test_a_login_that_has_worked_is_repeated_after_a_denial(ssh_config):
+    valid = ssh_config.read_text()
+    with open_access() as access:
+        (connection := access.get_connection("a")).open()
+        connection.close()
+        ssh_config.write_text(f"{valid}PubkeyAuthentication no\n")
+        with pytest.raises(SshError, match="denied"):
+            connection.open()
+        ssh_config.write_text(valid)
+        connection.open()
+        assert connection.is_open
