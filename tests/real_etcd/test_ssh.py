@@ -152,7 +152,7 @@ def test_member_without_power(rollouts: Rollouts) -> None:
     [states] = re.findall(r".*: \w+; .*", output)
     assert f"{down.name}: failed" in states
     assert states.count("done") == 2
-    assert f"error: {down.name}: " in output
+    assert f"error[login]: {down.name}: " in output
     assert "quorum-at-risk" in list_kinds(
         rollouts.run("apply", "cluster.yaml", "--restart", status=1)
     )
