@@ -75,8 +75,8 @@ def status(
     """Check the health of running clusters, and report what is wrong.
 
     Exit status 0 means that all clusters are healthy. A cluster that cannot be reached has the
-    health "unknown", and also exit status 1. Several clusters are checked one after
-    another, and --wait limits the total time. With --json, each has its own document.
+    health "unknown", and also exit status 1. Several clusters are checked one after another, and
+    --wait limits the total time. With --json, each has its own document.
 
     At the client ports, imagegen uses the client certificate in the store. At the peer ports,
     it uses a member's peer certificate to read the member list (GET /members), if the store has

@@ -229,7 +229,8 @@ def passphrase(
 
 
 def _read_new_passphrase(file: Path | None) -> bytes | None:
-    if file:
+    is_typed = file == PIPE and sys.stdin.isatty()  # a typing error would lock the keys
+    if file and not is_typed:
         return read_secret_file(file)
     if not sys.stdin.isatty():
         raise typer.BadParameter("without a terminal, pass --new-passphrase-file or --remove")

@@ -44,8 +44,9 @@ def test_without_a_terminal_the_passphrase_is_not_asked_for(encrypted):
         assert "saved the certificates" in tty.finish()
 
 
-def test_the_present_passphrase_comes_before_the_new_one(encrypted):
-    with Terminal("imagegen store passphrase c.yaml", encrypted) as tty:
+@pytest.mark.parametrize("option", ["", "--new-passphrase-file -"])
+def test_the_present_passphrase_comes_before_the_new_one(encrypted, option):
+    with Terminal(f"imagegen store passphrase c.yaml {option}", encrypted) as tty:
         assert "New" not in tty.answer("Passphrase of the CA key:", SECRET)
         tty.answer("New passphrase", "another")
         tty.answer("Repeat", "another")

@@ -113,9 +113,8 @@ def prepare_revocation(
 ) -> tuple[RevocationPlan, ChangePlan]:
     """Return what a revocation reports, and the change itself."""
     task = describe_revocation(request)
-    plan = _make_plan(
-        session, request, directory, who, session.runs.find(task) if over_ssh else None
-    )
+    interrupted = session.runs.find(task) if over_ssh else None
+    plan = _make_plan(session, request, directory, who, interrupted)
     if over_ssh and plan.is_unchecked:
         raise ImagegenError(
             "no member answers, so imagegen cannot check whether these certificates are in"
