@@ -115,6 +115,6 @@ def test_a_plain_member_has_group_etcd_even_if_useradd_creates_no_groups(version
     (tmp_path / "etc/passwd").write_text("root:x:0:0::/root:/bin/sh\n")
     (tmp_path / "etc/group").write_text("root:x:0:\nusers:x:100:\n")
     cluster = make_cluster(f"{DEBIAN}first_boot: plain\n{install_section('3.6.17')}")
-    config = compose_plain_config(cluster, cluster.members[0], [])
+    config = compose_plain_config(cluster, cluster.members[0], [], {})
     assert not run_in(version, _CREATE, json.dumps([str(tmp_path), config]).encode())
     assert "\netcd:" in (tmp_path / "etc/group").read_text()
