@@ -89,6 +89,7 @@ render embed.yaml --member a --document network-config
 render split.yaml --member a
 render embed.yaml --member b
 store history embed.yaml
+store catch-up embed.yaml --ssh
 store backup stores.tgz
 store restore stores.tgz
 certs request embed.yaml --key pki/embed/client-ca-key.pem

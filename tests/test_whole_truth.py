@@ -144,7 +144,7 @@ def read_store(cluster: SimulatedCluster) -> dict[str, object]:
     return {
         str(path.relative_to(cluster.pki)): re.sub('"at": "[^"]*"', "", path.read_text())
         for path in cluster.pki.rglob("*")
-        if path.is_file()
+        if path.is_file() and path.name != ".gitignore"
     }
 
 

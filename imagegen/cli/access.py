@@ -37,3 +37,16 @@ def reach_cluster(
             message = "imagegen could not reach any member, so the cluster's state is unknown"
             error.problems += (create_note(spec.cluster, message, NO_ROUTE_HINT, kind="no-route"),)
         raise
+
+
+@contextmanager
+def reach_members(
+    spec: Spec, pki: Path, who: CallerFactory, *, ssh: bool
+) -> Iterator[CallerFactory]:
+    """Like :func:`reach_cluster`, but also read the members' stamps if the spec has an SSH user."""
+    if ssh or spec.ssh.jump_host or not spec.ssh.user:
+        with reach_cluster(spec, pki, who, ssh=ssh) as routed:
+            yield routed
+        return
+    with open_access(spec, pki) as access, reach_cluster(spec, pki, who, ssh=False) as direct:
+        yield lambda store: replace(direct(store), run_on_members=access.run_on_members)

@@ -1,17 +1,22 @@
 """``imagegen apply``: apply the spec's etcd settings to running members."""
 
 from functools import partial
+from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from imagegen.base.problems import create_warning
 from imagegen.cli import parameters
+from imagegen.cli.differences import list_lines, print_with_remedies
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.rollout import Display, open_rollout, print_rebuild
-from imagegen.day2.apply import SettingsDelivery, plan_settings
-from imagegen.day2.rollout.events import MemberEvent, Progress
+from imagegen.day2.apply import SettingsDelivery, plan_settings, survey_for_apply
+from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
+from imagegen.day2.rollout.plan import ChangePlan
+from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents.output_names import SCRIPT
 from imagegen.output.session import open_session
 
@@ -26,6 +31,13 @@ def apply(
     restart: Annotated[
         bool, typer.Option("--restart", help="With --ssh: restart etcd on every member.")
     ] = False,
+    remove_unknown: Annotated[
+        bool,
+        typer.Option(
+            "--remove-unknown",
+            help="With --ssh: also remove the settings and CAs that were added on a member.",
+        ),
+    ] = False,
     directory: parameters.ScriptsDirectory = None,
     pki: parameters.Pki = PKI,
     output: parameters.Output = OUT,
@@ -34,38 +46,81 @@ def apply(
 ) -> None:
     """Write a script for each member that applies the spec's etcd settings.
 
-    To see first what has changed since the last build, run `imagegen diff`. For certificates,
-    CAs and etcd releases, use `imagegen certs` and `imagegen upgrade`.
+    With --ssh, imagegen first compares the members with the spec and the store, as `imagegen diff
+    --ssh` does. It repairs what differs, or names the command that does. For new certificates, CAs
+    and etcd releases, use `imagegen certs` and `imagegen upgrade`.
     """
     check_ssh_options(ssh, yes or dry_run, as_json)
     if restart and not ssh:
         raise typer.BadParameter("--restart requires --ssh")
+    if remove_unknown and not ssh:
+        raise typer.BadParameter("--remove-unknown requires --ssh")
     members = tuple(dict.fromkeys(member or ()))
     loaded, options = load_spec_and_options(
         spec, now, pki=pki, output=output, templates=templates, members=members, dry_run=dry_run
     )
+    if ssh:
+        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            _apply_over_ssh(rollout, directory, restart=restart, remove_unknown=remove_unknown)
+        return
     with open_session(loaded, options) as session:
-        delivery, change = plan_settings(session, directory, restart=restart)
-        if not ssh:
-            change.commit(session)
+        delivery, change = plan_settings(session, directory)
+        change.commit(session)
     print_problems(delivery.problems)
     if dry_run:
-        display = Display(yes=True, as_json=as_json)
-        for name in delivery.members:
-            effect = _describe_effect(delivery, name, restart=restart)
-            display.tell(MemberEvent(member=name, progress=Progress.PLANNED, message=effect))
-        display.show_removals(change.removals)
-        print_message(DRY_RUN)
-    elif delivery.members and ssh:
-        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
-            rollout.execute(change, partial(_print_written, delivery), restart=restart)
-        print_rebuild()
+        _print_dry_run(Display(yes=True, as_json=False), delivery, change, restart=False)
     elif delivery.members:
         _print_written(delivery)
         _print_next_steps(delivery)
 
 
+def _apply_over_ssh(
+    rollout: Rollout, directory: Path | None, *, restart: bool, remove_unknown: bool
+) -> None:
+    survey = survey_for_apply(rollout)
+    with open_session(rollout.loaded, rollout.options) as session:
+        delivery, change = plan_settings(
+            session, directory, restart=restart, survey=survey, remove_unknown=remove_unknown
+        )
+    print_problems(delivery.problems)
+    for line in list_lines(delivery.repairs):
+        print_message(f"repair {line}")
+    print_problems(
+        create_warning(item.where, f"was not compared with the spec: {item.what}", item.hint)
+        for item in survey.failures.values()
+    )
+    if rollout.options.dry_run:
+        _print_remaining(delivery)
+        _print_dry_run(rollout.observer, delivery, change, restart=restart)
+    elif delivery.members:
+        rollout.execute(change, partial(_print_written, delivery), restart=restart)
+        _print_remaining(delivery)
+        print_rebuild()
+
+
+def _print_remaining(delivery: SettingsDelivery) -> None:
+    if delivery.remaining:
+        print_message("This command does not repair these differences:")
+        print_with_remedies(delivery.remaining)
+
+
+def _print_dry_run(
+    observer: Observer, delivery: SettingsDelivery, change: ChangePlan, *, restart: bool
+) -> None:
+    for name in delivery.members:
+        effect = _describe_effect(delivery, name, restart=restart)
+        observer.tell(MemberEvent(member=name, progress=Progress.PLANNED, message=effect))
+    observer.show_removals(change.removals)
+    print_message(DRY_RUN)
+
+
 def _describe_effect(delivery: SettingsDelivery, name: str, *, restart: bool) -> str:
+    if name in delivery.reported:
+        subjects = dict.fromkeys(item.subject for item in delivery.repairs if item.member == name)
+        effects = [f"repair {', '.join(subjects)}"] if subjects else []
+        if restart:
+            effects.append("restart etcd")
+        return f"would {' and '.join(effects)}" if effects else "would not change"
     if changed := [change.what for change in delivery.changes if change.member == name]:
         return f"would restart etcd, for {', '.join(changed)}"
     if restart:

@@ -374,7 +374,7 @@ def _revoke_over_ssh(rollout: Rollout, request: RevocationRequest, directory: Pa
 def _announce_revocation(plan: RevocationPlan, *, may_ask: bool) -> None:
     _print_revocation(plan)
     if plan.is_unchecked and may_ask and SCREEN.can_answer():
-        question = "No member could be checked, and a revocation cannot be undone. Continue?"
+        question = "The certificates may be in use, and a revocation cannot be undone. Continue?"
         typer.confirm(question, abort=True, err=True)
 
 

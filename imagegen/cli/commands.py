@@ -13,7 +13,9 @@ COMMANDS: dict[str, Command | Group] = {
         "cluster.yaml --member demo-1 --encoding base64",
     ),
     "check": Command("Report every problem in specs, build output and seeds.", "cluster.yaml out"),
-    "diff": Command("Show what a build would change.", "cluster.yaml --exit-code"),
+    "diff": Command(
+        "Show what a build would change, or how members differ.", "cluster.yaml --exit-code"
+    ),
     "inspect": Command(
         "Show what is on a seed, and whether cloud-init accepts it.",
         "out/demo/members/demo-1/seed.iso",
@@ -80,6 +82,11 @@ COMMANDS: dict[str, Command | Group] = {
         {
             "history": Command("List the generations of a store.", "cluster.yaml"),
             "use": Command("Go back to an older generation.", "3 cluster.yaml"),
+            "catch-up": Command(
+                "Continue with an old copy, if the newest one is lost.",
+                "cluster.yaml --ssh",
+                module="catch_up",
+            ),
             "backup": Command("Back up the stores of all clusters to one file.", "stores.tgz"),
             "restore": Command("Restore missing stores from a backup.", "stores.tgz"),
             "passphrase": Command("Set, change or remove the CA keys' passphrase.", "cluster.yaml"),

@@ -1,4 +1,4 @@
-"""``imagegen diff``: show what a build would change."""
+"""``imagegen diff``: show what a build would change, or how the members differ from the spec."""
 
 import json
 from collections.abc import Iterator
@@ -8,15 +8,25 @@ from typing import Annotated
 
 import typer
 
+from imagegen.base.problems import raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.build_report import format_changed_files
+from imagegen.cli.differences import print_with_remedies
 from imagegen.cli.hints import select_output
 from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
+from imagegen.cli.rollout import open_hosts
+from imagegen.day2.drift.comparison import compare_members
+from imagegen.day2.drift.reports import survey_members
 from imagegen.documents.output_names import MANIFEST
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.live.client import SystemClock
 from imagegen.output.artifacts import FileChanges
 from imagegen.output.changes import Change, ChangeEffect
 from imagegen.output.comparison import Comparison, compare_cluster
+from imagegen.output.session import Session
+from imagegen.store.renamed import check_not_renamed
 
 
 def diff(
@@ -24,12 +34,16 @@ def diff(
     output: Annotated[
         Path, typer.Argument(metavar="OUT", help="Output of the last build: OUT or OUT/CLUSTER.")
     ] = OUT,
+    ssh: Annotated[
+        bool,
+        typer.Option("--ssh", help="Compare the running members instead of the last build."),
+    ] = False,
     pki: parameters.Pki = PKI,
     templates: parameters.Templates = None,
     as_json: parameters.Json = False,
     exit_code: Annotated[
         bool,
-        typer.Option("--exit-code", help="Exit with status 2 if a build would change anything."),
+        typer.Option("--exit-code", help="Exit with status 2 if there is a difference."),
     ] = False,
     ignore_output: Annotated[
         bool,
@@ -46,6 +60,11 @@ def diff(
 
     This compares the output of the last build with what a new build with the same options
     would write.
+
+    With --ssh, it asks the members instead: for their files, CAs and CRLs, and for the settings
+    and the version of the running etcd. It lists what differs from the spec and the store, with
+    the command that repairs it. This needs root on the members, and changes nothing. Exit status 1
+    means that a member could not be asked.
     """
     loaded, options = load_spec_and_options(
         spec,
@@ -57,6 +76,9 @@ def diff(
         templates=templates,
     )
     options = replace(options, for_running_cluster=True)
+    if ssh:
+        _compare_members(loaded, options, as_json=as_json, exit_code=exit_code)
+        return
     if output.name == loaded.spec.cluster and (output / MANIFEST).exists():
         select_output(output := output.parent)
         options = replace(options, output=output)
@@ -73,6 +95,26 @@ def diff(
     else:
         print_message(f"{output / loaded.spec.cluster}: a build would change nothing")
     if comparison and exit_code:
+        raise typer.Exit(2)
+
+
+def _compare_members(
+    loaded: LoadedSpec, options: Options, *, as_json: bool, exit_code: bool
+) -> None:
+    session = Session(loaded, options)
+    check_not_renamed(loaded.spec, session.store)
+    with open_hosts(session.cluster, options) as hosts:
+        survey = survey_members(session.cluster, session.cluster.members, hosts, SystemClock())
+    comparison = compare_members(session, survey)
+    print_problems(comparison.problems)
+    if as_json:
+        print(json.dumps(comparison.to_json(), indent=2))
+    elif comparison.differences:
+        print_with_remedies(comparison.differences)
+    elif survey.states:
+        print_message(f"{', '.join(survey.states)}: no differences from the spec and the store")
+    raise_errors(dict.fromkeys(survey.failures.values()))
+    if comparison.differences and exit_code:
         raise typer.Exit(2)
 
 

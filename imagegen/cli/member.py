@@ -11,7 +11,7 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
-from imagegen.cli.access import reach_cluster
+from imagegen.cli.access import reach_members
 from imagegen.cli.build_report import summarize_notes
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, parse_duration
 from imagegen.cli.machine_steps import Build
@@ -79,7 +79,7 @@ def replace(
         dry_run=dry_run,
     )
     caller = choose_caller(user, password_file)
-    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
         result = replace_member(
             loaded,
             options,
@@ -132,7 +132,7 @@ def add(
         dry_run=dry_run,
     )
     caller = choose_caller(user, password_file)
-    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
         result = add_member(
             loaded,
             options,
@@ -186,9 +186,7 @@ def send_keys(
             metavar="DURATION", help="Wait up to this long for machines that are still booting."
         ),
     ] = "15m",
-    _ssh: Annotated[
-        bool, typer.Option("--ssh", help="Has no effect, because this command always uses SSH.")
-    ] = False,
+    _ssh: parameters.NeedlessSsh = False,
     dry_run: parameters.DryRun = False,
     pki: parameters.Pki = PKI,
     templates: parameters.Templates = None,
@@ -253,7 +251,7 @@ def remove(
     loaded, options = load_spec_and_options(spec, now, pki=pki, dry_run=dry_run)
     caller = choose_caller(user, password_file)
     announce = partial(_print_plan, "remove")
-    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
         plan = remove_member(loaded, options, name, who=who, say=print_message, announce=announce)
     removed = f"{name} was removed from the cluster. {_suggest_cleanup(plan, spec)}"
     print_message(DRY_RUN if dry_run else removed)
@@ -287,6 +285,7 @@ def _print_plan(verb: str, plan: MembershipPlan) -> None:
     remaining = [m for m in view.voters if not subject.matches(m)]
     needed = len(remaining) // 2 + 1
     spare = len([m for m in remaining if m.member_id in view.serving]) - needed
+    print_problems(plan.notes, file=sys.stdout)
     if view.facts.alarms.is_bad:
         print_message(f"  alarms that do not prevent this change: {view.facts.alarms.why}")
     if not running:

@@ -187,6 +187,9 @@ ThroughSsh = Annotated[
 Yes = Annotated[bool, typer.Option("--yes", help="With --ssh: do not ask before changing members.")]
 #: Scripts pass --yes to every command with --ssh.
 NeedlessYes = Annotated[bool, typer.Option("--yes", hidden=True)]
+NeedlessSsh = Annotated[
+    bool, typer.Option("--ssh", help="Has no effect, because this command always uses SSH.")
+]
 JsonEvents = Annotated[
     bool,
     typer.Option(

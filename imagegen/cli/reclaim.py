@@ -7,8 +7,9 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.access import reach_cluster
-from imagegen.cli.inputs import PKI, choose_caller, read_spec
-from imagegen.day2.data.reclaim import reclaim_space
+from imagegen.cli.inputs import PKI, choose_caller, load_spec_and_options, read_spec
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.data.reclaim import reclaim_over_ssh, reclaim_space
 
 
 def reclaim(
@@ -20,7 +21,13 @@ def reclaim(
         ),
     ] = 0,
     pki: parameters.Pki = PKI,
-    through_ssh: parameters.ThroughSsh = False,
+    through_ssh: Annotated[
+        bool,
+        typer.Option(
+            "--ssh", help="Lock the members over SSH, and reach etcd that way if there is no route."
+        ),
+    ] = False,
+    _yes: parameters.NeedlessYes = False,
     user: parameters.User = None,
     password_file: parameters.PasswordFile = None,
 ) -> None:
@@ -31,6 +38,12 @@ def reclaim(
     another member becomes the leader before that.
     """
     caller = choose_caller(user, password_file)
+    say = partial(print, flush=True)
+    if through_ssh:
+        loaded, options = load_spec_and_options(spec, None, pki=pki)
+        with open_rollout(loaded, options, caller, yes=True, as_json=False) as rollout:
+            reclaim_over_ssh(rollout, keep=keep, say=say)
+        return
     parsed = read_spec(spec)
-    with reach_cluster(parsed, pki, caller, ssh=through_ssh) as who:
-        reclaim_space(parsed, pki, keep=keep, who=who, say=partial(print, flush=True))
+    with reach_cluster(parsed, pki, caller, ssh=False) as who:
+        reclaim_space(parsed, pki, keep=keep, who=who, say=say)

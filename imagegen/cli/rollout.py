@@ -15,6 +15,7 @@ from imagegen.cli.hints import REBUILD
 from imagegen.cli.output import print_message
 from imagegen.cli.screen import SCREEN
 from imagegen.cli.terminal import escape_controls
+from imagegen.cluster.cluster import Cluster
 from imagegen.day2.rollout.events import KINDS_VARIABLE, MemberEvent, Observer, Progress
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.day2.rollout.ssh import SshHosts, describe_owner
@@ -144,13 +145,20 @@ def open_rollout(
     """Open connections to the cluster, over SSH where its ports are unreachable from here."""
     session, display = Session(loaded, options), Display(yes=yes, as_json=as_json)
     check_not_renamed(loaded.spec, session.store)
-    owner = describe_owner(os.environ.get("USER", str(os.getuid())), options.now)
     force = os.environ.get("IMAGEGEN_FORCE")
-    with (
-        open_access(loaded.spec, options.pki) as access,
-        SshHosts(session.cluster, access, owner=owner) as hosts,
-    ):
+    with open_hosts(session.cluster, options) as hosts:
         yield Rollout(session, hosts, who, display, [f"IMAGEGEN_FORCE={force}"] if force else [])
+
+
+@contextmanager
+def open_hosts(cluster: Cluster, options: Options) -> Iterator[SshHosts]:
+    """Yield the connections on which programs run as root. They log in when they are needed."""
+    owner = describe_owner(os.environ.get("USER", str(os.getuid())), options.now)
+    with (
+        open_access(cluster.spec, options.pki) as access,
+        SshHosts(cluster, access, owner=owner) as hosts,
+    ):
+        yield hosts
 
 
 def print_rebuild() -> None:

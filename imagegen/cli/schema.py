@@ -24,6 +24,7 @@ class SchemaName(StrEnum):
     RESULT = "result", "documents/result"
     CHECK = "check", "inspection/check"
     DIFF = "diff", "output/compare"
+    DIFF_MEMBERS = "diff-members", "day2/drift/differences"
     INSPECT = "inspect", "inspection/seed/report"
     INSPECT_FILE = "inspect-file", "inspection/seed/file"
     TARGETS = "targets", "targets/target"

@@ -32,6 +32,7 @@ from imagegen.documents.output_names import SCRIPT
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
+from imagegen.live.errors import NO_ROUTE_HINT
 
 
 def _parse_cluster_id(text: str) -> str:
@@ -153,7 +154,7 @@ def _describe_loss(review: RestoreReview) -> str:
     if not revisions:
         return (
             f"{text} No members are responding, so imagegen cannot tell how many writes will be"
-            " lost, and cannot save the current data first."
+            f" lost, and cannot save the current data first. {NO_ROUTE_HINT}"
         )
     if (lost := max(revisions) - review.contents.revision) > 0:
         return (
@@ -164,7 +165,7 @@ def _describe_loss(review: RestoreReview) -> str:
 
 def _print_next_steps(scripts: RestoreScripts, review: RestoreReview) -> None:
     for name in review.members:
-        print_message(f"wrote {scripts.directory / name / SCRIPT}")
+        print_message(f"wrote {scripts.files.directory / name / SCRIPT}")
     file = review.start.snapshot.path
     print_message(f"""
 The store now describes the new cluster. Nothing has changed on the members yet.

@@ -22,7 +22,13 @@ from imagegen.cli.inputs import OUT, PKI, choose_caller, parse_duration, read_sp
 from imagegen.cli.output import format_table, print_message, print_problems
 from imagegen.cli.progress import show_waiting
 from imagegen.day2.data.backup import add_backup_ages
-from imagegen.day2.status import add_clients, check_status, compare_data, load_expected
+from imagegen.day2.status import (
+    add_clients,
+    add_machines,
+    check_status,
+    compare_data,
+    load_expected,
+)
 from imagegen.etcd.ids import format_id
 from imagegen.live.client import CallerFactory
 from imagegen.live.cluster_state import ClusterState, Facts, describe_error
@@ -94,8 +100,11 @@ def status(
     imagegen also asks the addresses that members had earlier, because their machines can
     return and form a second cluster.
 
-    The highest revision, the raft index and the member list are saved in the store's
-    cluster.json, for comparison with the next check.
+    With SSH, imagegen also reads each member's free space, and checks that no other copy of the
+    store has changed it.
+
+    The highest revision, the raft index and the member list are saved for the next check, in a
+    folder of the store that git ignores.
     """
     caller = choose_caller(user, password_file)
     deadline = None if wait is None else time.monotonic() + parse_duration(wait)
@@ -168,9 +177,9 @@ def _check_once(expected: ExpectedCluster, caller: CallerFactory) -> StatusRepor
 def _complete_report(
     report: StatusReport, spec: Path, output: Path, caller: CallerFactory, *, compare_all: bool
 ) -> StatusReport:
-    """Add the checks that are not repeated while waiting: data, clients and backups."""
+    """Add the checks that are not repeated while waiting: data, machines, clients and backups."""
     report = compare_data(report, who=caller, hashed_size=math.inf if compare_all else HASHED_SIZE)
-    report = add_clients(report, output)
+    report = add_clients(add_machines(report, caller), output)
     return add_backup_ages(report, spec, os.environ)
 
 

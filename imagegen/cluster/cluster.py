@@ -251,6 +251,11 @@ class Cluster:
         """Return how the member joined the running cluster; None if it was there from the start."""
         return self.identity.joined.get(member.name)
 
+    def get_stamp(self, member: Member) -> str:
+        """Return the stamp for a member's seed and scripts; empty if the store has none."""
+        stamps = self.identity.stamps.get(member.name)
+        return stamps[-1] if stamps else ""
+
     def initial_members(self, member: Member) -> tuple[RecordedMember, ...]:
         """Return all members in a member's ETCD_INITIAL_CLUSTER, including itself."""
         joined = self.joined(member)

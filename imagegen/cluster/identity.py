@@ -79,6 +79,8 @@ class Identity:
 
     If imagegen has adopted the cluster, ``adopted_id`` is its cluster ID, which cannot be computed,
     and ``adopted`` has the members from that time that are still in the cluster, by name.
+
+    ``stamps`` has the stamps that each member may have. Seeds and scripts leave the last one.
     """
 
     store_id: str
@@ -90,6 +92,7 @@ class Identity:
     planned: frozenset[str] = frozenset()
     adopted_id: int | None = None
     adopted: Mapping[str, MemberAdopted] = field(default_factory=dict)
+    stamps: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 def compute_instance_id(

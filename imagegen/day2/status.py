@@ -17,6 +17,8 @@ from imagegen.live.expected import ExpectedCluster
 from imagegen.live.former_members import find_former_members
 from imagegen.live.hash_check import HASHED_SIZE, hash_members
 from imagegen.live.link_check import check_links
+from imagegen.live.machine_check import check_machines
+from imagegen.live.old_store import find_newer_changes, note_unchecked_store
 from imagegen.live.probe import LOOK_AGAIN, MemberProbe, probe_members
 from imagegen.live.report import StatusReport, create_report
 from imagegen.live.returned_members import list_return_events
@@ -44,7 +46,8 @@ def status(
     :func:`imagegen.live.report.save_observation`.
     """
     report = check_status(load_expected(spec, pki, who), clock=clock, who=who)
-    return add_clients(compare_data(report, who=who, hashed_size=hashed_size), output)
+    report = add_machines(compare_data(report, who=who, hashed_size=hashed_size), who)
+    return add_clients(report, output)
 
 
 def load_expected(spec: Spec, pki: Path, who: CallerFactory) -> ExpectedCluster:
@@ -112,6 +115,18 @@ def compare_data(
     """Return the report with a comparison of the members' data, if it is not too large."""
     caller = who(report.known.store_path)
     return replace(report, view=hash_members(report.view, caller, max_size=hashed_size))
+
+
+def add_machines(report: StatusReport, who: CallerFactory) -> StatusReport:
+    """Return the report with the members' free space, and with the changes that the store lacks."""
+    known, caller = report.known, who(report.known.store_path)
+    machines = check_machines(known.cluster, report.view, caller)
+    changes = find_newer_changes(
+        known, known.stamps, machines.stamps, report.view, caller, report.at
+    )
+    if report.view.own_probes and known.cluster.members and not (changes or machines.stamps):
+        changes.append(note_unchecked_store(known, caller))
+    return replace(report, machines=machines, newer_changes=tuple(changes))
 
 
 def add_clients(report: StatusReport, output: Path) -> StatusReport:

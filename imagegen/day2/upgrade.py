@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -26,11 +27,11 @@ from imagegen.cluster.adopted import note_skipped_members
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.day2.rollout.health import check_health, list_errors
 from imagegen.day2.rollout.old_scripts import render_old_upgrade_script
-from imagegen.day2.rollout.plan import ScriptFolder
+from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import firstboot_config, guest
 from imagegen.documents.contents import MachineSources, render_etcd_dropin, render_etcd_unit
-from imagegen.documents.launcher import compose_script_config, render_launcher
+from imagegen.documents.launcher import compose_change_config, render_launcher
 from imagegen.documents.output_names import SCRIPT, UPGRADE
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
@@ -46,7 +47,9 @@ from imagegen.live.report import StatusReport
 from imagegen.on_member.common.contract import UpgradeConfig
 from imagegen.output.artifacts import Artifact
 from imagegen.output.session import OutputFiles, Session, open_session
+from imagegen.output.wanted_state import add_stamps
 from imagegen.specification.model import BundledFile
+from imagegen.store.received import Delivery
 from imagegen.store.runs import Task, repeat_option
 
 _USAGE = (
@@ -55,6 +58,7 @@ _USAGE = (
     "`apply.sh back` rolls back to the previous release, if etcd still allows it.",
 )
 
+TASK = Task(command="upgrade")
 #: The first minor that etcd can downgrade, to the minor before it.
 FIRST_DOWNGRADABLE_MINOR = 6
 #: The first minor that reads from its database which members vote. Older ones use another file.
@@ -168,7 +172,7 @@ def plan_upgrade(
         version=str(target),
         running=running,
         cluster_version=version,
-        order=tuple(sorted((m.name for m in cluster.members), key=lambda name: name == leader)),
+        order=tuple(report.view.put_leader_last(member.name for member in cluster.members)),
         leader=leader,
         way=path,
         first=(*problems, *_check_next_release(path, version, missing, report)),
@@ -227,26 +231,30 @@ def upgrade(
     """
     plan = plan_upgrade(loaded, options, directory=directory, who=who)
     announce(plan)
-    _commit_upgrade(loaded, options, plan, who, over_ssh=False)
+    raise_errors(plan.first)
+    if plan.order and not options.dry_run:
+        with open_session(loaded, options) as session:
+            change = _plan_change(session, TASK, plan, plan.order)
+            _refresh_member_records(plan, who(session.store.path))
+            change.commit(session)
     return plan
 
 
-def _commit_upgrade(
-    loaded: LoadedSpec, options: Options, plan: UpgradePlan, who: CallerFactory, *, over_ssh: bool
-) -> None:
-    raise_errors(plan.first)
-    if not plan.order or options.dry_run:
-        return
-    oldest, target = min(plan.running.values()), Version.parse(plan.version)
-    with open_session(loaded, options) as session:
-        cluster = plan.cluster
-        scripts = [render_upgrade_script(cluster, m, session.templates) for m in cluster.members]
-        if oldest.minor < FIRST_MINOR_WITH_DATABASE_MEMBERS <= target.minor:
-            _refresh_member_records(plan, who(session.store.path))
-        session.commit(
-            files=OutputFiles(directory=plan.directory, artifacts=scripts),
-            runs=None if over_ssh else session.runs.hand_over(Task(command="upgrade"), plan.order),
-        )
+def _plan_change(
+    session: Session, task: Task, plan: UpgradePlan, names: Sequence[str]
+) -> ChangePlan:
+    """Return the scripts that bring the plan's release to these members."""
+    stamps = session.plan_stamps(plan.cluster, session.stored.pki)
+    cluster, folder = add_stamps(plan.cluster, stamps), session.loaded.path.parent
+    scripts = [render_upgrade_script(cluster, m, session.templates, task) for m in cluster.members]
+    return ChangePlan(
+        task=task,
+        basis=session.stored,
+        stamps=stamps,
+        scripts=OutputFiles(directory=plan.directory, artifacts=scripts),
+        deliveries=dict.fromkeys(names, Delivery()),
+        attachments=tuple(folder / file.file for file in session.spec.install.bundled_files),
+    )
 
 
 def upgrade_over_ssh(
@@ -256,7 +264,7 @@ def upgrade_over_ssh(
     announce: Callable[[UpgradePlan], object] = do_nothing,
 ) -> None:
     """Upgrade all members to the release of each archive, and then to that of the plan."""
-    task = Task(command="upgrade", arguments=repeat_option("--via", archives))
+    task = replace(TASK, arguments=repeat_option("--via", archives))
     specs = split_upgrade(rollout.loaded, archives)
     target = announced = specs[-1]
     for loaded in specs:
@@ -272,24 +280,11 @@ def upgrade_over_ssh(
             for name in plan.order
             if loaded is target or plan.running.get(name, release) <= release
         ]
-        _deliver_release(rollout, task, loaded, plan, names)
-
-
-def _deliver_release(
-    rollout: Rollout, task: Task, loaded: LoadedSpec, plan: UpgradePlan, names: Sequence[str]
-) -> None:
-    raise_errors(plan.first)
-    files = [loaded.path.parent / file.file for file in loaded.spec.install.bundled_files]
-    folders: dict[str, ScriptFolder] = {}
-
-    def commit() -> None:
-        _commit_upgrade(loaded, rollout.options, plan, rollout.who, over_ssh=True)
-        folders.update({name: ScriptFolder.read(plan.directory / name) for name in names})
-
-    def upgrade_member(name: str) -> bool:
-        return rollout.run_script(folders[name], files=files)
-
-    rollout.deliver(task, names, upgrade_member, commit=commit)
+        raise_errors(plan.first)
+        with open_session(loaded, rollout.options) as session:
+            change = _plan_change(session, task, plan, names)
+        caller = rollout.who(session.store.path)
+        rollout.execute(change, partial(_refresh_member_records, plan, caller))
 
 
 def _refresh_member_records(plan: UpgradePlan, caller: Caller) -> None:
@@ -300,6 +295,9 @@ def _refresh_member_records(plan: UpgradePlan, caller: Caller) -> None:
     would not start with 3.6, and the others would treat voting members as learners (etcd#19557,
     #20793).
     """
+    oldest, target = min(plan.running.values()), Version.parse(plan.version)
+    if not oldest.minor < FIRST_MINOR_WITH_DATABASE_MEMBERS <= target.minor:
+        return
     first_member = next(m for m in plan.cluster.members if m.name in plan.running)
     with replace(caller, timeout=PATIENCE).connect(first_member.client_url) as etcd:
         for member in etcd.list_members().members:
@@ -371,10 +369,12 @@ def _suggest_downgrade(target: Version, cluster_version: Version, report: Status
     )
 
 
-def render_upgrade_script(cluster: Cluster, member: Member, templates: Templates) -> Artifact:
+def render_upgrade_script(
+    cluster: Cluster, member: Member, templates: Templates, task: Task = TASK
+) -> Artifact:
     """Render a member's script. It includes every program that it needs."""
     sources = MachineSources(cluster=cluster, member=member, templates=templates)
-    config = build_upgrade_config(cluster, member, templates)
+    config = build_upgrade_config(cluster, member, templates, task)
     if templates.has_old_programs:
         text = render_old_upgrade_script(sources, config)
     else:
@@ -383,7 +383,9 @@ def render_upgrade_script(cluster: Cluster, member: Member, templates: Templates
     return Artifact(path=PurePosixPath(member.name, SCRIPT), data=text.encode(), mode=0o700)
 
 
-def build_upgrade_config(cluster: Cluster, member: Member, templates: Templates) -> UpgradeConfig:
+def build_upgrade_config(
+    cluster: Cluster, member: Member, templates: Templates, task: Task = TASK
+) -> UpgradeConfig:
     """Return the settings of the upgrade script."""
     folder = f"{guest.STATE_DIRECTORY}/{UPGRADE}"
     # Members with etcd from a package also get the unit for a release: they may change to one.
@@ -394,7 +396,7 @@ def build_upgrade_config(cluster: Cluster, member: Member, templates: Templates)
     }
     release = cluster.spec.etcd_version
     return {
-        **compose_script_config(cluster, member),
+        **compose_change_config(cluster, member, task.summary),
         **firstboot_config.compose_identity_config(cluster, member),
         # The current members; cluster.others() returns those at the member's first start.
         "others": [

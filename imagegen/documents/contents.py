@@ -177,6 +177,12 @@ def render_hostname(sources: Sources) -> str:
     return f"{sources.member.name}\n"
 
 
+def render_stamp(sources: Sources) -> str | None:
+    """Return the stamp, if the store has one."""
+    stamp = sources.cluster.get_stamp(sources.member)
+    return f"{stamp}\n" if stamp else None
+
+
 def render_needrestart(_: Sources) -> str:
     """Return the setting that exempts etcd from restarts after an update of a library.
 

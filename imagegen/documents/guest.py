@@ -10,6 +10,8 @@ PROGRAM = "/usr/local/lib/imagegen/firstboot"
 INSTALL_SCRIPT = "/usr/local/lib/imagegen/install-etcd.sh"
 START_SCRIPT = "/usr/local/lib/imagegen/start-etcd.sh"
 CONFIG = "/etc/imagegen/member.json"
+#: The ID of the last change that has reached the member: see imagegen.store.stamps.
+STAMP = "/etc/imagegen/stamp"
 STATE_DIRECTORY = "/var/lib/imagegen"
 RESULT = f"{STATE_DIRECTORY}/result.json"
 SNAPSHOT = f"{STATE_DIRECTORY}/snapshot.db"

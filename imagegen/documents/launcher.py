@@ -10,7 +10,7 @@ from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.contents import MachineSources
 from imagegen.documents.program import join_program
-from imagegen.on_member.common.contract import ScriptConfig
+from imagegen.on_member.common.contract import ChangeConfig, ScriptConfig
 
 
 def render_launcher(
@@ -46,3 +46,16 @@ def compose_script_config(cluster: Cluster, member: Member) -> ScriptConfig:
         # The machine of an adopted member can have the same names, but not this random token.
         config["token"] = cluster.token
     return config
+
+
+def compose_change_config(cluster: Cluster, member: Member, command: str) -> ChangeConfig:
+    """Return that part for a script that changes its member. ``command`` has written the script."""
+    return {
+        **compose_script_config(cluster, member),
+        "stamp": {
+            "path": guest.STAMP,
+            "id": cluster.get_stamp(member),
+            "known": cluster.identity.stamps.get(member.name, ()),
+            "command": command,
+        },
+    }

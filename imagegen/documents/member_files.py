@@ -78,6 +78,11 @@ class MemberFile:
     ca: str = ""
 
     @property
+    def user(self) -> str:
+        """Return the user that owns the file."""
+        return self.owner.partition(":")[0]
+
+    @property
     def is_secret(self) -> bool:
         """Tell whether the content is secret: hidden from other users, and not in scripts."""
         return self.mode.endswith("00")
@@ -273,6 +278,12 @@ def _list_system_files(cluster: Cluster) -> Iterator[MemberFile]:
         description="the host names of all members",
         render=contents.render_hosts,
         requires=Requires.NEW_MACHINE,
+    )
+    yield MemberFile(
+        path=guest.STAMP,
+        description="the ID of the store's last change, by which scripts recognise an old store",
+        render=contents.render_stamp,
+        requires=Requires.NEW_MACHINE,  # each script leaves its own
     )
 
 

@@ -44,6 +44,7 @@ from imagegen.store.links import locate_files
 
 Response = TypeVar("Response")
 Result = TypeVar("Result")
+MemberRunner: TypeAlias = Callable[[Sequence[str], Sequence[str]], dict[str, str]]
 
 #: Default seconds to wait for an answer.
 TIMEOUT = 5.0
@@ -133,6 +134,9 @@ class Caller:
     dial: Dialer = field(default=dial_directly, repr=False)
     #: False to find out whether a server requires a client certificate.
     sends_certificate: bool = True
+    #: Runs a command on the named members, and returns the outputs of those where it succeeds.
+    #: None if imagegen may not use SSH.
+    run_on_members: MemberRunner | None = field(default=None, repr=False)
 
     def create_tls_context(self) -> ssl.SSLContext:
         """Create a context that trusts only this CA and presents the client certificate."""

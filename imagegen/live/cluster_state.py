@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 
@@ -244,6 +244,11 @@ class ClusterState:
         """Return how many log entries a member is behind the leader; None without a leader."""
         leader = self.statuses.get(self.leader)
         return max(0, leader.raft_index - status.raft_index) if leader else None
+
+    def put_leader_last(self, names: Iterable[str]) -> list[str]:
+        """Return members in the order in which to change them, which causes only one election."""
+        leader = self.get_name(self.leader)
+        return sorted(names, key=lambda name: name == leader)
 
     def choose_member_url(self, *, excluded_id: int = 0) -> str:
         """Return the URL to send changes to: the leader's if possible, or another member's."""

@@ -28,6 +28,7 @@ from imagegen.store.links import locate_files
 from imagegen.store.received import ReceivedByMembers
 from imagegen.store.record import ClusterRecord, DataLost, Event, MemberAdded, ObservedStatus
 from imagegen.store.renamed import check_not_renamed
+from imagegen.store.stamps import StampHistory, read_stamps
 from imagegen.store.state_files import RECEIVED, read_state
 from imagegen.store.store import Store, StoreContents, parse_stored_certificate
 
@@ -94,6 +95,11 @@ class ExpectedCluster:
             if received := read_state(self.store_path, RECEIVED, ReceivedByMembers):
                 return received
         return ReceivedByMembers()
+
+    @cached_property
+    def stamps(self) -> StampHistory:
+        """Return the stamps of the changes that this copy of the store has made."""
+        return read_stamps(self.store_path)
 
     @cached_property
     def renewed_authorities(self) -> tuple[RenewedAuthority, ...]:

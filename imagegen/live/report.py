@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property, reduce
 from pathlib import Path
@@ -32,12 +32,15 @@ from imagegen.live.findings import (
 )
 from imagegen.live.findings.backups import BackupAges, find_backup_problems
 from imagegen.live.findings.context import Finding, FindingContext
+from imagegen.live.findings.disks import find_full_disks
+from imagegen.live.findings.old_copy import explain_by_old_store
 from imagegen.live.handshake import Chain
+from imagegen.live.machine_check import MachineFacts
 from imagegen.live.messages import Status
 from imagegen.live.probe import MemberProbe
 from imagegen.store.record import ClusterRecord, DataLost, Event, ObservedStatus
-from imagegen.store.runs import read_runs
-from imagegen.store.state_files import RUNS
+from imagegen.store.runs import ObservedRuns, read_runs, read_saved_runs
+from imagegen.store.state_files import OBSERVED_RUNS
 from imagegen.store.store import Store
 
 #: The modules with the checks, in the order in which their findings are printed.
@@ -67,6 +70,9 @@ class StatusReport(FindingContext):
     backups: BackupAges | None = None
     #: Clients that may still use an earlier certificate. Finding them requires the build's output.
     clients: tuple[Problem, ...] = ()
+    #: What the machines have answered over SSH, and the evidence of a newer copy of the store.
+    machines: MachineFacts = field(default_factory=MachineFacts)
+    newer_changes: tuple[Problem, ...] = ()
     #: Events that this check has found. ``known`` has them already, but the store does not.
     unsaved_events: tuple[Event, ...] = ()
 
@@ -74,6 +80,8 @@ class StatusReport(FindingContext):
     def _all_findings(self) -> tuple[Finding, ...]:
         """Return each finding once, even if several members report it."""
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
+        findings = explain_by_old_store(self, self.newer_changes, findings)
+        findings += find_full_disks(self.view, self.machines)
         findings += self.open_members
         findings += [Finding.from_problem(item, kind="revocation-list") for item in self.lists]
         findings += [Finding.from_problem(item, kind="certificate-expiry") for item in self.clients]
@@ -81,7 +89,7 @@ class StatusReport(FindingContext):
             findings += find_backup_problems(
                 self.known.cluster.name, self.backups, backup.interval, self.at
             )
-        return tuple(dict.fromkeys(runs.explain_by_runs(self, findings)))
+        return tuple(dict.fromkeys(runs.explain_by_runs(self, self.machines, findings)))
 
     @property
     def findings(self) -> tuple[Finding, ...]:
@@ -281,13 +289,14 @@ def save_observation(report: StatusReport, root: Path) -> None:
         # If another command has changed the cluster since the check, the report is out of date.
         if record.changes == report.known.record.changes:
             for event in (*report.unsaved_events, observation):
-                store.record_event(event)
-            _record_restored_members(store, report)
+                store.observe(event)
+            _observe_finished_runs(store, report)
 
 
-def _record_restored_members(store: Store, report: StatusReport) -> None:
-    """Record who has an unfinished restore. Nothing else shows this for scripts run by hand."""
+def _observe_finished_runs(store: Store, report: StatusReport) -> None:
+    """Save who has finished a run. Nothing else shows this for scripts that were run by hand."""
     unfinished = read_runs(store.path, report.known.record)
-    if unfinished.restore:
-        unfinished = unfinished.confirm_restore(probe.name for probe in report.view.own_probes)
-        store.save_state(RUNS, unfinished if unfinished.runs else None)
+    remaining = runs.confirm_runs(report, report.machines, unfinished)
+    if remaining != unfinished:
+        observed = ObservedRuns(saved=read_saved_runs(store.path), observed=remaining)
+        store.save_state(OBSERVED_RUNS, observed)

@@ -9,6 +9,7 @@ Each command has one module as its entry point:
     scripts/apply         in the scripts of `imagegen apply` and `imagegen certs`
     scripts/upgrade       in the scripts of `imagegen upgrade`
     scripts/restore       in the scripts of `imagegen snapshot restore`
+    scripts/report        runs over SSH for `imagegen diff`, `apply` and `store catch-up`
     scripts/rescue        in the script of `imagegen snapshot rescue`
 
 A module imports only from its own folder and from common/. Its name is unique among all folders.

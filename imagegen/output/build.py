@@ -108,7 +108,12 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
         *collect_notes(loaded, options.now),
     )
     changes = session.commit(
-        record=record, pki=prepared.pki, received=received, files=files, build=build
+        record=record,
+        pki=prepared.pki,
+        received=received,
+        stamps=prepared.stamps,
+        files=files,
+        build=build,
     )
     if not (stored or options.dry_run):  # the file system may have ignored the keys' modes
         problems += session.store.load_existing().warnings

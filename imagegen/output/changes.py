@@ -106,7 +106,8 @@ def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iter
     if load_trusted_yaml(old.network_config) != load_trusted_yaml(new.network_config):
         yield from _compare_texts("network-config", old.network_config, new.network_config, ignored)
     yield from _compare_values("user-data ", old.user_data, new.user_data, ignored)
-    for path in sorted(old.files.keys() | new.files.keys()):
+    # The stamp only follows from the other changes.
+    for path in sorted((old.files.keys() | new.files.keys()) - {guest.STAMP}):
         before, after = old.files.get(path, ""), new.files.get(path, "")
         if not _has_same_content(path, before, after):
             yield from _compare_file(cluster, path, before, after)

@@ -1114,6 +1114,13 @@ class Spec:
         pinned = self.install.release_version or self.install.pinned_etcd_version
         return self.etcd_version if pinned or self.distribution in DISTRIBUTIONS else None
 
+    def allows_etcd(self, running: Version) -> bool:
+        """Tell whether members may run a version. A distribution's packages get updates."""
+        if self.install.release_version:
+            return running == self.etcd_version
+        is_chosen = self.etcd.version or self.install.pinned_etcd_version
+        return not is_chosen or running.minor == self.etcd_version.minor
+
     @property
     def package_tracker(self) -> str | None:
         """Return where the distribution lists its fixes to etcd, or None for a release."""

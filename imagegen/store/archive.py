@@ -70,7 +70,7 @@ def list_store_entries(layout: Layout) -> list[Entry]:
     for number, folder in layout.list_folders().items():
         entries += _list_tree(f"{cluster}/{GENERATIONS}/{number}", folder)
     for path in list_state_files(store):
-        entries += _list_tree(f"{cluster}/{path.name}", path)
+        entries += _list_tree(f"{cluster}/{path.relative_to(store)}", path)
     targets = {CURRENT: f"{GENERATIONS}/{layout.number}"}
     targets |= {path.name: f"{CURRENT}/{path.name}" for path in list_entries(layout.folder)}
     return entries + [

@@ -37,7 +37,7 @@ from imagegen.store.spec_files import (
     find_specs,
     restore_files,
 )
-from imagegen.store.state_files import list_state_files
+from imagegen.store.state_files import OBSERVED_FOLDER, ignore_observations, list_state_files
 from imagegen.store.store import Store
 
 #: What to do if a backup cannot be written, by the number of the error.
@@ -246,6 +246,8 @@ def _is_unused(store: Store) -> bool:
 def _put_in_place(store: Store, unused: Store) -> None:
     links.link_names(store.path, store.path / CURRENT)
     files.write_new_file(store.path / LOCK, b"")
+    if (store.path / OBSERVED_FOLDER).exists():
+        ignore_observations(store.path)
     with unused.lock():
         shutil.rmtree(unused.path)
     store.path.rename(unused.path)
@@ -262,8 +264,9 @@ def _explain_difference(existing: Store) -> Problem:
 
 
 def _read_contents(store: Store) -> tuple[int, dict[str, dict[str, bytes]]]:
-    """Return the number of the current generation, and the contents of everything in a store."""
+    """Return the number of the current generation, and all contents except observations."""
     layout = links.read_layout(store.path)
     paths = {str(number): folder for number, folder in layout.list_folders().items()}
-    paths |= {path.name: path for path in list_state_files(store.path)}
+    state = list_state_files(store.path)
+    paths |= {path.name: path for path in state if path.parent.name != OBSERVED_FOLDER}
     return layout.number, {name: links.read_contents(path) for name, path in paths.items()}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime
 
 from cryptography import x509
@@ -70,3 +71,13 @@ def list_renewed_authorities(store: Store, pki: Pki) -> Iterator[RenewedAuthorit
                 at=current.not_valid_before_utc + CA_BACKDATED,
                 earlier_expiry=earlier[-1].not_valid_after_utc,
             )
+
+
+def list_all_authorities(store: Store, pki: Pki) -> list[x509.Certificate]:
+    """Return every CA certificate that the members have had to trust, in any generation."""
+    certificates: list[x509.Certificate] = []
+    for authority in pki.authorities:
+        for text in store.read_file_history(name_certificate_file(authority.name)):
+            with suppress(ValueError):  # damage to an old generation does no harm
+                certificates += parse_certificates(text)
+    return certificates

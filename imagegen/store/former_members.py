@@ -39,7 +39,7 @@ def _read_records(store: Store) -> Iterator[ClusterRecord]:
     store_ids = set()
     for folder in reversed(store.list_generations().values()):
         with suppress(ImagegenError, OSError):  # damage to an old generation does no harm
-            record = read_record(folder / RECORD, store.cluster)
+            record = store.read_record(folder)
             if record.store_id not in store_ids:
                 store_ids.add(record.store_id)
                 yield record

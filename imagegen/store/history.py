@@ -160,7 +160,7 @@ def restore_generation(
         revoked: dict[Role, dict[int, datetime]] = {Role.SERVER: {}, Role.PEER: {}}
         for other_number, other_folder in folders.items():
             with _collect_warnings(warnings, other_number):
-                latest = generation.read_record(other_folder / RECORD, store.cluster)
+                latest = store.read_record(other_folder)
                 is_same_cluster = latest.store_id == record.store_id
                 if is_same_cluster and len(latest.observed) >= len(record.observed):
                     record = latest
@@ -179,7 +179,9 @@ def restore_generation(
             pki = replace(signed, ca=pki.ca, peer_ca=pki.peer_ca)
         current_contents = None
         with suppress(ImagegenError, KeyError):  # the current generation may be damaged
-            current_contents = generation.read_generation(folders[previous_number], store.cluster)
+            current = folders[previous_number]
+            _, current_pki = generation.read_generation(current, store.cluster)
+            current_contents = store.read_record(current), current_pki
         if current_contents == (record, pki):
             message = (
                 f"generation {number} is identical to the current generation ({previous_number})"

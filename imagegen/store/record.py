@@ -350,6 +350,13 @@ class ClusterRecord:
         return self._apply_events().joined
 
     @property
+    def former_ids(self) -> set[int]:
+        """Return the IDs of the members that were replaced or removed."""
+        membership = self._apply_events()
+        ever = {member_id for ids in membership.ids.values() for member_id in ids}
+        return ever - {member.member_id for member in membership.current.values()}
+
+    @property
     def is_adopted(self) -> bool:
         """Tell whether the cluster was already running when imagegen took it over."""
         return not self.members

@@ -9,18 +9,27 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TypeVar
 
+from imagegen.base.files import replace_file
 from imagegen.base.json_values import parse_json
+from imagegen.base.ownership import copy_owner
 from imagegen.base.problems import ImagegenError
 from imagegen.store.generation import check_not_merged, explain_store_errors
+from imagegen.store.links import GENERATIONS
 
 T = TypeVar("T")
 
-BUILD, RECEIVED, RUNS = "build.json", "received.json", "runs.json"
+BUILD, RECEIVED, RUNS, STAMPS = "build.json", "received.json", "runs.json", "stamps.json"
+#: What `imagegen status` has seen. The folder has a .gitignore that covers all of it.
+OBSERVED_FOLDER = "observed"
+OBSERVED_EVENTS, OBSERVED_RUNS = f"{OBSERVED_FOLDER}/events.json", f"{OBSERVED_FOLDER}/runs.json"
 #: What imagegen no longer knows without each file.
 SUBJECTS = {
     BUILD: "the options of the last build",
     RECEIVED: "what the members have received",
     RUNS: "which runs are unfinished",
+    STAMPS: "the stamps on the members, until you run `imagegen store catch-up SPEC --ssh`",
+    OBSERVED_EVENTS: "the highest revision that `imagegen status` has seen",
+    OBSERVED_RUNS: "which runs were finished by hand",
 }
 
 
@@ -34,11 +43,25 @@ def read_state(store: Path, name: str, kind: type[T]) -> T | None:
             return None
         except (ValueError, RecursionError) as error:
             check_not_merged(path)
-            hint = (
-                "Copy this file from a backup of the store, or delete it. If you delete it,"
-                f" imagegen loses its record of {SUBJECTS[name]}"
-            )
-            raise ImagegenError(f"is unreadable: {error}", where=str(path), hint=hint) from None
+            raise explain_unreadable(store, name, error) from None
+
+
+def explain_unreadable(store: Path, name: str, reason: Exception) -> ImagegenError:
+    """Return the error for a damaged file."""
+    hint = (
+        "Copy this file from a backup of the store, or delete it. If you delete it,"
+        f" imagegen loses its record of {SUBJECTS[name]}"
+    )
+    return ImagegenError(f"is unreadable: {reason}", where=str(store / name), hint=hint)
+
+
+def ignore_observations(store: Path) -> None:
+    """Create the folder for observations, unless it is complete."""
+    folder = store / OBSERVED_FOLDER
+    if not (folder / ".gitignore").exists():
+        folder.mkdir(mode=0o700, exist_ok=True)
+        copy_owner(store / GENERATIONS, folder)
+        replace_file(folder / ".gitignore", b"*\n", keep_owner=True)
 
 
 def list_state_files(store: Path) -> list[Path]:

@@ -21,7 +21,7 @@ These names are links through ``current``, which links to the latest of ``genera
 ``generations/2`` and so on. Every change writes a complete new generation and makes it current
 with one rename. Older generations are kept, the last 20 of them with their keys. Generations share
 no files, not even as hard links, so that damage to one does not reach the others.
-:mod:`imagegen.store.state_files` describes three files beside the generations.
+:mod:`imagegen.store.state_files` describes the files beside the generations.
 :mod:`imagegen.store.links` handles copies that have lost their links.
 """
 
@@ -49,7 +49,9 @@ from imagegen.store import generation, links, state_files
 from imagegen.store.access import check_readable, find_obstacle, open_lock
 from imagegen.store.generation import CLIENTS, MEMBERS, PASSWORDS, RECORD, explain_store_errors
 from imagegen.store.links import CURRENT, GENERATIONS, UNFINISHED
+from imagegen.store.observations import Observations, add_observations
 from imagegen.store.record import ClusterRecord, Event
+from imagegen.store.runs import UnfinishedRuns
 
 #: The number of generations that keep their private keys, including the current one.
 KEEPS_KEYS = 20
@@ -208,7 +210,12 @@ class Store:
                 *self._find_exposed(layout.folder),
                 *_find_copies(layout.folder),
             )
+            record = add_observations(self.path, record)
             return StoreContents(record=record, pki=pki, warnings=warnings)
+
+    def read_record(self, folder: Path) -> ClusterRecord:
+        """Return the record of a generation, with the observations about its cluster."""
+        return add_observations(self.path, generation.read_record(folder / RECORD, self.cluster))
 
     def load_existing(self) -> StoreContents:
         """Return the contents of the store."""
@@ -292,6 +299,8 @@ class Store:
         if not self._held:
             raise RuntimeError("call Store.replace only while Store.lock is held")
         self.restore_links()
+        with suppress(ImagegenError):  # the current generation may be missing or damaged
+            self.keep_observations()
         with explain_store_errors(self.path):
             self._write(generation.list_generation_files(record, pki))
             self._delete_old_keys()
@@ -311,28 +320,51 @@ class Store:
     def record_event(self, event: Event) -> None:
         """Append an event to the record, unless it contains nothing new.
 
-        This changes only the record and creates no generation. Otherwise, checking the status every
-        minute would fill the disk with copies of the keys.
+        This creates no generation, because frequent events would push keys out of the history.
         """
-        if not self._held:
-            raise RuntimeError("call Store.record_event only while Store.lock is held")
         with explain_store_errors(self.path):
-            base = links.read_layout(self.path).folder
-            record = generation.read_record(base / RECORD, self.cluster)
-            new_record = record.add_event(event)
-            if new_record == record:
-                return
-            text = new_record.to_json()
-            try:
-                ClusterRecord.from_json(text)
-            except ValueError as error:
-                message = (
-                    f"cannot save the {event.KIND} event: it would make the store record"
-                    f" unreadable ({error})"
+            record = self.read_record(links.read_layout(self.path).folder)
+            if (new_record := self._add_event(record, event)) != record:
+                self._replace_record(new_record)
+
+    def observe(self, event: Event) -> None:
+        """Like :meth:`record_event`, but change nothing that git tracks."""
+        with explain_store_errors(self.path):
+            saved = generation.read_record(
+                links.read_layout(self.path).folder / RECORD, self.cluster
+            )
+            record = add_observations(self.path, saved)
+            if (new_record := self._add_event(record, event)) != record:
+                self.save_state(
+                    state_files.OBSERVED_EVENTS, Observations.between(saved, new_record)
                 )
-                raise ImagegenError(message, where=str(base / RECORD)) from None
-            self.restore_links()
-            files.replace_file(self.path / CURRENT / RECORD, text.encode("ascii"), keep_owner=True)
+
+    def keep_observations(self) -> None:
+        """Move the observations into the record, so that other copies of the store get them."""
+        with explain_store_errors(self.path):
+            if (self.path / state_files.OBSERVED_EVENTS).exists():
+                self._replace_record(self.read_record(links.read_layout(self.path).folder))
+
+    def _add_event(self, record: ClusterRecord, event: Event) -> ClusterRecord:
+        if not self._held:
+            raise RuntimeError("add an event only while Store.lock is held")
+        new_record = record.add_event(event)
+        try:
+            ClusterRecord.from_json(new_record.to_json())
+        except ValueError as error:
+            message = (
+                f"cannot save the {event.KIND} event: it would make the store record"
+                f" unreadable ({error})"
+            )
+            raise ImagegenError(message, where=str(self.path / RECORD)) from None
+        return new_record
+
+    def _replace_record(self, record: ClusterRecord) -> None:
+        """Save a record that includes the observations."""
+        self.restore_links()
+        text = record.to_json().encode("ascii")
+        files.replace_file(self.path / CURRENT / RECORD, text, keep_owner=True)
+        self.save_state(state_files.OBSERVED_EVENTS, None)
 
     def save_state(self, name: str, content: object) -> None:
         """Replace one of the files beside the generations if it differs. None deletes it."""
@@ -343,7 +375,16 @@ class Store:
             if content is None:
                 path.unlink(missing_ok=True)
             elif not path.exists() or path.read_bytes() != data:
+                if self._obstacle:
+                    raise self._obstacle
+                if path.parent != self.path:
+                    state_files.ignore_observations(self.path)
                 files.replace_file(path, data, keep_owner=True)
+
+    def save_runs(self, runs: UnfinishedRuns) -> None:
+        """Replace the unfinished runs, and with them what was observed of their progress."""
+        self.save_state(state_files.RUNS, runs if runs.runs else None)
+        self.save_state(state_files.OBSERVED_RUNS, None)
 
     @contextmanager
     def make_scratch_directory(self) -> Iterator[Path]:

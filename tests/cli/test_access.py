@@ -88,12 +88,19 @@ def test_a_certificate_in_use_is_not_revoked(remote, options):
     assert tree(remote.pki) == before
 
 
-def test_a_revocation_that_no_member_confirms(remote):
+@pytest.mark.parametrize("silent", ["b", "abc"])
+def test_a_revocation_that_its_member_does_not_confirm(remote, silent):
     remote.imagegen("certs", "renew", "cluster.yaml", "--member", "b", "--new-keys")
-    for name in remote.names:
+    for name in silent:
         remote.power_off(name)
     before = tree(remote.pki)
     assert "unchecked" in list_kinds(remote.imagegen(*REVOKE, "--ssh", "--yes", status=1))
     assert "cannot be undone" in remote.try_imagegen(*REVOKE, typed="n\n").stderr
     assert tree(remote.pki) == before
     assert "cannot check" in remote.imagegen(*REVOKE)  # a CA may be kept offline
+
+
+def test_a_restore_without_a_route_suggests_ssh_before_it_asks(remote):
+    remote.imagegen("snapshot", "save", "cluster.yaml", "saved.db", "--ssh")
+    shown = remote.try_imagegen("snapshot", "restore", "cluster.yaml", "saved.db", typed="n\n")
+    assert "pass --ssh" in shown.stdout

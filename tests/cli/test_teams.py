@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+from datetime import UTC, datetime, timedelta
 from unittest.mock import patch
 
 from cryptography import x509
 
+from imagegen.day2.rollout.ssh import LockedError
 from tests.conftest import require_program
+from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.ssh import SimulatedHost
 from tests.helpers.command import edit, tree
 from tests.helpers.kinds import list_kinds
+from tests.helpers.releases import install_section
+from tests.live.builders import SPEC
 
 
 def test_status_fails_if_a_member_answers_without_a_certificate(simulated):
@@ -75,3 +81,82 @@ def test_the_crl_of_an_older_version_is_published_with_a_name(simulated):
     published = next((simulated.folder / "www").rglob("client-crl.der")).read_bytes()
     assert b"urn:imagegen:made:client-crl" in published
     assert x509.load_der_x509_crl(published).get_revoked_certificate_by_serial_number(7)
+
+
+def git(folder, *arguments: str) -> str:
+    settings = ("-c", "user.name=A", "-c", "user.email=a@example.org")
+    command = (require_program("git"), "-C", folder, *settings, *arguments)
+    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+
+
+def test_looking_changes_nothing_that_git_tracks(simulated, tmp_path):
+    operator = simulated.share_with(tmp_path / "operator")
+    operator.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
+    operator.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--yes")
+    for name in operator.names:
+        shutil.copy(operator.folder / "saved.db", operator.get_script(name, "restore").parent)
+    operator.run_scripts("restore")
+    git(operator.folder, "init")
+    git(operator.folder, "add", "--all")
+    git(operator.folder, "commit", "--message=Restore")
+    for command in ("status", "status --ssh", "diff --ssh", "apply --ssh --dry-run", "certs list"):
+        operator.etcd.put(5)
+        assert "unfinished" not in operator.imagegen(*command.split(), "cluster.yaml")
+    assert git(operator.folder, "status", "--porcelain") == ""
+    assert operator.record.has_run
+
+
+def test_the_next_change_shares_what_status_has_seen(simulated):
+    simulated.imagegen("status", "cluster.yaml")
+    simulated.write_spec(simulated.path.read_text() + "etcd: {quota: 4GiB}\n")
+    simulated.imagegen("apply", "cluster.yaml")
+    shutil.rmtree(simulated.pki / "made/observed")
+    assert simulated.record.has_run
+
+
+def test_an_old_observation_does_not_contradict_a_pulled_record(simulated, tmp_path):
+    other = simulated.share_with(tmp_path / "other")
+    simulated.imagegen("status", "cluster.yaml")
+    other.power_off("c")
+    other.etcd.pass_time(30)
+    other.replace_machine("c")
+    shutil.copytree(simulated.pki / "made/observed", other.pki / "made/observed")
+    assert other.record.current_members["c"].member_id == other.etcd.listed["c"]
+
+
+def test_a_run_that_was_finished_by_hand_is_over(simulated):
+    simulated.write_spec(simulated.path.read_text() + "etcd: {quota: 4GiB}\n")
+    simulated["b"].server.fails_with = frozenset({"ETCD_QUOTA_BACKEND_BYTES"})
+    simulated.imagegen("apply", "cluster.yaml", "--ssh", "--yes", status=1)
+    assert "unfinished-run" in list_kinds(simulated.imagegen("status", "cluster.yaml", "--ssh"))
+    simulated["b"].server.fails_with = frozenset()
+    simulated.run_scripts("apply")
+    for options in (["--ssh"], []):
+        assert "unfinished" not in simulated.imagegen("status", "cluster.yaml", *options)
+
+
+def test_a_member_is_lost_during_an_upgrade(tmp_path):
+    old, new = (SPEC + install_section(release) for release in ("3.5.36", "3.6.17"))
+    yesterday = datetime.now(UTC) - timedelta(days=1)
+    cluster = SimulatedCluster(tmp_path, old, now=yesterday, version="3.5.36").install_seeds()
+    cluster.write_spec(new)
+    cluster["c"].server.fails_with = frozenset({"3.6.17"})
+    cluster.imagegen("upgrade", "cluster.yaml", "--ssh", "--yes", status=1)
+    cluster.power_off("c")
+    cluster.etcd.pass_time(30)
+    advice = cluster.imagegen("status", "cluster.yaml", status=1)
+    assert "pin etcd 3.5.36" in advice.splitlines()[1]
+    assert "Continue it first" not in advice
+    assert "Pin etcd 3.5.36" in cluster.imagegen("member", "replace", "cluster.yaml", "c", status=1)
+    cluster.write_spec(old)
+    cluster.replace_machine("c")
+    cluster.write_spec(new)
+    cluster.imagegen("upgrade", "cluster.yaml", "--ssh", "--yes")
+
+
+def test_reclaim_over_ssh_does_not_pause_a_locked_member(simulated, monkeypatch):
+    def refuse(*_):
+        raise LockedError("a", "another operator")
+
+    monkeypatch.setattr(SimulatedHost, "connect", refuse)
+    assert "locked" in list_kinds(simulated.imagegen("reclaim", "cluster.yaml", "--ssh", status=1))

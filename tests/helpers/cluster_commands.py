@@ -30,11 +30,13 @@ CLUSTER_COMMANDS = {
     "auth apply": ("cluster.yaml --yes", 0),
     "auth rotate": ("cluster.yaml patroni", 0),
     "auth disable": ("cluster.yaml", 0),
+    "diff": ("cluster.yaml", 0),
+    "store catch-up": ("cluster.yaml --yes", 0),
     "status": ("cluster.yaml", 0),
 }
 #: These read only files or the repository of the backups. A lab has a network of its own.
 OTHER_COMMANDS = (
-    *("init", "render", "check", "diff", "inspect", "targets", "docs", "schema", "pin"),
+    *("init", "render", "check", "inspect", "targets", "docs", "schema", "pin"),
     *("templates export", "packer export", "packer seed", "certs list", "certs request"),
     *("store history", "store use", "store backup", "store restore", "store passphrase"),
     *("backup list", "backup restore"),

@@ -300,27 +300,21 @@ def test_an_older_store_cannot_restore_a_replaced_ca(etcd, tmp_path):
         cluster.run_scripts("renew")
 
 
-def test_two_copies_of_a_store_can_be_reconciled(etcd, tmp_path):
-    """Accept certificates from both copies of a store, but never an old key."""
+def test_an_old_copy_continues_without_ssh(etcd, tmp_path):
+    """After the operator has deleted the stamp, the member still never gets an old key."""
     with running(tmp_path, etcd) as cluster:
-        first, _, third = cluster.members
+        third = cluster.members[2]
         shutil.copytree(tmp_path / "pki", tmp_path / "copy", symlinks=True)
-        renew, copy = ("certs", "renew", "cluster.yaml", "--member"), ("--pki", "copy")
-        cluster.imagegen(*renew, third.name, "--new-keys")
+        renew, copy = ("certs", "renew", "cluster.yaml", "--member", third.name), ("--pki", "copy")
+        cluster.imagegen(*renew, "--new-keys")
         assert cluster.run_script(third.name, "renew").returncode == 0
-        cluster.imagegen(*renew, first.name, *copy)
-        assert cluster.run_script(first.name, "renew").returncode == 0
-        for member, store in ((first, ()), (third, copy)):
-            output = cluster.try_imagegen("status", "cluster.yaml", *store)
-            assert "Keep all copies" in output.stdout + output.stderr
-            assert re.search(
-                f"renew cluster.yaml .*--member {member.name} --new-keys",
-                output.stdout + output.stderr,
-            )
+        assert "old-store" in list_kinds(cluster.imagegen("status", "cluster.yaml", *copy))
 
         key = third.folder / third.peer_credential[1].lstrip("/")
         replaced = (tmp_path / f"copy/small/members/{third.name}/peer-key.pem").read_bytes()
-        cluster.imagegen(*renew, third.name, *copy)
+        cluster.imagegen(*renew, *copy)
+        assert list_kinds(cluster.run_script(third.name, "renew").stderr) == ["outdated-script"]
+        (third.folder / "etc/imagegen/stamp").unlink()
         refused = cluster.run_script(third.name, "renew")
         assert refused.returncode == 1
         advised = refused.stderr.split("imagegen ")[1].replace("SPEC", "cluster.yaml").split()

@@ -155,7 +155,8 @@ def test_build_reproduces_the_old_output(older):
     run = build(older)
     assert "note:" not in run.out
     after = tree(older.store)
-    assert {name for name, _ in after.items() ^ before.items()} == {"build.json", "received.json"}
+    changed_records = {name for name, _ in after.items() ^ before.items()}
+    assert changed_records == {"build.json", "received.json", "stamps.json"}
     files = manifest["files"] | {
         name: facts for member in manifest["members"] for name, facts in member["files"].items()
     }

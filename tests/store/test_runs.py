@@ -7,6 +7,7 @@ import shlex
 import shutil
 from dataclasses import replace
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 
@@ -28,6 +29,8 @@ def interrupt(cluster: SimulatedCluster, *command: str) -> str:
     names, run_script = [], SimulatedHost.run_script
 
     def run_once(host: SimulatedHost, folder, *arguments) -> int:
+        if folder.path == Path(folder.name):  # a report, which is not written to the output
+            return run_script(host, folder, *arguments)
         names.append(folder.name)
         return LOST if names[1:] else run_script(host, folder, *arguments)
 

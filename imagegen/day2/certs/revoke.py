@@ -40,6 +40,7 @@ from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.client import CallerFactory, create_caller
+from imagegen.live.errors import NO_ROUTE_HINT
 from imagegen.live.handshake import Chain, fetch_all_certificates
 from imagegen.output.session import Session, open_session
 from imagegen.pki.leaves import plan_client_leaves
@@ -65,7 +66,7 @@ class RevocationPlan(ResultWithProblems):
     #: Whether imagegen's own client certificate is revoked. A new one is then signed.
     own: bool
     directory: Path
-    #: Whether members may be using a newly revoked certificate, and none of them has answered.
+    #: Whether a newly revoked certificate may be in use, because its member has not answered.
     is_unchecked: bool = False
 
 
@@ -117,8 +118,8 @@ def prepare_revocation(
     plan = _make_plan(session, request, directory, who, interrupted)
     if over_ssh and plan.is_unchecked:
         raise ImagegenError(
-            "no member answers, so imagegen cannot check whether these certificates are in"
-            " use. They were not revoked",
+            "the members that may use these certificates do not answer, so imagegen cannot check"
+            " whether they are in use. They were not revoked",
             where=plan.cluster.name,
             hint="Run `imagegen status SPEC --ssh` to find the cause. To revoke them without"
             " this check, omit --ssh and run the scripts later",
@@ -187,7 +188,9 @@ def _make_plan(
         urls = _name_urls(cluster)
         served = fetch_all_certificates(urls, who(session.store.path).dial)
         unconfirmed = list(_find_users(urls, served, entries))
-        is_unchecked = not any(served.values())
+        answering = {urls[url] for url, certificates in served.items() if certificates}
+        silent_owners = {*request.members} & {*urls.values()} - answering
+        is_unchecked = bool(silent_owners) or not answering
         raise_errors(unconfirmed)
     added = tuple(
         entry
@@ -293,7 +296,8 @@ def _find_users(
             name,
             "does not answer, so imagegen cannot check which certificate it uses",
             "If `imagegen certs renew` wrote a script for this member, check that it was run. If "
-            "the member still uses a revoked certificate, the others will refuse its connections",
+            "the member still uses a revoked certificate, the others will refuse its connections. "
+            f"{NO_ROUTE_HINT}",
         )
 
 

@@ -51,7 +51,7 @@ from imagegen.pki.model import CertificateAuthority, Leaf, Pki, RenewedLeaves, R
 from imagegen.pki.passphrase import get_known
 from imagegen.pki.sign import PROBE, Signer, create_authority, resign_crls
 from imagegen.store.runs import Task
-from imagegen.store.store import Store, StoreContents
+from imagegen.store.store import Store
 
 STEPS = {
     1: "trust both the old and the new CA",
@@ -184,18 +184,21 @@ def _make_plan(
     if go_on and not offline:
         raise_errors(_check_step(cluster, pki, options, store, who))
     if go_on:
-        pki = _advance_rotation(cluster, pki, options)
+        pki = advance_rotation(cluster, pki, options)
     elif pki.rotation is None:
         pki = _start_rotation(cluster, pki, name, options)
-    leader = None if offline else _find_leader(cluster, stored, store, who)
+    view = ClusterState(cluster_id=cluster.cluster_id, probes=())
+    if not offline and stored.pki.client:
+        expected = ExpectedCluster.from_stored(cluster.spec, stored, store.path)
+        view = replace(view, probes=probe_members(expected, who=who))
     return RotationPlan(
         cluster=cluster,
         pki=pki,
         name=name,
         step=pki.rotation.step if pki.rotation else None,
         moved=pki != stored.pki,
-        order=tuple(sorted((m.name for m in cluster.members), key=lambda n: n == leader)),
-        leader=leader,
+        order=tuple(view.put_leader_last(member.name for member in cluster.members)),
+        leader=next((m.name for m in cluster.members if m.member_id == view.leader), None),
         with_keys=tuple(
             m.name for m in cluster.members if FileKind.KEY in list_outdated_keys(session, m, pki)
         ),
@@ -267,7 +270,8 @@ def _start_rotation(cluster: Cluster, pki: Pki, name: str, options: Options) -> 
     return replace(pki.replace_authority(combined), rotation=Rotation(name=name, step=1, other=new))
 
 
-def _advance_rotation(cluster: Cluster, pki: Pki, options: Options) -> Pki:
+def advance_rotation(cluster: Cluster, pki: Pki, options: Options) -> Pki:
+    """Return the PKI of the next step."""
     rotation = pki.rotation
     assert rotation is not None  # tells mypy that a rotation is in progress
     if rotation.step == 3:
@@ -381,15 +385,3 @@ def _check_served(url: str, pki: Pki, member: Member, role: Role, caller: Caller
     with caller.connect(url) as etcd:
         served = x509.load_der_x509_certificate(etcd.certificate).serial_number
     return "" if served == expected else f"serves certificate {served:x}, not {expected:x}"
-
-
-def _find_leader(
-    cluster: Cluster, stored: StoreContents, store: Store, who: CallerFactory
-) -> str | None:
-    """Return the leader's name; None if no member reports one or there is no client certificate."""
-    if stored.pki.client is None:
-        return None
-    expected = ExpectedCluster.from_stored(cluster.spec, stored, store.path)
-    probes = probe_members(expected, who=who)
-    leader = ClusterState(cluster_id=stored.record.cluster_id, probes=probes).leader
-    return next((m.name for m in cluster.members if m.member_id == leader), None)

@@ -15,6 +15,7 @@ echo "this member lacks the present backup program; to install it, run: imagegen
 exit 1
 """
 #: How the result of a member begins if the repository is missing, and it has never seen one.
+#: Released programs report it only in these words, so they must stay.
 _NEVER_SEEN = "repository: it does not exist yet"
 
 
@@ -32,7 +33,7 @@ def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
         hint = "Save a snapshot instead: imagegen snapshot save SPEC FILE"
         raise ImagegenError(message, where=cluster.name, hint=hint)
     problems = []
-    for name in rollout.sort((member.name for member in cluster.members), rollout.probe()):
+    for name in rollout.probe().put_leader_last(member.name for member in cluster.members):
         if problem := _ask_member(rollout, name, "start-over" if start_over else "now"):
             problems.append(problem)
         elif not start_over:

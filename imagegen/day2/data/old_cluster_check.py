@@ -16,6 +16,7 @@ from imagegen.base.problems import ImagegenError, Problem, create_note, create_w
 from imagegen.etcd.destructive_advice import suggest_rescue_of_all
 from imagegen.live.access.direct import Dialer
 from imagegen.live.client import Caller, CallerFactory
+from imagegen.live.errors import NO_ROUTE_HINT
 from imagegen.live.handshake import fetch_all_certificates
 from imagegen.live.probe import parse_peer_response
 from imagegen.pki import pem
@@ -106,7 +107,7 @@ def check_old_cluster_stopped(
                 ", ".join(unreachable),
                 "no response on the old cluster's ports (down, or unreachable from this machine)",
                 "If etcd is still running there, stop it. Otherwise it will remain part of the"
-                " old cluster.",
+                f" old cluster. {NO_ROUTE_HINT}",
             )
         )
     if (stored or has_run) and unreachable:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import field, replace
 from pathlib import Path, PurePosixPath
 
 from imagegen.base.problems import ImagegenError
@@ -47,6 +47,7 @@ class RescueScript:
     cluster: Cluster
     name: str
     path: Path
+    text: str = field(repr=False)
 
 
 def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> RescueScript:
@@ -73,7 +74,7 @@ def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> Re
     script = Artifact(path=PurePosixPath(name, SCRIPT), data=text.encode(), mode=0o700)
     write_artifacts([script], output / spec.cluster, RESCUE, force=True)
     return RescueScript(
-        cluster=cluster, name=name, path=output / spec.cluster / RESCUE / script.path
+        cluster=cluster, name=name, path=output / spec.cluster / RESCUE / script.path, text=text
     )
 
 
@@ -101,7 +102,7 @@ def fetch_rescued_snapshot(
         arguments = ("before-restore",) if before_restore else ()
         result = run_for_result(
             host,
-            ScriptFolder.read(script.path.parent),
+            ScriptFolder(path=script.path.parent, contents={SCRIPT: script.text.encode()}),
             lambda line, _kind: say(line),
             arguments=arguments,
         )

@@ -5,12 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.etcd.destructive_advice import suggest_move
 from imagegen.live.client import Caller
 from imagegen.live.cluster_state import ClusterState, explain_survivors
 from imagegen.live.errors import Cause, DeniedError, UnreachableError, get_cause
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.old_store import find_unknown_cluster
 from imagegen.live.probe import probe_members
 
 #: Seconds to wait until the members agree.
@@ -51,6 +52,7 @@ def wait_for_agreement(
         clock.sleep(0.5)
         view = replace(view, probes=probe())
     if not view.is_settled:
+        raise_errors(find_unknown_cluster(expected, view))
         raise _explain_unsettled(view, expected)
     return view
 

@@ -90,6 +90,8 @@ class MembershipPlan:
     subject: PlannedMember
     view: ClusterState
     steps: tuple[MembershipStep, ...]
+    #: What could not be checked.
+    notes: tuple[Problem, ...] = ()
 
     @property
     def warnings(self) -> tuple[Problem, ...]:

@@ -199,7 +199,10 @@ def find_version_problems(spec: Spec, view: ClusterState, store: Path) -> Iterat
             f"{name} runs etcd {version}; a new member running {release} may fail to read the"
             " older version's Raft log"
         )
-        hint = f"Set etcd.version to {version} until the member has joined, then upgrade"
+        step = f"Set etcd.version to {version}"
+        if spec.install.release_version:
+            step = f"Pin etcd {version} in the spec with `imagegen pin FILE`"
+        hint = f"{step} until the member has joined, then upgrade"
         problems.append((message, hint))
     for message, hint in problems:
         yield Problem(where="etcd.version", what=message, hint=hint)

@@ -47,6 +47,12 @@ class MemberUpdate:
     known_settings: tuple[str, ...] = ()
     #: Whether the member gets the timers of the spec, and loses all others.
     has_timers: bool = False
+    #: What the member's report shows: further paths to install, files with a wrong owner or mode,
+    #: whether etcd must restart although no file changes, and what the member loses.
+    repaired_paths: Collection[str] = ()
+    wrong_permissions: Collection[MemberFile] = ()
+    must_restart: bool = False
+    removals: tuple[str, ...] | None = None
 
     def render_files(self) -> list[RenderedFile]:
         """Return the files to install. Certificates lose any text around them."""
@@ -62,7 +68,8 @@ class MemberUpdate:
         if file.path == guest.NEEDRESTART:  # the scripts of imagegen 0.2.0 cannot install it
             return self.has_timers and not self.sources.templates.has_old_programs
         is_timer = self.has_timers and file.section in TIMER_SECTIONS
-        return file.kind in self.kinds or is_timer or file.path == guest.PROGRAM
+        is_named = file.path in (guest.PROGRAM, *self.repaired_paths)
+        return file.kind in self.kinds or is_timer or is_named
 
     def format_lines(self) -> dict[str, str]:
         """Return each setting's line, as the template writes it. An empty line removes it."""

@@ -17,12 +17,13 @@ from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
 from imagegen.documents.firstboot_config import compose_tls_config
-from imagegen.documents.launcher import compose_script_config, render_launcher
+from imagegen.documents.launcher import compose_change_config, render_launcher
 from imagegen.documents.member_files import RenderedFile
 from imagegen.documents.output_names import SCRIPT
-from imagegen.on_member.common.contract import ApplyConfig, FileEntry
+from imagegen.on_member.common.contract import ApplyConfig, ChangeConfig, FileEntry
 from imagegen.output.artifacts import Artifact
 from imagegen.output.session import OutputFiles, Session
+from imagegen.output.wanted_state import add_stamps
 from imagegen.pki import pem
 from imagegen.pki.model import Pki
 from imagegen.store.runs import Task
@@ -51,11 +52,18 @@ def plan_scripts(
     """
     artifacts: list[Artifact] = []
     deliveries, removals = {}, {}
+    stamps = session.stamps
+    if updates:
+        stamps = session.plan_stamps(session.cluster, updates[0].sources.pki)
+    cluster = add_stamps(session.cluster, stamps)
     for update in updates:
         member, files = update.sources.member, update.render_files()
-        artifacts += _render_folder(update, files)
+        artifacts += _render_folder(
+            update, files, compose_change_config(cluster, member, task.summary)
+        )
         deliveries[member.name] = delivery = update.describe_delivery(files)
-        removals[member.name] = session.get_received(member).list_removals(delivery)
+        recorded = session.get_received(member).list_removals(delivery)
+        removals[member.name] = recorded if update.removals is None else update.removals
     written = {str(artifact.path) for artifact in artifacts}
     secrets = {f"{artifact.path.parent}/{name}" for artifact in artifacts for name in _SECRETS}
     return ChangePlan(
@@ -63,13 +71,16 @@ def plan_scripts(
         subjects=tuple(subjects),
         basis=session.stored,
         pki=pki,
+        stamps=stamps,
         scripts=OutputFiles(directory=directory, artifacts=artifacts, obsolete=secrets - written),
         deliveries=deliveries,
         removals=removals,
     )
 
 
-def _render_folder(update: MemberUpdate, files: Sequence[RenderedFile]) -> list[Artifact]:
+def _render_folder(
+    update: MemberUpdate, files: Sequence[RenderedFile], change: ChangeConfig
+) -> list[Artifact]:
     """Render the script for one member, with its secrets beside it (mode 0600)."""
     sources = update.sources
     folder = PurePosixPath(sources.member.name)
@@ -84,7 +95,7 @@ def _render_folder(update: MemberUpdate, files: Sequence[RenderedFile]) -> list[
         script = render_launcher(
             sources,
             "apply",
-            _compose_config(update, files),
+            _compose_config(update, files, change),
             purpose=update.purpose,
             usage=_USAGE,
             has_secrets=bool(secrets),
@@ -92,14 +103,20 @@ def _render_folder(update: MemberUpdate, files: Sequence[RenderedFile]) -> list[
     return [Artifact(path=folder / SCRIPT, data=script.encode(), mode=0o700), *secrets]
 
 
-def _compose_config(update: MemberUpdate, files: Sequence[RenderedFile]) -> ApplyConfig:
+def _compose_config(
+    update: MemberUpdate, files: Sequence[RenderedFile], change: ChangeConfig
+) -> ApplyConfig:
     """Return the configuration of the command `apply`."""
     cluster, member = update.sources.cluster, update.sources.member
     paths = [item.path for item in files]
     return {
-        **compose_script_config(cluster, member),
+        **change,
         "files": [_describe_file(update, item) for item in files],
         "obsolete": update.list_obsolete_paths(files),
+        "permissions": [
+            {"path": file.path, "owner": file.user, "mode": file.mode}
+            for file in update.wrong_permissions
+        ],
         "timers": guest.list_timers(paths),
         "needs_restic": guest.BACKUP_PROGRAM in paths,
         "lines": update.format_lines(),
@@ -112,6 +129,7 @@ def _compose_config(update: MemberUpdate, files: Sequence[RenderedFile]) -> Appl
             if name.endswith("_FILE") and path and path not in paths
         },
         "restarts": update.may_restart(files),
+        "must_restart": update.must_restart,
         "pending": guest.PENDING,
         "saved_settings": guest.KEPT_DEFAULTS,
         "tls": compose_tls_config(cluster),

@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from tempfile import TemporaryDirectory, gettempdir
 from threading import Thread
@@ -23,10 +23,15 @@ from imagegen.base.problems import Problem, Severity
 from imagegen.live.access.direct import Endpoint, dial_directly
 from imagegen.live.access.machines import MemberMachine
 from imagegen.live.access.operator import Operator
-from imagegen.live.access.ssh_connection import POLL_INTERVAL, NoForwardingError, SshConnection
+from imagegen.live.access.ssh_connection import (
+    LOGIN_TIMEOUT,
+    POLL_INTERVAL,
+    NoForwardingError,
+    SshConnection,
+)
 from imagegen.live.access.ssh_errors import NotUpError, SshError
 from imagegen.live.access.ssh_login import SshLogin
-from imagegen.live.client import Caller, CallerFactory
+from imagegen.live.client import Caller, CallerFactory, SystemClock
 
 #: Seconds for a direct connection, and seconds until logins start beside it. A firewall that drops
 #: packets would otherwise delay every command.
@@ -66,9 +71,21 @@ class MemberAccess:
         def create(store: Path) -> Caller:
             caller = who(store)
             self.prepare()
-            return replace(caller, dial=self.dial)
+            return replace(caller, dial=self.dial, run_on_members=self.run_on_members)
 
         return create
+
+    def run_on_members(self, names: Sequence[str], command: Sequence[str]) -> dict[str, str]:
+        """Run a command on these members at the same time. Return the outputs where it succeeds."""
+        connections = [self.get_connection(name) for name in names]
+        for group in (_list_jumps(connections), connections):
+            _open_all(group)
+            for connection in group:
+                connection.ask_operator()
+        opened = {name: each for name, each in zip(names, connections, strict=True) if each.is_open}
+        tasks = [partial(connection.run, command) for connection in opened.values()]
+        outputs = SystemClock().run_concurrently(tasks, within=LOGIN_TIMEOUT)
+        return {name: text for name, text in zip(opened, outputs, strict=True) if text is not None}
 
     def get_connection(self, name: str) -> SshConnection:
         """Return the connection to a member of the spec, which may not be open yet."""
@@ -99,8 +116,7 @@ class MemberAccess:
         if is_first:
             self._start_direct_checks()
         connections = [self._get_connection_at(machine.login) for machine in self._list_blocked()]
-        jumps = list(dict.fromkeys(filter(None, (each.jump for each in connections))))
-        for group in (jumps, connections):
+        for group in (_list_jumps(connections), connections):
             if is_first:
                 _open_all(group)
             for connection in group:
@@ -201,6 +217,10 @@ class MemberAccess:
             parent = "/tmp"  # noqa: S108 - the folder in it is private, and has a random name
         folder = TemporaryDirectory(prefix="imagegen-", dir=parent)
         return Path(self._resources.enter_context(folder))
+
+
+def _list_jumps(connections: Sequence[SshConnection]) -> list[SshConnection]:
+    return list(dict.fromkeys(filter(None, (each.jump for each in connections))))
 
 
 def _open_all(connections: Sequence[SshConnection]) -> None:

@@ -228,11 +228,16 @@ class SshConnection:
             return not isinstance(error, NoForwardingError)
         return True
 
+    def run(self, command: Sequence[str], data: bytes = b"") -> str | None:
+        """Run a command as the user of the login. Return its output, or None if it fails."""
+        with log_duration(f"{self.name}: {shlex.join(command)!r}"):
+            ssh = (*self.compose_command(), shlex.join(command))
+            done = subprocess.run(ssh, input=data, capture_output=True, check=False)
+        return None if done.returncode else done.stdout.decode(errors="replace")
+
     def succeeds(self, command: Sequence[str], data: bytes = b"") -> bool:
         """Run a command as the user of the login, and tell whether it succeeds."""
-        with log_duration(f"{self.name}: {shlex.join(command)}"):
-            ssh = (*self.compose_command(), shlex.join(command))
-            return not subprocess.run(ssh, input=data, capture_output=True, check=False).returncode
+        return self.run(command, data) is not None
 
     def close(self) -> None:
         """End the connection with all its commands and tunnels."""

@@ -20,6 +20,7 @@ from imagegen.live.errors import Cause, get_cause
 from imagegen.live.findings.context import Finding, FindingContext, error, note, warning
 from imagegen.live.findings.trust import CHECK_STORE
 from imagegen.live.handshake import Chain
+from imagegen.live.old_store import USE_NEWEST_COPY
 from imagegen.live.probe import MemberProbe
 from imagegen.pki.leaves import plan_member_leaves
 from imagegen.pki.model import BACKDATED, DEFAULT_CLIENT, Leaf, Role
@@ -29,14 +30,6 @@ from imagegen.store.store import parse_stored_certificate
 
 #: Members look for published files every 25 minutes at the latest, and install them within a day.
 FETCHED_WITHIN = timedelta(days=1, hours=1)
-#: The hint if the member has a newer certificate than the store, signed by the store's CA. Either
-#: copy of the store may have certificates that the other lacks.
-COMPARE_COPIES = (
-    "This certificate is newer than the one in the store, so it comes from another copy or"
-    " generation of the store. Keep all copies: each may have keys that the others lack."
-    " `imagegen store history SPEC` lists the generations. To continue with this store, run:"
-    " imagegen certs renew SPEC --member {name} --new-keys"
-)
 #: The hint if only this member has a certificate of another CA.
 IDENTIFY_MACHINE = "Find out which machine has this address before you change anything on it."
 COMPARE_CLOCKS = (
@@ -193,7 +186,7 @@ def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> 
         return
     yield from warn_before_expiry(context.at, port.where, port.presented[0], remedy)
     if port.is_newer and not faults:
-        remedy = COMPARE_COPIES.format(name=port.probe.name)
+        remedy = USE_NEWEST_COPY
     yield from _compare_with_store(context, port, remedy)
 
 

@@ -6,15 +6,16 @@ from collections.abc import Iterator
 
 from imagegen.etcd.ids import format_id
 from imagegen.live.findings.context import Finding, FindingContext, error
+from imagegen.live.old_store import USE_NEWEST_COPY
 from imagegen.store.former_members import find_generation, list_replaced_ids
 from imagegen.store.runs import Run
 
 #: Findings that only say, with a wrong cause, that some members are still in the old cluster.
-_OTHER_CLUSTER = (
+OTHER_CLUSTER = (
     *("foreign-cluster", "wrong-token", "second-cluster", "member-id", "accidental-cluster"),
-    *("not-started", "link"),
+    *("not-started", "link", "unknown-cluster"),
 )
-_NO_QUORUM = ("no-quorum", "quorum-unknown")
+NO_QUORUM = ("no-quorum", "quorum-unknown")
 
 
 def find_unexpected_clusters(context: FindingContext, run: Run) -> Iterator[Finding]:
@@ -28,10 +29,7 @@ def find_unexpected_clusters(context: FindingContext, run: Run) -> Iterator[Find
                 f" another cluster from {run.task.arguments[0]}. This copy of the store is"
                 " probably out of date"
             )
-            hint = (
-                "Do not continue that restore. Use the newest copy of the store, or see"
-                " `imagegen docs restore an-unknown-cluster`"
-            )
+            hint = f"Do not continue that restore. {USE_NEWEST_COPY}"
             yield error("unknown-cluster", ", ".join(p.name for p in probes), message, hint)
 
 
@@ -67,4 +65,4 @@ def is_caused_by_restore(context: FindingContext, finding: Finding, run: Run) ->
     """Tell whether an unfinished restore explains a finding completely."""
     foreign = {probe.name for probe in context.view.probes if context.view.is_foreign(probe)}
     lacks_quorum = len({*run.finished} - foreign) <= len(run.members) // 2
-    return finding.kind in _OTHER_CLUSTER or (finding.kind in _NO_QUORUM and lacks_quorum)
+    return finding.kind in OTHER_CLUSTER or (finding.kind in NO_QUORUM and lacks_quorum)

@@ -13,7 +13,8 @@ from imagegen.live.findings.restore import (
     find_unexpected_clusters,
     is_caused_by_restore,
 )
-from imagegen.store.runs import Run, UnfinishedRuns, read_runs
+from imagegen.live.machine_check import MachineFacts
+from imagegen.store.runs import RESTORE_COMMAND, Run, UnfinishedRuns, read_runs
 
 KIND = "unfinished-run"
 _CERTIFICATES = ("server-certificate", "peer-certificate", "certificate-expiry", "revocation-list")
@@ -27,14 +28,36 @@ _SYMPTOMS = {
 }
 
 
-def explain_by_runs(context: FindingContext, findings: Iterable[Finding]) -> Iterator[Finding]:
+def confirm_runs(
+    context: FindingContext, machines: MachineFacts, unfinished: UnfinishedRuns
+) -> UnfinishedRuns:
+    """Return the runs without the work that the members show as done."""
+    for run in unfinished.runs:
+        if run.task.command == RESTORE_COMMAND:
+            done = [probe.name for probe in context.view.own_probes]
+        elif "--restart" in run.task.arguments:  # a script restarts only if the operator asks
+            done = []
+        else:
+            done = [
+                name
+                for name, stamp in machines.stamps.items()
+                if stamp.is_done and stamp.command == run.task.summary
+                if stamp.id in context.known.stamps.list_ids(name)[-1:]
+            ]
+        unfinished = unfinished.confirm(run, done)
+    return unfinished
+
+
+def explain_by_runs(
+    context: FindingContext, machines: MachineFacts, findings: Iterable[Finding]
+) -> Iterator[Finding]:
     """Yield a finding for each unfinished run, then the others, with hints that know the runs."""
     known, unfinished = context.known, UnfinishedRuns()
     try:
         unfinished = read_runs(known.store_path, known.record)
     except ImagegenError as failure:
         yield from (warning(KIND, item.where, item.what, item.hint) for item in failure.problems)
-    unfinished = unfinished.confirm_restore(probe.name for probe in context.view.own_probes)
+    unfinished = confirm_runs(context, machines, unfinished)
     for run in unfinished.runs:
         where = f"imagegen {run.task.command}"
         if run is unfinished.restore:
@@ -42,11 +65,27 @@ def explain_by_runs(context: FindingContext, findings: Iterable[Finding]) -> Ite
             yield from unexpected or [error(KIND, where, *describe_restore(context, run))]
         else:
             hint = f"Unless it is still running, continue it: {run.task}"
+            hint = _explain_blocked_run(context, run) or hint
             yield warning(KIND, where, _describe_progress(run), hint)
     for finding in findings:
         if not (unfinished.restore and is_caused_by_restore(context, finding, unfinished.restore)):
             hints = (_explain(finding, run, context) for run in reversed(unfinished.runs))
             yield replace(finding, hint=next(filter(None, hints), finding.hint))
+
+
+def _explain_blocked_run(context: FindingContext, run: Run) -> str:
+    """Return what must come before a run while a member is down, or else an empty text."""
+    view = context.view
+    down = [probe.name for probe in view.probes if probe.name in run.members and not probe.status]
+    if not down or not view.serving:
+        return ""
+    hint = f"The run cannot finish while {down[0]} is down, so first start or replace that member."
+    if run.task.command == "upgrade" and len({v.branch for v in context.versions.values()}) > 1:
+        hint += (
+            f" To replace it, pin etcd {min(context.versions.values())} in the spec until it has"
+            " joined, and then pin the new release again."
+        )
+    return f"{hint} Then continue the run: {run.task}"
 
 
 def _describe_progress(run: Run) -> str:
@@ -63,7 +102,8 @@ def _explain(finding: Finding, run: Run, context: FindingContext) -> str:
     authorities = (authority.name for authority in context.known.stored.pki.authorities)
     is_affected = places & {*run.remaining, context.known.cluster.name, *authorities}
     if finding.kind in _SYMPTOMS.get(run.task.command, ()) and is_affected:
-        return f"The unfinished run causes this. Continue it first: {run.task}"
+        hint = _explain_blocked_run(context, run) or f"Continue it first: {run.task}"
+        return f"The unfinished run causes this. {hint}"
     if finding.kind in _DOWN and places & run.begun.keys():
         return (
             "This member was being changed when the run stopped, and may still be starting. Once"

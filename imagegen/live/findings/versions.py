@@ -41,6 +41,10 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     tracker = spec.package_tracker
     for version in sorted(set(running.values())):
         names = ", ".join(name for name, release in running.items() if release == version)
+        if not (target or spec.allows_etcd(version)) and len(set(running.values())) == 1:
+            message = f"run etcd {version}, but the spec asks for {spec.etcd_version}"
+            hint = "Correct the spec, or change the members: imagegen upgrade SPEC"
+            yield warning("versions", names, message, hint)
         for problem in check_release(
             version, now=context.at, where=names, tracker=tracker, settings=spec.etcd.settings
         ):

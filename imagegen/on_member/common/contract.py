@@ -183,7 +183,25 @@ class ScriptConfig(TypedDict):
     token: NotRequired[str]
 
 
-class SettingsConfig(ScriptConfig):
+class StampEntry(TypedDict):
+    """The stamp that a script leaves on its member."""
+
+    path: str
+    #: Empty if a read-only store has none.
+    id: str
+    #: The stamps that the member may have before.
+    known: Sequence[str]
+    #: The command that has written the script.
+    command: str
+
+
+class ChangeConfig(ScriptConfig):
+    """What every script needs that changes its member."""
+
+    stamp: StampEntry
+
+
+class SettingsConfig(ChangeConfig):
     """What a script needs to change etcd's settings."""
 
     #: The new line of each variable. An empty line removes it.
@@ -214,6 +232,8 @@ class ApplyConfig(SettingsConfig):
 
     files: list[FileEntry]
     obsolete: list[str]
+    #: The path, the owner and the mode of each file that others must no longer read or change.
+    permissions: list[dict[str, str]]
     timers: Sequence[str]
     needs_restic: bool
     programs: str
@@ -222,6 +242,8 @@ class ApplyConfig(SettingsConfig):
     known_settings: Sequence[str]
     named_files: dict[str, str]
     restarts: bool
+    #: Whether the running etcd is known to have read other files than the present ones.
+    must_restart: bool
     pending: str
     tls: dict[str, str]
     http_url: str
@@ -229,7 +251,7 @@ class ApplyConfig(SettingsConfig):
     others: list[dict[str, str]]
 
 
-class UpgradeConfig(ScriptConfig, EtcdConfig):
+class UpgradeConfig(ChangeConfig, EtcdConfig):
     """The configuration of `upgrade`."""
 
     unit: str
@@ -250,6 +272,53 @@ class RestoreConfig(SettingsConfig, RestoredMember):
     owner: str
     #: The fields to replace in the configurations of other programs, by their paths.
     fields: dict[str, dict[str, object]]
+
+
+class ReportConfig(ScriptConfig, Storage):
+    """The configuration of `report`."""
+
+    #: The files to describe, and those of them whose content is not secret and is needed.
+    paths: list[str]
+    public_paths: list[str]
+    timers: Sequence[str]
+
+
+class FileReport(TypedDict):
+    """A file on a member."""
+
+    digest: str
+    owner: str
+    mode: int
+    modified: float
+    #: In base64, if it was asked for.
+    content: str
+    #: For an intact program of imagegen, the beginning that all its forms share.
+    program: str
+
+
+class ProcessReport(TypedDict):
+    """The running etcd."""
+
+    version: str
+    settings: dict[str, str]
+    arguments: list[str]
+    #: 0 if systemd does not know it.
+    started: float
+
+
+class MemberReport(TypedDict):
+    """What a member has."""
+
+    #: By path, without the missing files.
+    files: dict[str, FileReport]
+    etcd: ProcessReport | None
+    #: Whether etcd and each timer start with the machine, and the timers that are running.
+    enabled_units: list[str]
+    active_timers: list[str]
+    #: The member's ID and the cluster's ID in the WAL; empty if it is missing or damaged.
+    ids: Sequence[int]
+    database_size: int
+    free_space: int | None
 
 
 class LogPosition(TypedDict):
@@ -275,3 +344,4 @@ class ScriptResult(TypedDict):
     #: The file that `rescue` has written, and the end of the WAL if the file includes it.
     snapshot: NotRequired[str]
     position: NotRequired[LogPosition | None]
+    report: NotRequired[MemberReport]

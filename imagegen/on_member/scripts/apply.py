@@ -10,6 +10,8 @@ passed, and each file is replaced by one rename, so the script can be interrupte
 from __future__ import annotations
 
 import hashlib
+import os
+import pwd
 import shutil
 import sys
 from collections.abc import Iterable, Sequence
@@ -20,8 +22,9 @@ from tempfile import TemporaryDirectory
 from imagegen.on_member.common.certificates import install_certificate
 from imagegen.on_member.common.contract import ApplyConfig, ScriptResult
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.files import open_path, write_file
 from imagegen.on_member.common.openssl import read_field
+from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.new_files import (
     NewFile,
     check_new_cas,
@@ -39,11 +42,13 @@ from imagegen.on_member.scripts.settings import (
     list_inactive_settings,
     report_unknown_settings,
 )
+from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
 from imagegen.on_member.scripts.timers import update_timers
 
 
 def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResult:
     """Check the new files, install them, restart etcd if necessary, and check the result."""
+    check_stamp(config)
     if not shutil.which("openssl"):
         raise FailedError("openssl is not installed")
     files = [NewFile(entry, folder) for entry in config["files"]]
@@ -58,13 +63,17 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         check_named_files(config)
         check_new_files(files, staged, config["member"])
         check_new_cas(config, files, tls)
-        has_new_settings = bool(settings or list_inactive_settings(config))
+        has_new_settings = bool(
+            settings or list_inactive_settings(config) or config["must_restart"]
+        )
         must_restart = always_restart or has_new_settings or any(map(needs_restart, files))
         if must_restart or (may_restart and restart.is_due):
             restart.check_others()
 
+        leave_stamp(config)
         if must_restart:
             restart.request()
+        correct_permissions(config)
         install_new_files(config, files)
         if config["lines"]:
             drop_outdated_copy(config)
@@ -83,6 +92,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         message = f"warning: etcd does not use the new {', '.join(inactive)}"
         announce(config, f"{message}; to see why, run: systemctl cat etcd", kind="inactive-setting")
     update_timers(config)
+    leave_stamp(config, is_done=True)
     announce(config, "done")
     paths = (*(str(file.path) for file in files), *config["obsolete"])
     digests = {path: read_digest(Path(path)) for path in paths}
@@ -104,6 +114,16 @@ def needs_restart(file: NewFile) -> bool:
     return file.is_new and (file.requires == "restart" or file.kind == "key")
 
 
+def correct_permissions(config: ApplyConfig) -> None:
+    """Give files their owner and their mode again."""
+    for entry in config["permissions"]:
+        user, descriptor = pwd.getpwnam(entry["owner"]), open_path(entry["path"])
+        os.fchown(descriptor, user.pw_uid, user.pw_gid)
+        os.fchmod(descriptor, int(entry["mode"], 8))
+        os.close(descriptor)
+        announce(config, f"gave {entry['path']} to {entry['owner']}, with mode {entry['mode']}")
+
+
 def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
     """Install the files that differ from those of the member."""
     keys = {str(file.path): file for file in files if file.kind == "key" and file.is_new}
@@ -120,6 +140,8 @@ def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
             install_certificate(file.path, file.content, Path(file.entry["key"]), new_key)
         else:
             write_file(file.path, file.content, file.mode, find_owner(config, file))
+        if file.requires == "restart" and file.kind == "other":  # a part of etcd's unit
+            run_systemctl("daemon-reload")
         for replaced in filter(None, (key, file)):
             announce(config, f"replaced {replaced.path}")
 

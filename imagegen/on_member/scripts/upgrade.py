@@ -33,6 +33,7 @@ from imagegen.on_member.common.files import link
 from imagegen.on_member.common.system import get_etcd_version, parse_version
 from imagegen.on_member.scripts.etcd_unit import EndedError, Etcd
 from imagegen.on_member.scripts.script import run_script, say
+from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
 from imagegen.on_member.scripts.upgrade_checks import PATIENCE, check_conditions
 from imagegen.on_member.scripts.upgrade_files import (
     PACKAGED,
@@ -47,6 +48,9 @@ from imagegen.on_member.scripts.upgrade_wal import prepare_wal, restore_snapshot
 
 def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
     """Switch this member to the requested release, or leave the current one in place."""
+    if not back:  # going back is what the operator asks for, and may be urgent
+        check_stamp(config)
+        leave_stamp(config)
     etcd = Etcd(config)
     etcd.releases.mkdir(parents=True, exist_ok=True)
     try:
@@ -82,6 +86,7 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
             restore_snapshot_interval(etcd)
     if not back:
         report_ignored_settings(config, release)
+        leave_stamp(config, is_done=True)
     with suppress(OSError):  # it is empty on members without the first-boot program
         Path(config["state_dir"]).parent.rmdir()
     say("done")

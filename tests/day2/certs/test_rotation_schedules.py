@@ -19,6 +19,7 @@ import pytest
 
 from imagegen.base.problems import ProblemsError
 from imagegen.day2.certs.rotate_ca import rotate_ca
+from imagegen.documents import guest
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import ROLES
 from tests.harness.simulation.scripts import run_script
@@ -160,6 +161,7 @@ def test_an_older_store_cannot_bring_back_the_replaced_ca(tmp_path: Path) -> Non
     rotation.complete_steps(4)
     later = datetime.now(UTC).isoformat()
     older.imagegen("certs", "renew", "cluster.yaml", "--before", "9999", "--now", later)
+    rotation.cluster["a"].server.locate(guest.STAMP).unlink()  # as on a member of 0.4.0
     refused = run_script(rotation.cluster["a"], older.get_script("a", "renew"))
     assert "outdated copy of the store" in refused.stderr
     assert "FORCE" not in refused.stderr

@@ -4,20 +4,30 @@ from __future__ import annotations
 
 from contextlib import suppress
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from imagegen.base.problems import ProblemsError
 from imagegen.day2.data.backup_request import request_backup
+from imagegen.live.cluster_state import ClusterState
+from imagegen.on_member.timers.backup_run import BackupRun
+from imagegen.on_member.timers.backup_tools import BackupError
 from tests.conftest import make_cluster
 from tests.live.builders import SPEC
 
-NEW = "repository: it does not exist yet; to create it, run: imagegen backup now SPEC --ssh"
+RELEASED_NEW = (
+    "repository: it does not exist yet; to create it, run: imagegen backup now SPEC --ssh"
+)
 GONE = "gone: the repository is gone"
 
 
-@pytest.mark.parametrize(("last_answer", "creations"), [(NEW, 1), (GONE, 0), ("", 0)])
-def test_who_creates_the_repository(last_answer, creations):
+@pytest.mark.parametrize(("last_answer", "creations"), [(RELEASED_NEW, 1), (GONE, 0), ("", 0)])
+def test_who_creates_the_repository(last_answer, creations, tmp_path):
+    with pytest.raises(BackupError) as new:  # the answer of today's program
+        BackupRun({"is_local": False}, tmp_path, Mock(read_id=str)).open_repository(
+            may_create=False
+        )
     cluster = make_cluster(f"{SPEC}backup: {{repository: 'rest:http://b/', password_file: word}}\n")
     names, requests = [member.name for member in cluster.members], []
 
@@ -31,9 +41,9 @@ def test_who_creates_the_repository(last_answer, creations):
 
     rollout = SimpleNamespace(
         expected=SimpleNamespace(cluster=cluster),
-        hosts=dict.fromkeys(names, create_host(NEW)) | {names[-1]: create_host(last_answer)},
-        probe=lambda: None,
-        sort=lambda members, _: list(members),
+        hosts=dict.fromkeys(names, create_host(str(new.value)))
+        | {names[-1]: create_host(last_answer)},
+        probe=lambda: ClusterState(cluster_id=1, probes=()),
         report=lambda *_: None,
     )
     with suppress(ProblemsError):

@@ -384,12 +384,13 @@ def test_a_reboot_that_does_less_leaves_the_unfinished_one(cluster, monkeypatch,
 
 
 def test_a_linked_file_is_sent_with_its_content(small_cluster, tmp_path) -> None:
-    (tmp_path / "apply.sh").touch()
     (tmp_path / "download").write_bytes(b"a release")
     (link := tmp_path / "etcd.tar.gz").symlink_to("download")
     host = SshHost(small_cluster.members[0], Mock(), "", Mock())
     host.run = Mock()
-    host.run_script(ScriptFolder.read(tmp_path), ["sh", "apply.sh"], print, [link])
+    host.run_script(
+        ScriptFolder(path=tmp_path, contents={"apply.sh": b""}), ["sh", "apply.sh"], print, [link]
+    )
     with tarfile.open(fileobj=io.BytesIO(host.run.call_args.args[1])) as archive:
         assert archive.extractfile(link.name).read() == b"a release"
 

@@ -69,6 +69,25 @@ class SimulatedCluster(BaseCluster):
             server.disk = server.disk and folder / server.disk.relative_to(self.folder)
         return copied
 
+    def share_with(self, folder: Path) -> Self:
+        """Return another operator of the same members, who has a copy of the spec and the store."""
+        shutil.rmtree(folder, ignore_errors=True)
+        shutil.copytree(self.pki, folder / "pki", symlinks=True)
+        for file in filter(Path.is_file, self.folder.iterdir()):
+            shutil.copy(file, folder)
+        other = copy.copy(self)
+        other.folder = folder
+        return other
+
+    def replace_machine(self, name: str, *options: str) -> None:
+        """Replace a member that has stopped, and boot its new seed."""
+        earlier = self[name].server.version
+        self.imagegen("member", "replace", "cluster.yaml", name, *options)
+        self.etcd.boot(next(m for m in self.load_model().members if m.name == name))
+        self[name].server.version = self.loaded.spec.install.release_version or earlier
+        self.install_seeds(name).etcd.pass_time(30)
+        self.imagegen("member", "replace", "cluster.yaml", name, *options)
+
     # --- the operator's files -------------------------------------------------------------
 
     @property
@@ -195,7 +214,7 @@ class SimulatedCluster(BaseCluster):
                 Caller, "fetch", lambda real, url, path: reach(real, url).fetch(url, path)
             )
             patch.setattr("socket.create_connection", create_connection)
-            patch.setattr("imagegen.cli.access.MemberAccess", SimulatedAccess)
+            patch.setattr("imagegen.cli.access.MemberAccess", partial(SimulatedAccess, self))
             for method in ("now", "sleep", "run_concurrently"):
                 patch.setattr(SystemClock, method, getattr(clock, method))
             for module in (handshake, probe):

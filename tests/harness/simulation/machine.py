@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 import shutil
+import subprocess
 from pathlib import Path
 
 import yaml
@@ -36,10 +37,10 @@ class SimulatedMachine:
         server = self.server
         shutil.rmtree(disk, ignore_errors=True)
         server.disk, server.version = disk, server.version or self.etcd.version
-        needed = ("/etc/etcd/", guest.ETCD_DEFAULTS, guest.CONFIG, guest.NEEDRESTART)
         for entry in yaml.load((documents / "user-data").read_text(), LOADER)["write_files"]:
-            if entry["path"].startswith(needed):
-                self.write(entry["path"], decode_content(entry))
+            self.write(entry["path"], decode_content(entry))
+            is_secret = entry.get("permissions", "").endswith("00")
+            server.locate(entry["path"]).chmod(0o600 if is_secret else 0o644)
         self.write(PACKAGED_ETCD, server.version.encode())
         server.read_startup_files()
         self.write(self.data / "member/snap/db", b"a database")
@@ -77,6 +78,7 @@ class SimulatedMachine:
     def _describe_process(self) -> None:
         variables = (f"{name}={value}" for name, value in self.server.settings.items())
         self.write("/proc/1/environ", "\0".join(variables).encode())
+        self.write("/proc/1/cmdline", b"etcd\0")
         self.write("/proc/1/exe", self.server.version.encode())
 
     # --- etcd's unit ----------------------------------------------------------------------
@@ -120,11 +122,13 @@ class SimulatedMachine:
         match Path(program).name, *arguments:
             case "sh", "-c", line:
                 return self.run(*shlex.split(line))
+            case "sh", "-c", script, "sh", *paths:
+                return self._run_shell(script, paths)
             case "systemctl", *_:
                 return self._run_systemctl(*arguments)
             case "journalctl", *_:
                 return 0, json.dumps({"level": "fatal", "msg": "simulated failure"})
-            case "etcd", "--version":
+            case "etcd" | "exe", "--version":
                 return 0, f"etcd Version: {self.server.locate(program).read_text()}"
             case "etcdutl", "snapshot", "restore", file, *flags:
                 return self._restore(Path(file), dict(flag.split("=", 1) for flag in flags))
@@ -138,16 +142,23 @@ class SimulatedMachine:
                 return 0, ""
         raise AssertionError(f"not simulated: {program} {shlex.join(arguments)}")
 
+    def _run_shell(self, script: str, paths: list[str]) -> tuple[int, str]:
+        """Run a script that only reads these paths, and report the simulated free space."""
+        stat = f"stat() {{ echo imagegen-space {self.server.free_space} 1; }}\n"
+        command = ("sh", "-c", stat + script, "sh", *map(self.server.locate, paths))
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        return done.returncode, done.stdout
+
     def _run_systemctl(self, *arguments: str) -> tuple[int, str]:
         server = self.server
         verb, *units = (word for word in arguments if not word.startswith("-"))
         if units not in (["etcd"], ["etcd.service"]):
-            return 0, ""
+            return 0, "ActiveState=active\nUnitFileState=enabled\n" if verb == "show" else ""
         if verb == "show":
             state = "active" if server.running else "failed"
-            prefix = (
-                "" if "--value" in arguments else f"ActiveState={state}\nMainPID=1\nInvocationID="
-            )
+            prefix = f"UnitFileState=enabled\nActiveState={state}\nMainPID=1\nInvocationID="
+            if "--value" in arguments:
+                prefix = ""
             return 0, f"{prefix}{server.starts}\n"
         if verb in ("stop", "restart"):
             self.etcd.stop(server.name)

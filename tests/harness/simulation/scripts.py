@@ -26,7 +26,7 @@ from typing import Any
 
 import pytest
 
-from imagegen.on_member.scripts import apply, restore, script, upgrade
+from imagegen.on_member.scripts import apply, report, restore, script, upgrade
 from tests.harness.simulation.etcd import Killed, Server
 from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.member_network import Connection, TlsContext
@@ -35,6 +35,7 @@ from tests.harness.simulation.openssl import run_openssl
 #: Each command by the name of its function, with the argument that its script accepts.
 _COMMANDS = {
     "apply": (apply.apply, "restart"),
+    "report_state": (report.report_state, ""),
     "restore_in_place": (restore.restore_in_place, ""),
     "upgrade": (upgrade.upgrade, "back"),
 }
@@ -72,6 +73,7 @@ def run_script(
             status = script.run_script(command, option)
         except Killed:
             status = -signal.SIGKILL
+    shutil.rmtree(folder)
     outputs = (stream.getvalue().replace(str(machine.server.disk), "") for stream in (out, err))
     return subprocess.CompletedProcess((path, *arguments), status, *outputs)
 
@@ -109,7 +111,15 @@ class _Paths(_Replacement):
         self._server = server
 
     def __call__(self, *parts: str | Path) -> Path:
-        return self._server.locate(Path(*parts))
+        self._latest = self._server.locate(Path(*parts))
+        return self._latest
+
+    def find_owner(self, _uid: int) -> SimpleNamespace:
+        """Return the owner of the latest path. Really, the test's user owns all files."""
+        is_key = self._latest.match("etc/etcd/*key.pem") or self._latest.match(
+            "etc/etcd/*/*key.pem"
+        )
+        return SimpleNamespace(pw_name="etcd" if is_key else "root")
 
 
 class _Process:
@@ -145,8 +155,9 @@ class _Process:
         etcd, server = self._machine.etcd, self._machine.server
         scratch = server.locate("/tmp")
         scratch.mkdir(exist_ok=True)
+        paths = _Paths(server)
         return {
-            "Path": _Paths(server),
+            "Path": paths,
             "TemporaryDirectory": partial(tempfile.TemporaryDirectory, dir=scratch),
             "HTTPSConnection": partial(Connection, etcd, server),
             "fcntl": SimpleNamespace(LOCK_EX=0, LOCK_NB=0, flock=self._lock),
@@ -158,7 +169,8 @@ class _Process:
                 **dict.fromkeys(("chown", "fchown", "fsync", "sync", "umask"), _ignore),
             ),
             "pwd": SimpleNamespace(
-                getpwnam=lambda _: SimpleNamespace(pw_uid=os.getuid(), pw_gid=0)
+                getpwnam=lambda _: SimpleNamespace(pw_uid=os.getuid(), pw_gid=0),
+                getpwuid=paths.find_owner,
             ),
             "shutil": _Replacement(
                 shutil,

@@ -31,6 +31,9 @@ class SimulatedHost:
         if not self._cluster.etcd.server(self._name).reachable:
             raise SshError("Connection timed out", where=self._name)
 
+    def close(self) -> None:
+        pass
+
     def run(self, program: str, data: bytes = b"", say: Say = do_nothing) -> int:
         return self._run(("sh", "-c", program), say)
 
@@ -71,8 +74,17 @@ class SimulatedHosts(dict[str, SimulatedHost]):
 class SimulatedAccess(MemberAccess):
     """Has a tunnel to every port. The simulated client answers in place of the socket."""
 
+    def __init__(self, simulated: SimulatedCluster, *arguments) -> None:
+        super().__init__(*arguments)
+        self._simulated = simulated
+
     def prepare(self) -> None:
         pass
+
+    def run_on_members(self, names: Sequence[str], command: Sequence[str]) -> dict[str, str]:
+        servers = (server for server in self._simulated.etcd.servers if server.name in names)
+        running = (server.name for server in servers if server.reachable and server.disk)
+        return {name: self._simulated.run(name, *command).stdout for name in running}
 
     def dial(self, endpoint: Endpoint, timeout: float) -> Mock:
         return Mock()

@@ -110,9 +110,7 @@ def test_an_expiring_certificate_is_replaced_only_by_a_newer_one() -> None:
     assert "imagegen certs renew SPEC --before 0 --new-keys`" in get_hint(with_new_keys, soon, old)
     # If the member's certificate is newer than the store's, there are two copies of the store.
     for copy in new, with_new_keys:
-        hint = get_hint(old, soon, copy)
-        assert "imagegen store history SPEC" in hint
-        assert hint.endswith("imagegen certs renew SPEC --member a --new-keys")
+        assert "imagegen store catch-up SPEC" in get_hint(old, soon, copy)
 
 
 def test_a_slow_clock_is_no_reason_to_renew_certificates() -> None:

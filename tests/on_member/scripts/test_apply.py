@@ -39,6 +39,13 @@ def check_refused(cluster: SimulatedCluster, name: str, kind: str, reason: str) 
     assert (tree(server.locate("/etc")), server.starts) == before
 
 
+def check_refused_without_stamp(cluster: SimulatedCluster, kind: str, reason: str) -> None:
+    """Check that b refuses a script, and that a member of 0.4.0 would give this reason."""
+    check_refused(cluster, "b", kind, "has a newer change than this script")
+    cluster["b"].server.locate(guest.STAMP).unlink()
+    check_refused(cluster, "b", kind, reason)
+
+
 # --- restarts -------------------------------------------------------------------------
 
 
@@ -82,6 +89,11 @@ def test_a_killed_script_still_restarts_and_checks_the_others_first(cluster, tmp
         copy = cluster.copy_to(tmp_path / str(steps))
         if run_script(copy["b"], copy.get_script("b", "apply"), steps=steps).returncode == 0:
             break
+        if (
+            QUOTA in copy["b"].server.settings
+            and not copy["b"].server.locate(guest.PENDING).exists()
+        ):
+            continue  # only the end of the stamp is missing
         copy.stop("c")
         check_refused(copy, "b", "apply", "is unhealthy")
         copy.start("c")
@@ -114,7 +126,7 @@ def test_the_old_settings_return_if_etcd_does_not_start(cluster):
 def test_the_old_settings_survive_a_second_change_before_the_restart(cluster):
     server = cluster["b"].server
     server.fails_with, before = frozenset({QUOTA}), server.settings
-    run_script(cluster["b"], cluster.get_script("b", "apply"), steps=3)
+    run_script(cluster["b"], cluster.get_script("b", "apply"), steps=4)
     assert QUOTA in server.locate(guest.ETCD_DEFAULTS).read_text()
     edit(cluster.path, "4GiB", "3GiB")
     cluster.imagegen("apply", "cluster.yaml")
@@ -192,7 +204,7 @@ def test_a_revoked_certificate_is_refused(simulated):
     simulated.imagegen("certs", "renew", "cluster.yaml", "--directory", "later")
     simulated.imagegen("certs", "revoke", "cluster.yaml", "--certificate", str(revoked))
     simulated.run_scripts("revoke")
-    check_refused(simulated, "b", "renew", "/etc/etcd/peer.pem is revoked")
+    check_refused_without_stamp(simulated, "renew", "/etc/etcd/peer.pem is revoked")
 
 
 def test_a_certificate_for_another_key_is_refused(simulated):
@@ -206,14 +218,14 @@ def test_an_older_certificate_is_refused(simulated):
     simulated.imagegen("certs", "renew", "cluster.yaml", *older)
     simulated.imagegen("certs", "renew", "cluster.yaml")
     simulated.run_scripts("renew", order="b")
-    check_refused(simulated, "b", "older", "is newer than the certificate in this script")
+    check_refused_without_stamp(simulated, "older", "is newer than the certificate in this script")
 
 
 def test_a_certificate_from_another_store_is_refused(simulated, tmp_path):
     other = SimulatedCluster(tmp_path / "other", simulated.path.read_text(), now=simulated.now)
     other.imagegen("certs", "renew", "cluster.yaml")
     shutil.copytree(other.output / "renew", simulated.output / "renew")
-    check_refused(simulated, "b", "renew", "from a CA not in")
+    check_refused_without_stamp(simulated, "renew", "from a CA not in")
 
 
 def test_a_revoked_client_is_rejected_and_an_older_crl_cannot_undo_that(simulated):
@@ -223,7 +235,7 @@ def test_a_revoked_client_is_rejected_and_an_older_crl_cannot_undo_that(simulate
     simulated.imagegen(*revoke, "--client", "app")
     assert simulated["b"].server.accepts(parse_leaf(certificate), "")
     simulated.run_scripts("revoke")
-    check_refused(simulated, "b", "older", "lacks certificates that")
+    check_refused_without_stamp(simulated, "older", "lacks certificates that")
     for server in simulated.etcd.servers:
         assert not server.accepts(parse_leaf(certificate), "")
     simulated.imagegen("status", "cluster.yaml")
@@ -233,7 +245,7 @@ def test_a_crl_from_another_store_is_refused(simulated, tmp_path):
     other = SimulatedCluster(tmp_path / "other", simulated.path.read_text(), now=simulated.now)
     other.imagegen("certs", "revoke", "cluster.yaml", "--client", "app")
     shutil.copytree(other.output / "revoke", simulated.output / "revoke")
-    check_refused(simulated, "b", "revoke", "the CRL is not signed by the CA")
+    check_refused_without_stamp(simulated, "revoke", "the CRL is not signed by the CA")
 
 
 def test_a_certificate_that_etcd_does_not_present_is_not_done(simulated):

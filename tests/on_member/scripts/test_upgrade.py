@@ -13,6 +13,8 @@ from imagegen.day2.upgrade import render_upgrade_script
 from imagegen.documents import guest
 from imagegen.documents.templates import Templates
 from imagegen.on_member.scripts.rescue_wal import encode_fields
+from imagegen.output.wanted_state import add_stamps
+from imagegen.store.stamps import read_stamps
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.scripts import run_script
@@ -39,7 +41,7 @@ def cluster(built: SimulatedCluster, tmp_path: Path) -> SimulatedCluster:
 def write_scripts(cluster: SimulatedCluster, release: str) -> None:
     """Write the scripts without the checks of `imagegen upgrade`, as if they were outdated."""
     cluster.write_spec(SPEC + install_section(release))
-    model = cluster.load_model()
+    model = add_stamps(cluster.load_model(), read_stamps(cluster.pki / cluster.spec.cluster))
     for member in model.members:
         script = cluster.get_script(member.name, "upgrade")
         script.parent.mkdir(parents=True, exist_ok=True)

@@ -1,0 +1,178 @@
+"""Compare what the members have with their spec and their store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from imagegen.base.problems import Problem, ResultWithProblems
+from imagegen.base.values import frozen
+from imagegen.cluster.adopted import note_skipped_members
+from imagegen.day2.drift.credentials import compare_credentials
+from imagegen.day2.drift.difference import APPLY, CATCH_UP, Difference, DifferenceKind, MemberPair
+from imagegen.day2.drift.etcd_process import compare_services, compare_settings
+from imagegen.day2.drift.reports import MemberState, Survey
+from imagegen.documents import guest
+from imagegen.documents.contents import Sources, render_etcd_dropin, render_settings
+from imagegen.documents.env_file import parse_env
+from imagegen.documents.member_files import (
+    TIMER_SECTIONS,
+    FileKind,
+    RenderedFile,
+    Requires,
+    list_member_files,
+    render_member_files,
+)
+from imagegen.documents.readback import parse_unit
+from imagegen.live.findings.disks import check_free_space
+from imagegen.output.prepare import prepare_without_signing
+from imagegen.output.session import Session
+from imagegen.store.received import Item, Received, compute_digest
+from imagegen.store.store import Store
+
+_UNITS = (guest.ETCD_DROPIN, guest.ETCD_UNIT)
+_COPY_UNIT = (
+    "copy the file from the member's user-data, which `imagegen render SPEC --member NAME` prints."
+    " Then run `systemctl daemon-reload` on the member, and restart its etcd"
+)
+
+
+@frozen
+class MemberComparison(ResultWithProblems):
+    """The differences of a cluster's members."""
+
+    differences: tuple[Difference, ...]
+    survey: Survey
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the comparison as ``diff --ssh --json`` prints it."""
+        members = {name: state.report for name, state in self.survey.states.items()}
+        return {
+            "differences": [difference.to_json() for difference in self.differences],
+            "members": [
+                {
+                    "name": name,
+                    "version": report["etcd"]["version"] if report["etcd"] else None,
+                    "free_space": report["free_space"],
+                }
+                for name, report in members.items()
+            ],
+            "unchecked": [problem.to_json() for problem in self.survey.failures.values()],
+            "warnings": [problem.to_json() for problem in self.warnings],
+        }
+
+
+def compare_members(session: Session, survey: Survey) -> MemberComparison:
+    """Compare each member that has reported. Nothing is written."""
+    prepared = prepare_without_signing(session)
+    differences: list[Difference] = []
+    for member in prepared.cluster.members:
+        if (state := survey.states.get(member.name)) is None:
+            continue
+        sources = session.get_sources(member, prepared.pki)
+        pair = create_pair(sources, state, session.get_received(member), session.store)
+        found = list(compare_member(pair))
+        if prepared.stamps.lacks(member.name, state.stamp.id):
+            what = f"has a change that this store lacks, from {state.stamp.describe()}"
+            found.insert(0, pair.differ(DifferenceKind.OLD_STORE, guest.STAMP, what, CATCH_UP))
+            found = [replace(item, remedy=CATCH_UP) for item in found]
+        differences += found
+    problems = (
+        *prepared.problems,
+        *note_skipped_members(prepared.cluster),
+        *_check_disks(survey.states),
+    )
+    return MemberComparison(differences=tuple(differences), survey=survey, problems=problems)
+
+
+def _check_disks(states: Mapping[str, MemberState]) -> Iterator[Problem]:
+    for name, state in states.items():
+        if (free := state.report["free_space"]) is not None:
+            yield from check_free_space(name, free, state.report["database_size"])
+
+
+def create_pair(
+    sources: Sources, state: MemberState, received: Received, store: Store
+) -> MemberPair:
+    """Put what a running member should have beside what it has."""
+    sources = replace(sources, is_running=True)
+    settings = parse_env(render_settings(sources))
+    return MemberPair(
+        sources=sources, settings=settings, state=state, received=received, store=store
+    )
+
+
+def compare_member(pair: MemberPair) -> Iterator[Difference]:
+    """Yield every difference in what can change after first boot."""
+    files = render_member_files(
+        pair.sources, lambda file: file.requires is not Requires.NEW_MACHINE
+    )
+    yield from compare_settings(pair)
+    yield from compare_services(pair)
+    yield from compare_credentials(pair, files)
+    for item in files:
+        if item.path in _UNITS:
+            yield from _compare_unit(pair, item)
+        elif item.file.kind in (FileKind.OTHER, FileKind.TOKEN_KEY):
+            yield from _compare_file(pair, item)
+        yield from _check_permissions(pair, item)
+    yield from _find_unwanted_files(pair, files)
+
+
+def _compare_file(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
+    file = pair.state.report["files"].get(item.path)
+    if item.path == guest.ETCD_DEFAULTS:
+        return  # its settings are compared one by one
+    if file is None:
+        # Plain members never have the program, and the scripts of 0.2.0 cannot install that file.
+        is_needless = item.path == guest.PROGRAM and pair.sources.cluster.spec.is_plain
+        is_needless |= item.path == guest.NEEDRESTART and pair.sources.templates.has_old_programs
+        if not is_needless:
+            yield pair.differ(DifferenceKind.FILE, item.path, "is missing", APPLY)
+        return
+    is_same_program = file["program"] and item.data.startswith(f"{file['program']},".encode())
+    if not is_same_program and file["digest"] != compute_digest(item.data):
+        what = f"differs from {item.file.description}, as imagegen would write it"
+        yield pair.differ(DifferenceKind.FILE, item.path, what, APPLY)
+
+
+def _compare_unit(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
+    """Compare a part of etcd's unit with the one that the member got. No script updates it."""
+    given = pair.received.files.get(item.path, Item())
+    digest = pair.state.get_digest(item.path)
+    if not given.value or digest == given.value:
+        return
+    # An upgrade from a package to a release writes the other form.
+    forms = [item.encoded, render_etcd_dropin(pair.sources, of_release=True)]
+    with suppress(ValueError):
+        if parse_unit(pair.state.read(item.path).decode()) in map(parse_unit, forms):
+            return
+    # Another unit than the member's own may need programs that the member lacks.
+    is_known = compute_digest(item.data) == given.value
+    remedy = APPLY if is_known and not pair.sources.templates.has_old_programs else _COPY_UNIT
+    what = "was changed on the member" if digest else "is missing"
+    yield pair.differ(DifferenceKind.FILE, item.path, what, remedy)
+
+
+def _check_permissions(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
+    """Report a file that others can change, or a secret that others can read."""
+    if (file := pair.state.report["files"].get(item.path)) is None:
+        return
+    wanted = item.file
+    forbidden = 0o077 if wanted.is_secret else 0o022
+    if file["mode"] & forbidden or file["owner"] != wanted.user:
+        what = (
+            f"belongs to {file['owner']} with mode {file['mode']:04o}, instead of {wanted.user}"
+            f" with mode {wanted.mode}"
+        )
+        yield pair.differ(DifferenceKind.PERMISSIONS, item.path, what, APPLY)
+
+
+def _find_unwanted_files(pair: MemberPair, files: Sequence[RenderedFile]) -> Iterator[Difference]:
+    wanted, present = {item.path for item in files}, pair.state.report["files"]
+    for file in list_member_files(pair.sources.cluster):
+        if file.section in TIMER_SECTIONS and file.path in present.keys() - wanted:
+            what = f"is on the member, but `{file.section}` in the spec does not ask for it"
+            yield pair.differ(DifferenceKind.UNWANTED_FILE, file.path, what, APPLY)

@@ -1,0 +1,72 @@
+"""A difference between a member and its spec or store, with the command that removes it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+
+from imagegen.base.values import frozen
+from imagegen.day2.drift.reports import MemberState
+from imagegen.documents.contents import Sources
+from imagegen.store.received import Received
+from imagegen.store.store import Store
+
+APPLY = "imagegen apply SPEC --ssh"
+REMOVE_UNKNOWN = "imagegen apply SPEC --ssh --remove-unknown"
+CATCH_UP = "use the newest copy of the store. If it is lost: imagegen store catch-up SPEC --ssh"
+
+
+class DifferenceKind(StrEnum):
+    """What differs. `imagegen schema diff-members` describes each kind."""
+
+    OLD_STORE = "old-store"
+    SETTING = "setting"
+    UNKNOWN_SETTING = "unknown-setting"
+    ARGUMENTS = "arguments"
+    VERSION = "version"
+    SERVICE = "service"
+    RESTART = "restart"
+    CA = "ca"
+    UNKNOWN_CA = "unknown-ca"
+    CRL = "crl"
+    CERTIFICATE = "certificate"
+    KEY = "key"
+    FILE = "file"
+    UNWANTED_FILE = "unwanted-file"
+    PERMISSIONS = "permissions"
+
+
+@frozen
+class Difference:
+    """One difference, without secrets."""
+
+    member: str
+    kind: DifferenceKind
+    #: A setting, a path or a unit.
+    subject: str
+    what: str
+    #: A command, or an instruction if no command of imagegen can do it.
+    remedy: str
+
+    def to_json(self) -> dict[str, str]:
+        """Return the difference as ``diff --ssh --json`` prints it."""
+        return {name: str(value) for name, value in vars(self).items()}
+
+
+@frozen
+class MemberPair:
+    """What one member should have, and what it has."""
+
+    sources: Sources
+    #: The variables that the spec and the templates give it.
+    settings: Mapping[str, str]
+    state: MemberState
+    #: What imagegen has given it over time, and the store with the earlier certificates.
+    received: Received
+    store: Store
+
+    def differ(self, kind: DifferenceKind, subject: str, what: str, remedy: str) -> Difference:
+        """Create a difference of this member."""
+        name = self.sources.member.name
+        remedy = remedy.replace(" NAME", f" {name}")
+        return Difference(member=name, kind=kind, subject=subject, what=what, remedy=remedy)

@@ -1,0 +1,95 @@
+"""Compare a member's settings, its running etcd and its timers with the spec."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from imagegen.day2.certs.revoke import CRL_SETTINGS
+from imagegen.day2.drift.difference import (
+    APPLY,
+    CATCH_UP,
+    REMOVE_UNKNOWN,
+    Difference,
+    DifferenceKind,
+    MemberPair,
+)
+from imagegen.documents import guest
+from imagegen.etcd.versions import Version
+from imagegen.on_member.common.contract import ProcessReport
+from imagegen.output.changes import FIRST_START, IDENTITY
+
+_CORRECT_UNIT = (
+    "remove it from etcd's unit, if `systemctl cat etcd` on the member shows it. Then run:"
+    " imagegen apply SPEC --ssh --restart --member NAME"
+)
+_KEEP_IDENTITY = (
+    "change the value back, in the spec or on the member. A new value needs a new machine: see"
+    " `imagegen docs maintenance members`"
+)
+
+
+def compare_settings(pair: MemberPair) -> Iterator[Difference]:
+    """Compare the settings with those in the file, and then with those of the running etcd."""
+    saved, etcd = pair.state.settings, pair.state.report["etcd"]
+    running = etcd["settings"] if etcd else saved
+    for name in sorted({*pair.settings, *saved, *running} - {*FIRST_START}):
+        wanted = pair.settings.get(name, "")
+        kind, remedy = _judge_setting(pair, name)
+        if (value := saved.get(name, "")) != wanted:
+            what = f"is {_show(value)} in {guest.ETCD_DEFAULTS}, but {_show(wanted)} in the spec"
+            yield pair.differ(kind, name, what, remedy)
+        elif (value := running.get(name, "")) != wanted and "BOOTSTRAP_DEFRAG" not in name:
+            # `imagegen reboot --defrag` sets that variable for one start.
+            what = f"is {_show(value)} in the running etcd, but {_show(wanted)} in the spec"
+            yield pair.differ(
+                kind, name, what, _CORRECT_UNIT if remedy == REMOVE_UNKNOWN else remedy
+            )
+
+
+def _judge_setting(pair: MemberPair, name: str) -> tuple[DifferenceKind, str]:
+    """Return the kind and the remedy for a setting that differs."""
+    if name in IDENTITY:
+        return DifferenceKind.SETTING, _KEEP_IDENTITY
+    if name in CRL_SETTINGS.values() and name not in pair.settings:
+        return DifferenceKind.OLD_STORE, CATCH_UP
+    if name in pair.settings or name in pair.received.settings:
+        return DifferenceKind.SETTING, APPLY
+    return DifferenceKind.UNKNOWN_SETTING, REMOVE_UNKNOWN
+
+
+def _show(value: str) -> str:
+    return value or "not set"
+
+
+def compare_services(pair: MemberPair) -> Iterator[Difference]:
+    """Check that etcd and the spec's timers run, and start with the machine."""
+    report, spec = pair.state.report, pair.sources.cluster.spec
+    if etcd := report["etcd"]:
+        yield from _compare_process(pair, etcd)
+    else:
+        remedy = "find the cause: imagegen status SPEC"
+        yield pair.differ(DifferenceKind.SERVICE, "etcd", "is not running", remedy)
+    if "etcd" not in report["enabled_units"]:
+        remedy = "run this on the member: systemctl enable etcd"
+        yield pair.differ(DifferenceKind.SERVICE, "etcd", "does not start at boot", remedy)
+    timers = {guest.BACKUP_TIMER: spec.backup, guest.RENEWAL_TIMER: spec.renewal}
+    installed = (path for path, section in timers.items() if section and path in report["files"])
+    for timer in guest.list_timers(installed):
+        if timer not in report["active_timers"] or timer not in report["enabled_units"]:
+            yield pair.differ(DifferenceKind.SERVICE, timer, "is stopped or disabled", APPLY)
+    if guest.PENDING in report["files"]:
+        what = "has not restarted since an interrupted script changed its files"
+        yield pair.differ(DifferenceKind.RESTART, "etcd", what, APPLY)
+
+
+def _compare_process(pair: MemberPair, etcd: ProcessReport) -> Iterator[Difference]:
+    spec = pair.sources.cluster.spec
+    with suppress(ValueError):  # the version is not known
+        if not spec.allows_etcd(Version.parse(etcd["version"])):
+            what = f"is version {etcd['version']}, but the spec asks for {spec.etcd_version}"
+            remedy = "correct the spec, or run: imagegen upgrade SPEC --ssh"
+            yield pair.differ(DifferenceKind.VERSION, "etcd", what, remedy)
+    if etcd["arguments"]:
+        what = f"runs with the arguments {' '.join(etcd['arguments'])}"
+        yield pair.differ(DifferenceKind.ARGUMENTS, "etcd", what, _CORRECT_UNIT)

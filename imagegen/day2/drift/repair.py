@@ -1,0 +1,38 @@
+"""Turn the differences of a member into the work of `imagegen apply`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from imagegen.day2.drift.difference import APPLY, REMOVE_UNKNOWN, Difference, DifferenceKind
+from imagegen.day2.rollout.member_update import MemberUpdate
+from imagegen.documents.member_files import list_member_files
+
+_REMOVED = (DifferenceKind.UNKNOWN_SETTING, DifferenceKind.UNWANTED_FILE)
+_INSTALLED = (DifferenceKind.CA, DifferenceKind.UNKNOWN_CA, DifferenceKind.CRL, DifferenceKind.FILE)
+
+
+def is_repaired(difference: Difference, *, remove_unknown: bool) -> bool:
+    """Tell whether `imagegen apply` removes a difference."""
+    return difference.remedy == APPLY or (remove_unknown and difference.remedy == REMOVE_UNKNOWN)
+
+
+def add_repairs(update: MemberUpdate, repairs: Sequence[Difference]) -> MemberUpdate:
+    """Return the update that also removes these differences of its member."""
+
+    def select(*kinds: DifferenceKind) -> list[str]:
+        return [difference.subject for difference in repairs if difference.kind in kinds]
+
+    unset = [name for name in select(DifferenceKind.SETTING) if not update.settings.get(name)]
+    files = list_member_files(update.sources.cluster)
+    return replace(
+        update,
+        settings={**update.settings, **dict.fromkeys(select(DifferenceKind.UNKNOWN_SETTING), "")},
+        repaired_paths=select(*_INSTALLED),
+        wrong_permissions=[
+            file for file in files if file.path in select(DifferenceKind.PERMISSIONS)
+        ],
+        must_restart=bool(select(DifferenceKind.RESTART)),
+        removals=(*unset, *select(*_REMOVED)),
+    )

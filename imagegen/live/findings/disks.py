@@ -1,0 +1,32 @@
+"""Findings about the free space of the members' data directories, which only SSH shows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from imagegen.live.cluster_state import ClusterState
+from imagegen.live.findings.context import Finding, warning
+from imagegen.live.findings.performance import format_size
+from imagegen.live.machine_check import MachineFacts
+
+#: Bytes for etcd's next WAL files, of which each has 64 MB.
+WAL_RESERVE = 256 << 20
+
+
+def find_full_disks(view: ClusterState, machines: MachineFacts) -> Iterator[Finding]:
+    """Warn about each member whose disk is nearly full."""
+    sizes = {probe.name: probe.status.db_size for probe in view.probes if probe.status}
+    for name, free in machines.free_space.items():
+        yield from check_free_space(name, free, sizes.get(name, 0))
+
+
+def check_free_space(name: str, free: int, database_size: int) -> Iterator[Finding]:
+    """Warn unless the WAL can grow, and a copy of the database fits, as to defragment it."""
+    if free < (needed := database_size + WAL_RESERVE):
+        yield warning(
+            "disk-full",
+            name,
+            f"its data directory has only {format_size(free)} free, but needs"
+            f" {format_size(needed)}. etcd stops when the disk is full",
+            "Enlarge the disk, or delete other files on it. Do not delete etcd's files.",
+        )

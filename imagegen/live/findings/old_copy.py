@@ -1,0 +1,28 @@
+"""Findings about a copy of the store that lacks a change of the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from imagegen.base.problems import Problem, Severity
+from imagegen.live.findings.context import Finding, FindingContext
+from imagegen.live.findings.restore import NO_QUORUM, OTHER_CLUSTER
+from imagegen.live.old_store import find_unknown_cluster
+
+
+def explain_by_old_store(
+    context: FindingContext, newer_changes: Iterable[Problem], findings: Sequence[Finding]
+) -> list[Finding]:
+    """Return the signs of an old store, then the findings that these do not explain.
+
+    A newer change is only a warning, because the members are healthy. After an unknown restore,
+    imagegen cannot judge them.
+    """
+    signs = list(find_unknown_cluster(context.known, context.view))
+    if signs:
+        findings = [item for item in findings if item.kind not in (*OTHER_CLUSTER, *NO_QUORUM)]
+    for change in newer_changes:
+        is_error = change.severity is Severity.ERROR
+        signs.append(replace(change, severity=Severity.WARNING) if is_error else change)
+    return [*(Finding.from_problem(sign, kind=sign.kind) for sign in signs), *findings]

@@ -1,0 +1,87 @@
+"""Read over SSH what a member's ports do not show: its stamp, and its free space.
+
+This needs neither root nor a lock.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import field
+
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Cluster
+from imagegen.documents import guest
+from imagegen.live.client import Caller
+from imagegen.live.cluster_state import ClusterState
+from imagegen.live.errors import Cause, get_cause
+
+#: The lines are marked, because the user's shell may print others. A stamp that this user may not
+#: read must not look like a missing one.
+_PROGRAM = """\
+folder=$(dirname "$1")
+[ -x "$folder" ] || [ ! -e "$folder" ] || exit 1
+[ ! -e "$1" ] || sed 's/^/imagegen-stamp /' "$1" || exit 1
+stat --file-system --format='imagegen-space %a %S' "$2" 2>/dev/null || :
+"""
+
+
+@frozen
+class MemberStamp:
+    """The stamp on a member: see :mod:`imagegen.on_member.scripts.stamp`."""
+
+    #: Empty if the member has none.
+    id: str = ""
+    #: When a script has left it, and the command that wrote the script. Empty for a seed's stamp.
+    time: str = ""
+    command: str = ""
+    is_done: bool = False
+
+    @classmethod
+    def parse(cls, text: str) -> MemberStamp:
+        """Read the file. A damaged one counts as missing, as it does for scripts."""
+        match = re.match(r"([0-9a-f]+)\n(?:(\S+) (.*)\n(done\n)?)?", text)
+        if not match:
+            return cls()
+        stamp_id, time, command, done = match.groups("")
+        return cls(id=stamp_id, time=time, command=command, is_done=bool(done))
+
+    def describe(self) -> str:
+        """Return what has left the stamp."""
+        return f"`{self.command}` at {self.time}" if self.command else "its seed"
+
+
+@frozen
+class MachineFacts:
+    """The answers of the members' machines, by name."""
+
+    stamps: Mapping[str, MemberStamp] = field(default_factory=dict)
+    #: Bytes that etcd's user can still write to the data directory.
+    free_space: Mapping[str, int] = field(default_factory=dict)
+
+    @classmethod
+    def parse(cls, outputs: Mapping[str, str]) -> MachineFacts:
+        """Read what :func:`compose_machine_check` has printed on each machine."""
+        stamps, free_space = {}, {}
+        for name, output in outputs.items():
+            stamps[name] = MemberStamp.parse("".join(re.findall(r"imagegen-stamp (.*\n)", output)))
+            if space := re.search(r"imagegen-space (\d+) (\d+)", output):
+                free_space[name] = int(space[1]) * int(space[2])
+        return cls(stamps=stamps, free_space=free_space)
+
+
+def compose_machine_check(cluster: Cluster) -> tuple[str, ...]:
+    """Return the command to run on each member."""
+    return ("sh", "-c", _PROGRAM, "sh", guest.STAMP, cluster.data_directory)
+
+
+def check_machines(cluster: Cluster, view: ClusterState, caller: Caller) -> MachineFacts:
+    """Ask the running machines that imagegen has built, if the caller may log in."""
+    if caller.run_on_members is None:
+        return MachineFacts()
+    off = {probe.name for probe in view.probes if get_cause(probe.error) is Cause.UNREACHABLE}
+    if len(off) == len(view.probes):  # a firewall may block only etcd's ports
+        off.clear()
+    asked = {probe.name for probe in view.probes} - off
+    names = [member.name for member in cluster.members if member.name in asked]
+    return MachineFacts.parse(caller.run_on_members(names, compose_machine_check(cluster)))

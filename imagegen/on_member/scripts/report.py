@@ -1,0 +1,103 @@
+"""Report what this member has, for a comparison with the spec and the store. Change nothing."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import os
+import pwd
+import re
+import shutil
+import sys
+from contextlib import suppress
+from datetime import datetime, timezone
+from pathlib import Path
+
+from imagegen.on_member.common.certificates import read_file
+from imagegen.on_member.common.contract import (
+    FileReport,
+    MemberReport,
+    ProcessReport,
+    ReportConfig,
+    ScriptResult,
+)
+from imagegen.on_member.common.data import list_wal_files, read_wal_owner
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.system import get_etcd_version, show_unit
+from imagegen.on_member.scripts.new_files import identify_program
+from imagegen.on_member.scripts.script import run_script
+from imagegen.on_member.scripts.settings import read_etcd_environment
+
+
+def report_state(config: ReportConfig, _folder: Path, _option: bool) -> ScriptResult:
+    """Describe the files, the running etcd, the timers and the data."""
+    os.environ["TZ"] = "UTC"  # for the times that systemctl prints
+    timers = config["timers"]
+    units = {name: show_unit(name, "ActiveState", "UnitFileState") for name in ("etcd", *timers)}
+    data = Path(config["data_dir"])
+    database = data / "member/snap/db"
+    report: MemberReport = {
+        "files": {
+            path: describe_file(Path(path), is_public=path in config["public_paths"])
+            for path in config["paths"]
+            if Path(path).is_file()
+        },
+        "etcd": describe_etcd(),
+        "enabled_units": [name for name in units if units[name]["UnitFileState"] == "enabled"],
+        "active_timers": [name for name in timers if units[name]["ActiveState"] == "active"],
+        "ids": read_ids(config),
+        "database_size": database.stat().st_size if database.exists() else 0,
+        "free_space": shutil.disk_usage(data).free if data.exists() else None,
+    }
+    return {"state": "done", "report": report}
+
+
+def describe_file(path: Path, *, is_public: bool) -> FileReport:
+    """Describe a file. An interrupted renewal can leave a key in a certificate's file."""
+    content, status = b"", path.stat()
+    with suppress(FailedError):  # another user's link, which counts as a wrong content
+        content = read_file(path)
+    owner = str(status.st_uid)
+    with suppress(KeyError):
+        owner = pwd.getpwuid(status.st_uid).pw_name
+    shown = re.sub(rb"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?KEY-----", b"", content)
+    return {
+        "digest": hashlib.sha256(content).hexdigest(),
+        "owner": owner,
+        "mode": status.st_mode & 0o777,
+        "modified": status.st_mtime,
+        "content": base64.b64encode(shown).decode() if is_public else "",
+        "program": (identify_program(content) or b"").decode(errors="replace"),
+    }
+
+
+def describe_etcd() -> ProcessReport | None:
+    """Describe the running etcd, whose program and settings may no longer be on the disk."""
+    environment = dict(entry.partition("=")[::2] for entry in read_etcd_environment())
+    if not environment:
+        return None
+    unit = show_unit("etcd", "MainPID", "ExecMainStartTimestamp")
+    process, version, started = Path("/proc", unit["MainPID"]), "", 0.0
+    with suppress(FailedError):
+        version = ".".join(map(str, get_etcd_version(str(process / "exe"))))
+    with suppress(ValueError):
+        start = datetime.strptime(unit["ExecMainStartTimestamp"], "%a %Y-%m-%d %H:%M:%S UTC")
+        started = start.replace(tzinfo=timezone.utc).timestamp()
+    return {
+        "version": version,
+        "settings": {name: text for name, text in environment.items() if name.startswith("ETCD_")},
+        "arguments": (process / "cmdline").read_text(errors="replace").split("\0")[1:-1],
+        "started": started,
+    }
+
+
+def read_ids(config: ReportConfig) -> tuple[int, ...]:
+    """Return the member's ID and the cluster's ID, if a WAL file is readable."""
+    for path in reversed(list_wal_files(config)):
+        with suppress(OSError, ValueError):
+            return read_wal_owner(path)
+    return ()
+
+
+if __name__ == "__main__":
+    sys.exit(run_script(report_state))

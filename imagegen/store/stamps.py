@@ -1,0 +1,76 @@
+"""Record the stamps of a cluster's changes, in ``stamps.json`` of the store.
+
+Each change to what the members should have gets an ID, its stamp. Seeds and scripts leave it on the
+member. A member with a stamp that is not in this history was changed by another copy of the store.
+
+A stamp is derived from the store's random ID, the previous stamp and the change. So two copies that
+make the same change get the same stamp, as does a CI job that repeats one without saving the store.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from imagegen.base.values import frozen
+from imagegen.store.received import compute_digest
+from imagegen.store.state_files import STAMPS, read_state
+
+#: Hexadecimal digits in a stamp. User-data with a tight limit has little room for more.
+STAMP_LENGTH = 12
+
+
+@frozen
+class Stamp:
+    """One change."""
+
+    id: str
+    #: For each member that it concerns, the digest of what the member should have afterwards. It is
+    #: empty if the change was made by another copy of the store.
+    members: Mapping[str, str]
+
+
+@frozen
+class StampHistory:
+    """The content of ``stamps.json``, the oldest change first."""
+
+    stamps: tuple[Stamp, ...] = ()
+    #: The serial numbers of members' certificates that another copy of the store has signed.
+    foreign_serials: tuple[int, ...] = ()
+
+    def list_ids(self, name: str) -> tuple[str, ...]:
+        """Return the stamps that a member may have, the newest last."""
+        return tuple(stamp.id for stamp in self.stamps if name in stamp.members)
+
+    def lacks(self, name: str, stamp_id: str) -> bool:
+        """Tell whether a member's stamp is unknown. Members of 0.4.0 or earlier have none."""
+        return bool(stamp_id) and stamp_id not in self.list_ids(name)
+
+    def advance(self, store_id: str, wanted: Mapping[str, str]) -> StampHistory:
+        """Return the history with a new stamp for the members whose digest has changed, if any."""
+        latest = {name: digest for stamp in self.stamps for name, digest in stamp.members.items()}
+        changed = {name: digest for name, digest in wanted.items() if latest.get(name) != digest}
+        if not changed:
+            return self
+        previous = self.stamps[-1].id if self.stamps else ""
+        origin = json.dumps([store_id, previous, changed], sort_keys=True)
+        stamp = Stamp(id=compute_digest(origin.encode())[:STAMP_LENGTH], members=changed)
+        return replace(self, stamps=(*self.stamps, stamp))
+
+    def take_over(self, found: Mapping[str, str], serials: Iterable[int]) -> StampHistory:
+        """Return the history with the stamps that were found, by member, and these certificates."""
+        new = (
+            Stamp(id=stamp_id, members={name: ""})
+            for name, stamp_id in found.items()
+            if self.lacks(name, stamp_id)
+        )
+        return StampHistory(
+            stamps=(*self.stamps, *new), foreign_serials=(*self.foreign_serials, *serials)
+        )
+
+
+def read_stamps(store: Path) -> StampHistory:
+    """Return the history in a store's directory."""
+    return read_state(store, STAMPS, StampHistory) or StampHistory()

@@ -1,0 +1,145 @@
+"""imagegen.day2.drift: `diff --ssh` names each difference, and its remedy removes it."""
+
+from __future__ import annotations
+
+import json
+import shlex
+
+import jsonschema
+import pytest
+
+from imagegen.base.package_files import load_schema
+from imagegen.day2.drift.difference import DifferenceKind
+from imagegen.documents import guest
+from imagegen.pki.sign import create_authority
+from tests.conftest import NOW
+from tests.helpers.command import edit, tree
+from tests.helpers.kinds import list_kinds
+from tests.helpers.schemas import forbid_more_fields
+
+DIFF = ("diff", "cluster.yaml", "--ssh", "--exit-code")
+APPLY = ("apply", "cluster.yaml", "--ssh", "--yes")
+CA, CRL = "/etc/etcd/ca.pem", "/etc/etcd/client-crl.der"
+
+
+def list_differences(cluster) -> list[dict[str, str]]:
+    done = cluster.try_imagegen(*DIFF, "--json")
+    document = json.loads(done.stdout)
+    jsonschema.validate(document, forbid_more_fields(load_schema("day2/drift/differences")))
+    assert done.returncode == (2 if document["differences"] else 0), done.stderr
+    return document["differences"]
+
+
+def append(path, text: str) -> None:
+    path.write_text(path.read_text() + text)
+
+
+def create_foreign_ca() -> str:
+    authority = create_authority("ca", cluster="other", algorithm="ecdsa-p256", days=9999, now=NOW)
+    return authority.certificate_pem
+
+
+#: Each change on member b, with the kind and the subject of its difference.
+CHANGES = {
+    ("setting", "ETCD_CLIENT_CERT_AUTH"): lambda at: edit(
+        at(guest.ETCD_DEFAULTS), "ETCD_CLIENT_CERT_AUTH=true\n", ""
+    ),
+    ("unknown-setting", "ETCD_MAX_WALS"): lambda at: append(
+        at(guest.ETCD_DEFAULTS), "ETCD_MAX_WALS=7\n"
+    ),
+    ("unknown-ca", CA): lambda at: append(at(CA), create_foreign_ca()),
+    ("certificate", "/etc/etcd/server.pem"): lambda at: append(
+        at("/etc/etcd/server.pem"), at(CA).read_text()
+    ),
+    ("key", "/etc/etcd/peer-key.pem"): lambda at: append(at("/etc/etcd/peer-key.pem"), "\n"),
+    ("permissions", "/etc/etcd/peer-key.pem"): lambda at: at("/etc/etcd/peer-key.pem").chmod(0o644),
+    ("file", guest.PROGRAM): lambda at: append(at(guest.PROGRAM), "pass\n"),
+    ("file", guest.NEEDRESTART): lambda at: at(guest.NEEDRESTART).unlink(),
+    ("file", guest.ETCD_DROPIN): lambda at: append(at(guest.ETCD_DROPIN), "User=root\n"),
+    ("unwanted-file", guest.BACKUP_TIMER): lambda at: at(guest.BACKUP_TIMER).touch(),
+}
+
+
+def test_an_untouched_cluster_has_no_differences_and_nothing_changes(simulated):
+    before = tree(simulated.folder)
+    assert "a, b, c: no differences" in simulated.imagegen(*DIFF)
+    assert tree(simulated.folder) == before
+
+
+@pytest.mark.parametrize(("kind", "subject"), CHANGES)
+def test_a_change_is_named_and_its_remedy_removes_it(simulated, kind, subject):
+    CHANGES[kind, subject](simulated["b"].server.locate)
+    [difference] = list_differences(simulated)
+    assert (difference["member"], difference["kind"], difference["subject"]) == ("b", kind, subject)
+    command = shlex.split(difference["remedy"].replace("SPEC", "cluster.yaml"))[1:]
+    if command != [*APPLY[:-1]]:
+        assert shlex.join(command) in simulated.imagegen(*APPLY)
+        assert list_differences(simulated) == [difference]
+    simulated.imagegen(*command, "--yes")
+    assert list_differences(simulated) == []
+
+
+def test_a_retired_ca_and_an_old_crl_are_replaced(simulated):
+    server, rotate = simulated["b"].server, ("certs", "rotate-ca", "cluster.yaml", "--client")
+    simulated.imagegen("certs", "revoke", "cluster.yaml", "--serial", "7", *APPLY[2:])
+    simulated.imagegen(*rotate, *APPLY[2:])
+    simulated.imagegen(*rotate, "--next", *APPLY[2:])
+    assert list_differences(simulated) == []  # step 2 changes only the order of the CAs
+    earlier = {path: server.locate(path).read_bytes() for path in (CA, CRL, guest.STAMP)}
+    for _ in range(2):
+        simulated.imagegen(*rotate, "--next", *APPLY[2:])
+    simulated.imagegen("certs", "revoke", "cluster.yaml", "--serial", "8", *APPLY[2:])
+    for path, content in earlier.items():
+        simulated["b"].write(path, content)
+    simulated["b"].restart()
+    assert [(d["kind"], d["subject"]) for d in list_differences(simulated)] == [
+        ("ca", CA),
+        ("crl", CRL),
+    ]
+    assert "retired" in simulated.imagegen(*APPLY)
+    assert list_differences(simulated) == []
+    assert server.authorities[""].count(b"BEGIN") == 1
+
+
+def test_a_setting_differs_until_etcd_runs_with_it(simulated):
+    append(simulated.path, "etcd: {quota: 4GiB}\n")
+    simulated.imagegen("build", "cluster.yaml", "--force")
+    simulated.imagegen("apply", "cluster.yaml")
+    append(
+        simulated["b"].server.locate(guest.ETCD_DEFAULTS), f"ETCD_QUOTA_BACKEND_BYTES={4 << 30}\n"
+    )
+    output = simulated.imagegen(*DIFF, status=2)
+    assert f"a, c: ETCD_QUOTA_BACKEND_BYTES is not set in {guest.ETCD_DEFAULTS}" in output
+    assert "b: ETCD_QUOTA_BACKEND_BYTES is not set in the running etcd" in output
+    simulated.imagegen(*DIFF[:-1])
+    simulated.run_scripts("apply")
+    simulated.imagegen(*DIFF)
+
+
+def test_another_version_than_the_spec_has(simulated):
+    edit(simulated.path, "distribution: debian-13\n", "etcd: {version: '3.6'}\n")
+    assert {item["kind"] for item in list_differences(simulated)} == {"version"}
+    assert "the spec asks for 3.6" in simulated.imagegen("status", "cluster.yaml")
+
+
+def test_a_member_that_cannot_be_asked_is_not_equal(simulated):
+    simulated.power_off("c")
+    done = simulated.try_imagegen(*DIFF, "--json")
+    assert done.returncode == 1
+    assert [problem["where"] for problem in json.loads(done.stdout)["unchecked"]] == ["c"]
+
+
+@pytest.mark.parametrize("command", ["status", "diff"])
+def test_a_full_disk_is_a_warning(simulated, command):
+    simulated["b"].server.free_space = 12 << 20
+    output = simulated.imagegen(command, "cluster.yaml", "--ssh")
+    assert (
+        list_kinds(output, about="warning[disk")
+        == list_kinds(output, about=" b: its")
+        == ["disk-full"]
+    )
+
+
+def test_the_schema_describes_every_kind():
+    fields = load_schema("day2/drift/differences")["properties"]["differences"]["items"]
+    assert all(kind in fields["properties"]["kind"]["description"] for kind in DifferenceKind)
