@@ -94,6 +94,7 @@ test-etcd-core: venv  ## the same, one test for each change to a cluster
 # The longest first.
 ETCD_CORE = \
   test_jump_host.py \
+  test_teams.py::test_every_planted_change_is_named_and_repaired \
   test_adopt.py::test_kubeadm_to_new_machines[3.5] \
   test_upgrade.py::test_member_by_member_and_back[3.7] \
   test_backup.py::test_a_new_cluster_from_a_proven_backup \

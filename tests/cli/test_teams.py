@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import copy
+import shlex
 import shutil
 import subprocess
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from unittest.mock import patch
 
 from cryptography import x509
 
 from imagegen.day2.rollout.ssh import LockedError
 from tests.conftest import require_program
+from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.ssh import SimulatedHost
 from tests.helpers.command import edit, tree
@@ -160,3 +164,43 @@ def test_reclaim_over_ssh_does_not_pause_a_locked_member(simulated, monkeypatch)
 
     monkeypatch.setattr(SimulatedHost, "connect", refuse)
     assert "locked" in list_kinds(simulated.imagegen("reclaim", "cluster.yaml", "--ssh", status=1))
+
+
+def follow_recipe(operator, page: str, heading: str) -> list[int]:
+    """Type the commands below a heading of the manual, and return imagegen's exit statuses."""
+    section = read_section(page, heading)
+    statuses = []
+    for program, *arguments in map(shlex.split, list_shell_lines(section)):
+        if program == "git":
+            git(operator.folder, *arguments)
+        else:
+            statuses.append(operator.try_imagegen(*arguments, typed="y\n").returncode)
+    return statuses
+
+
+def test_the_recipes_for_a_team_and_for_a_nightly_check(simulated, tmp_path):
+    first, remote = simulated.share_with(tmp_path / "first"), tmp_path / "remote"
+    (tmp_path / "word").write_text("a passphrase")
+    first.imagegen("store", "passphrase", "cluster.yaml", "--new-passphrase-file", "../word")
+    (first.folder / ".gitignore").write_text("out/\n")
+    for command in ("init", "add --all", "commit --message=Begin", f"clone --bare . {remote}"):
+        git(first.folder, *command.split())
+    ann, bob, night = (copy.copy(simulated) for _ in range(3))
+    for name, operator in (("ann", ann), ("bob", bob), ("night", night)):
+        git(tmp_path, "clone", str(remote), name)
+        operator.folder = tmp_path / name
+        subprocess.run(("chmod", "-R", "go=", operator.pki), check=True)
+    check = partial(follow_recipe, night, "maintenance", "A nightly check")
+
+    ann.write_spec(ann.path.read_text() + "etcd: {quota: 4GiB}\n")
+    bob.imagegen("status", "cluster.yaml")
+    assert follow_recipe(ann, "store", "A team with git") == [0]
+    assert "old-store" in list_kinds(
+        bob.imagegen("apply", "cluster.yaml", "--ssh", "--yes", status=1)
+    )
+    git(bob.folder, "pull", "--ff-only")
+    edit(bob.path, "4GiB", "5GiB")
+    assert follow_recipe(bob, "store", "A team with git") == [0]
+    assert check() == [0, 0, 0]
+    edit(simulated["b"].server.locate("/etc/default/etcd"), str(5 << 30), str(1 << 30))
+    assert check() == [0, 2, 0]

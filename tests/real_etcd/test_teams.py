@@ -136,7 +136,7 @@ PLANTED = {
     "small-1": {
         ("setting", "ETCD_CLIENT_CERT_AUTH"): f"sed -i /ETCD_CLIENT_CERT_AUTH/d {DEFAULTS}",
         ("setting", "ETCD_PEER_CLIENT_CERT_AUTH"): f"sed -i /PEER_CLIENT_CERT/s/true/0/ {DEFAULTS}",
-        ("setting", "ETCD_CLIENT_CRL_FILE"): f"sed -i /CRL_FILE/d {DEFAULTS}",
+        ("setting", "ETCD_CLIENT_CRL_FILE"): f"sed -i /CLIENT_CRL_FILE/d {DEFAULTS}",
         ("unknown-setting", "ETCD_MAX_WALS"): f"echo ETCD_MAX_WALS=7 >>{DEFAULTS}",
         ("unknown-ca", PEER_CA): f"cat /etc/foreign-ca >>{PEER_CA}",
         ("crl", CRL): f"cp /etc/earlier-crl {CRL}",
