@@ -31,8 +31,9 @@ STEPS = 16
 SETTING = "ETCD_SNAPSHOT_COUNT"
 OLD = {"old-store", "unknown-cluster"}
 CHANGES = (
-    *("apply SPEC", "apply SPEC", "certs revoke SPEC --serial NUMBER", "certs renew SPEC"),
-    *("certs renew SPEC --new-keys", "certs renew SPEC --new-keys --member b"),
+    *("apply SPEC",) * 4,
+    *("certs revoke SPEC --serial NUMBER",) * 2,
+    *("certs renew SPEC", "certs renew SPEC --new-keys", "certs renew SPEC --new-keys --member b"),
 )
 
 
@@ -85,7 +86,7 @@ class Team:
             self.change_by_hand: 3,
             self.run_old_script: 2,
             self.say_no: 1,
-            self.use_old_copy: 2,
+            self.use_old_copy: 3,
             self.replace_member: 1,
             self.rotate_ca: 1,
             self.restore: 1,
@@ -98,7 +99,7 @@ class Team:
 
     def choose_change(self, operator: SimulatedCluster) -> str:
         command, number = self.chance.choice(CHANGES), next(self.numbers)
-        if command.startswith("apply") and self.chance.random() < 0.7:
+        if command.startswith("apply") and self.chance.random() < 0.5:
             self.set_value(operator, number)
         return command.replace("NUMBER", str(number))
 
@@ -148,7 +149,8 @@ class Team:
     # --- the steps ------------------------------------------------------------------------
 
     def change_over_ssh(self, operator: SimulatedCluster) -> None:
-        command = f"{self.choose_change(operator)} --ssh --yes"
+        folder = self.folder / f"scripts-{next(self.numbers)}"
+        command = f"{self.choose_change(operator)} --ssh --yes --directory {folder}"
         if self.chance.random() < 0.3:
             remaining, run = iter(range(self.chance.randrange(6))), SimulatedHost.run_script
 
@@ -160,6 +162,7 @@ class Team:
                 self.run(operator, command)
         else:
             self.run_until_accepted(operator, command)
+        self.scripts += sorted(folder.glob("*/apply.sh"))
 
     def change_by_hand(self, operator: SimulatedCluster) -> None:
         folder = self.folder / f"scripts-{next(self.numbers)}"
@@ -170,7 +173,7 @@ class Team:
             self.run_script(operator, script, self.chance.choice((None, None, 1, 2, 3)))
 
     def run_old_script(self, operator: SimulatedCluster) -> None:
-        for script in self.chance.sample(self.scripts, min(3, len(self.scripts))):
+        for script in self.chance.sample(self.scripts, min(8, len(self.scripts))):
             self.run_script(operator, script, None)
 
     def run_script(self, operator: SimulatedCluster, script: Path, steps: int | None) -> None:
@@ -218,3 +221,4 @@ def test_nothing_goes_back(simulated, tmp_path, seed):
     team = Team(simulated, tmp_path / "team", random.Random(seed))
     for _ in range(STEPS):
         team.take_step()
+    team.run_old_script(team.operators[0])

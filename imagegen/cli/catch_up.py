@@ -32,8 +32,8 @@ def catch_up(
     """Take over what a lost, newer copy of the store has left on the members.
 
     Over SSH, this reads the IDs, stamps, certificates and revocations of the members that this
-    store's CAs verify. It creates new keys for those that were replaced, and shows what cannot be
-    recovered. It does not need a quorum, and changes no member. Do not use the other copy again.
+    store's CAs verify. If the other copy has replaced a key, this creates a new one. It shows what
+    cannot be recovered, needs no quorum, and changes no member. Do not use the other copy again.
     """
     check_ssh_options(True, yes or dry_run)
     loaded, options = load_spec_and_options(

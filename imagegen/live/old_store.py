@@ -26,6 +26,7 @@ from imagegen.store.former_members import list_cluster_ids
 from imagegen.store.stamps import StampHistory
 from imagegen.store.store import Store, parse_stored_certificate
 
+KIND = "old-store"
 USE_NEWEST_COPY = (
     "Use the newest copy of the store, such as after `git pull`. If that copy is lost, run"
     " `imagegen store catch-up SPEC --ssh`"
@@ -36,7 +37,7 @@ _OWN_RULES = ("ETCD_CLIENT_CRL_FILE", "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME")
 
 def _report(expected: ExpectedCluster, evidence: str) -> Problem:
     where, message = str(expected.store_path), f"is out of date: {evidence}"
-    return Problem(where=where, what=message, hint=USE_NEWEST_COPY, kind="old-store")
+    return Problem(where=where, what=message, hint=USE_NEWEST_COPY, kind=KIND)
 
 
 def find_unknown_stamps(

@@ -40,9 +40,9 @@ def read_status(rollouts: Rollouts) -> list[dict[str, str]]:
 )
 def test_a_run_continues_after_status_and_another_change(rollouts: Rollouts, command: str) -> None:
     """Each member restarts exactly once, and no write fails."""
+    known_kinds = {problem["kind"] for problem in read_status(rollouts)}
     if command == "upgrade":
         rollouts.spec.write_text(spec_with(real_archive(rollouts.folder, "3.7")[0]))
-    known_kinds = {problem["kind"] for problem in read_status(rollouts)}
     before = len(rollouts.list_restarts())
     with rollouts.cluster.written_to() as writer:
         arguments = (*command.split(), "cluster.yaml")

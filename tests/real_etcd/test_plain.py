@@ -58,7 +58,8 @@ def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
         assert done.returncode == 0, done.stdout + done.stderr
         cluster.wait_until_healthy()
         for member in upgrades.members:
-            for folder in ("etc/imagegen", "usr/local/lib/imagegen", "var/lib/imagegen"):
+            assert [file.name for file in (member.folder / "etc/imagegen").iterdir()] == ["stamp"]
+            for folder in ("usr/local/lib/imagegen", "var/lib/imagegen"):
                 assert not (member.folder / folder).exists(), member.name
 
 

@@ -229,6 +229,16 @@ def test_only_the_revoked_client_is_rejected(etcd, tmp_path):
         assert run.returncode == 0, run.stderr
 
 
+@contextmanager
+def without_stamp(member: Member) -> Iterator[None]:
+    """Make a member look like one of 0.4.0, which only the checks of single files protect."""
+    file = member.folder / guest.STAMP.lstrip("/")
+    stamp = file.read_bytes()
+    file.unlink()
+    yield
+    file.write_bytes(stamp)
+
+
 def test_an_older_store_cannot_undo_a_revocation(etcd, tmp_path):
     """Reject a CRL from another copy of the store if it lacks a revoked certificate."""
     with running(tmp_path, etcd) as cluster:
@@ -243,6 +253,10 @@ def test_an_older_store_cannot_undo_a_revocation(etcd, tmp_path):
         cluster.imagegen("store", "restore", "older.tar")
         first = cluster.members[0]
         cluster.imagegen("apply", "cluster.yaml")
+        assert "outdated-script" in list_kinds(cluster.run_script(first.name, "apply").stderr)
+
+        for member in cluster.members:  # like members of 0.4.0
+            (member.folder / guest.STAMP.lstrip("/")).unlink()
         output = cluster.run_script(first.name, "apply").stdout
         assert "unmanaged-setting" in list_kinds(output)
         assert "delete" not in output
@@ -271,7 +285,9 @@ def test_an_older_store_cannot_restore_a_replaced_ca(etcd, tmp_path):
         def is_refused(member: Member) -> str:
             cluster.imagegen(*renew, "--directory", "out/small/older")
             files = {path: path.read_bytes() for path in (member.folder / "etc").rglob("*.pem")}
-            run = cluster.run_script(member.name, "older")
+            assert "outdated-script" in list_kinds(cluster.run_script(member.name, "older").stderr)
+            with without_stamp(member):
+                run = cluster.run_script(member.name, "older")
             assert run.returncode == 1, run.stdout
             assert {path: path.read_bytes() for path in files} == files
             assert not (member.folder / guest.PENDING.lstrip("/")).exists()

@@ -24,10 +24,9 @@ GONE = "gone: the repository is gone"
 
 @pytest.mark.parametrize(("last_answer", "creations"), [(RELEASED_NEW, 1), (GONE, 0), ("", 0)])
 def test_who_creates_the_repository(last_answer, creations, tmp_path):
-    with pytest.raises(BackupError) as new:  # the answer of today's program
-        BackupRun({"is_local": False}, tmp_path, Mock(read_id=str)).open_repository(
-            may_create=False
-        )
+    todays_program = BackupRun({"is_local": False, "cluster_id": "1"}, tmp_path, Mock(read_id=str))
+    with pytest.raises(BackupError) as new:
+        todays_program.open_repository(may_create=False)
     cluster = make_cluster(f"{SPEC}backup: {{repository: 'rest:http://b/', password_file: word}}\n")
     names, requests = [member.name for member in cluster.members], []
 

@@ -41,7 +41,11 @@ class SimulatedMachine:
             self.write(entry["path"], decode_content(entry))
             is_secret = entry.get("permissions", "").endswith("00")
             server.locate(entry["path"]).chmod(0o600 if is_secret else 0o644)
-        self.write(PACKAGED_ETCD, server.version.encode())
+        if server.locate(guest.ETCD_UNIT).exists():
+            self.download(server.version)
+            server.locate(f"{guest.RELEASES}/current").symlink_to(server.version)
+        else:
+            self.write(PACKAGED_ETCD, server.version.encode())
         server.read_startup_files()
         self.write(self.data / "member/snap/db", b"a database")
         self.write(self.wal / "0.wal", encode_wal(server.member_id, self.etcd.cluster_id))

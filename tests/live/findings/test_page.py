@@ -6,6 +6,7 @@ import ast
 import re
 from collections.abc import Iterator
 
+from imagegen.live import old_store
 from imagegen.live.findings import runs
 from imagegen.pki.model import Role
 from tests.conftest import ROOT
@@ -55,7 +56,7 @@ def test_the_page_lists_every_finding():
     cells = [row.split("|")[1] for row in table.splitlines() if row.startswith("| `")]
     listed = [name for cell in cells for name in re.findall(r"`([a-z-]+)`", cell)]
     assert len(listed) > 30
-    assert set(listed) == find_kinds_in_code() | {runs.KIND}
+    assert set(listed) == find_kinds_in_code() | {runs.KIND, old_store.KIND}
     assert listed == sorted(listed)
 
 
