@@ -7,7 +7,7 @@ BIN := $(VENV)/bin
 .PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
   test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full test-clients \
   fuzz fuzz-short bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms boot-ubuntu \
-  boot-hardened boot-weekly lint audit airgap dist pins clean
+  boot-hardened boot-red-hat boot-weekly lint audit airgap dist pins clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 22
@@ -149,6 +149,9 @@ boot-ubuntu: venv  ## boot and change a cluster of Debian with Ubuntu's componen
 boot-hardened: venv  ## the same guest with a firewall and other rules of the CIS benchmarks; needs root
 	$(BOOT) --release hardened hardened firewalled golden-release
 
+boot-red-hat: venv  ## boot and change a cluster of Debian with the components of Rocky Linux; needs root and .ci/tools
+	$(BOOT) --release red-hat-like red-hat red-hat-weekly
+
 boot-weekly: venv  ## run the script of the weekly workflow for Ubuntu with that guest; needs root
 	$(BOOT) --release ubuntu-like weekly
 
@@ -226,7 +229,7 @@ lint: venv  ## check format, style and types
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/mypy --strict packer/scripts/seed_overrides.py
-	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/clients .ci/fetch.sh .ci/packer-plugin .ci/signers \
+	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/boot-red-hat .ci/clients .ci/fetch.sh .ci/packer-plugin .ci/signers \
 	  .ci/run .ci/test-as-nobody .ci/tools examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
 	  tests/machines/platforms/*.sh; fi
 	if command -v actionlint >/dev/null; then actionlint .github/workflows/*.yml; fi

@@ -22,6 +22,7 @@ from imagegen.cli.output import print_message, print_problems
 from imagegen.cli.parameters import format_command
 from imagegen.inputs.pinned_files import format_install_section, pin_file
 from imagegen.output.client_files import CLIENT_NAMES, EXAMPLE_URL, check_kubeadm_minimum
+from imagegen.specification.families import get_family
 from imagegen.specification.read import parse_spec
 from imagegen.specification.software import Software
 from imagegen.specification.starter import build_starter_spec
@@ -71,7 +72,7 @@ def init(
     distribution: Annotated[
         str,
         typer.Option(
-            help="Linux distribution for the machines, such as debian-12 or ubuntu-24.04."
+            help="Linux distribution for the machines, such as debian-12, ubuntu-24.04 or rocky-9."
         ),
     ] = "debian-13",
     etcd: Annotated[
@@ -106,7 +107,7 @@ def init(
         "cluster": cluster,
         "members": members,
         "first_address": first_address,
-        "distribution": distribution,
+        "distribution": distribution.lower(),
     }
     arguments = _drop_option("--etcd", sys.argv[2:])
     is_interactive = sys.stdin.isatty() and not _has_options(context)
@@ -122,6 +123,9 @@ def init(
     install = ""
     if etcd:
         install = format_install_section([pin_file(path) for path in etcd], bundle=False)
+    elif not get_family(site["distribution"]).has_apt:
+        message = f"imagegen cannot install etcd from packages on {site['distribution']}"
+        raise ImagegenError(message, hint=_suggest_release("an etcd release", arguments))
     text = build_starter_spec(
         **site,
         prefix=prefix,
@@ -183,6 +187,8 @@ def _parse_answer(name: str, text: str, site: dict[str, Any]) -> Any:
         return None if text == "none" else Software(text)
     if name == "members" and not text.removeprefix("-").isdecimal():
         raise ImagegenError(f"{text!r} is not a number", hint="enter 3 or 5")
+    if name == "distribution" and not get_family(text.lower()).has_apt:
+        return text.lower()  # after the last question, init says how to pass a release
     answer: Any = int(text) if name == "members" else text
     build_starter_spec(**site | {name: answer})
     return answer
@@ -263,10 +269,13 @@ def _require_kubeadm_minimum(text: str, arguments: Sequence[str]) -> None:
     """Raise an error if kubeadm would reject the etcd version of the new spec."""
     spec, _ = parse_spec(text, source="imagegen init")
     for problem in check_kubeadm_minimum(spec):
-        command = format_command("init", *arguments, "--etcd", EXAMPLE_URL.rpartition("/")[2])
-        raise ImagegenError(
-            problem.what,
-            hint="download a newer etcd release, then rerun init with it. For ARM machines, "
-            "replace amd64 with arm64:\n"
-            f"  curl -LO {EXAMPLE_URL}\n  {command}",
-        )
+        raise ImagegenError(problem.what, hint=_suggest_release("a newer etcd release", arguments))
+
+
+def _suggest_release(release: str, arguments: Sequence[str]) -> str:
+    """Return the commands that download a release, and run init again with it."""
+    command = format_command("init", *arguments, "--etcd", EXAMPLE_URL.rpartition("/")[2])
+    return (
+        f"download {release}, then rerun init with it. For ARM machines, replace amd64 with"
+        f" arm64:\n  curl -LO {EXAMPLE_URL}\n  {command}"
+    )

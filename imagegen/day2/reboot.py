@@ -27,9 +27,9 @@ COMMAND_TIMEOUT, NOT_FOUND = 60, 127
 #: Waits for dpkg's lock, which is a POSIX lock and not one of flock(1). Printing fails if the
 #: connection is lost, so the machine does not reboot at an unexpected time.
 _WAIT_FOR_DPKG = """\
-import fcntl, subprocess, time
-lock = open("/var/lib/dpkg/lock-frontend", "a")
-while True:
+import fcntl, os, subprocess, time
+lock = os.path.isdir("/var/lib/dpkg") and open("/var/lib/dpkg/lock-frontend", "a")
+while lock:
     try:
         fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         break
@@ -43,15 +43,19 @@ print("{_REBOOTING}", flush=True)
 raise SystemExit(subprocess.run(["systemctl", "reboot"]).returncode)
 """
 #: Debian creates /run/reboot-required only with unattended-upgrades. So also look for a newer
-#: kernel of the same flavour, such as cloud-amd64, and for code that an update has replaced on the
-#: disk but that etcd still runs.
+#: kernel of the same flavour, and for code that an update has replaced on the disk but that etcd
+#: still runs. Kernels have names such as 6.12.9-cloud-amd64 and 5.14.0-570.12.1.el9_6.x86_64.
 NEEDS_REBOOT = """\
 [ ! -e /run/reboot-required ] || exit 0
 etcd=$(systemctl show --value --property=MainPID etcd)
 ! grep -qsE '^[^ ]+ ..x. .* [(]deleted[)]$' "/proc/$etcd/maps" || exit 0
 running=$(uname -r)
-flavour=$(echo "$running" | sed 's/.*[0-9]-\\([a-z]\\)/\\1/')
-installed=$(ls /boot | sed -n "s/^vmlinuz-\\(.*[0-9]-$flavour\\)\\$/\\1/p")
+case $running in
+  *.el[0-9]*) flavour="[.]el[0-9].*[.]${running##*.}" ;;
+  *) flavour=$(echo "$running" | sed 's/.*[0-9]\\(-[a-z]\\)/\\1/') ;;
+esac
+running=$(echo "$running" | sed "s/$flavour\\$//")
+installed=$(ls /boot | sed -n "s/^vmlinuz-\\(.*[0-9]\\)$flavour\\$/\\1/p")
 [ "$(printf '%s\\n' "$running" $installed | sort -V | tail -n 1)" != "$running" ]
 """
 

@@ -108,7 +108,8 @@ def note_missing_creator(cluster: Cluster) -> Iterator[Problem]:
 
 def render_service(sources: Sources) -> str:
     """Return the unit that makes and tests backups."""
-    required = {"Service/User": "backup", "Service/ExecStart": guest.BACKUP_PROGRAM}
+    command = sources.cluster.spec.family.format_command(guest.BACKUP_PROGRAM)
+    required = {"Service/User": "backup", "Service/ExecStart": command}
     return _render_unit(sources, "imagegen-backup.service.j2", required)
 
 
@@ -134,6 +135,7 @@ def _render_unit(sources: Sources, template: str, required: Mapping[str, str]) -
         required,
         plan=backup,
         guest=guest,
+        interpreter=cluster.spec.family.interpreter,
         endpoint=f"https://{format_url_host(member.own_addresses[-1])}:{member.client_port}",
         credentials=credentials,
         directory=backup.directory,

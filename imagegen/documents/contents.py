@@ -183,11 +183,13 @@ def render_stamp(sources: Sources) -> str | None:
     return f"{stamp}\n" if stamp else None
 
 
-def render_needrestart(_: Sources) -> str:
+def render_needrestart(sources: Sources) -> str | None:
     """Return the setting that exempts etcd from restarts after an update of a library.
 
     On Ubuntu, needrestart would otherwise restart all members within the same hour.
     """
+    if not sources.cluster.spec.family.has_apt:
+        return None
     return "$nrconf{override_rc}{qr(^etcd\\.service$)} = 0;\n"
 
 
@@ -214,7 +216,7 @@ def render_firstboot_unit(sources: Sources) -> str | None:
         return None
     required = {
         "Unit/ConditionPathExists": f"!{guest.get_finished_path(sources.member.instance_id)}",
-        "Service/ExecStart": f"{guest.PROGRAM} run",
+        "Service/ExecStart": f"{sources.cluster.spec.family.format_command(guest.PROGRAM)} run",
     }
     return _render_unit(sources, "imagegen-firstboot.service.j2", required)
 
@@ -230,7 +232,8 @@ def render_loader_dropin(sources: Sources) -> str | None:
     """Return the setting with which the unit for first boot runs the loader first."""
     if not sources.separates_programs:
         return None
-    return f"[Service]\nExecStart=\nExecStart={guest.LOADER} {guest.PROGRAM} run\n"
+    loader = sources.cluster.spec.family.format_command(guest.LOADER)
+    return f"[Service]\nExecStart=\nExecStart={loader} {guest.PROGRAM} run\n"
 
 
 def render_etcd_dropin(sources: MachineSources, *, of_release: bool = False) -> str:
@@ -241,7 +244,8 @@ def render_etcd_dropin(sources: MachineSources, *, of_release: bool = False) -> 
         "Service/TimeoutStartSec": "infinity",
     }
     if not spec.is_plain:
-        required["Service/ExecCondition"] = f"+{guest.PROGRAM} start-check"
+        program = spec.family.format_command(guest.PROGRAM)
+        required["Service/ExecCondition"] = f"+{program} start-check"
     if spec.data_disk:
         required["Unit/RequiresMountsFor"] = spec.data_disk.mount_point
     return _render_unit(sources, "etcd-dropin.conf.j2", required, of_release=of_release)
@@ -286,6 +290,7 @@ def _render_unit(
         cluster=cluster,
         member=member,
         disk=cluster.spec.data_disk,
+        interpreter=cluster.spec.family.interpreter,
         finished=guest.get_finished_path(member.instance_id),
         keys=_list_key_paths(sources),
         guest=SimpleNamespace(gate=get_gate(cluster), program=program, **ETCD_SERVICE),

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from imagegen.documents import guest
 from imagegen.documents.contents import MachineSources
-from imagegen.documents.firstboot_config import compose_install_config
+from imagegen.documents.firstboot_config import compose_install_config, installs_restic
 from imagegen.on_member.common.contract import Installation, InstallFile
 from imagegen.specification.model import Install
 
@@ -26,12 +26,13 @@ def render_script(template: str, sources: MachineSources) -> str | None:
 def render_commands(template: str, sources: MachineSources) -> str:
     """Return the commands of the template INSTALL or START."""
     spec = sources.cluster.spec
-    install = compose_install_config(spec.install, restic=spec.backup is not None)
+    install = compose_install_config(spec.install, restic=installs_restic(spec))
     return sources.seed_templates.render(
         template,
         cluster=sources.cluster,
         member=sources.member,
         program="" if spec.is_plain else guest.PROGRAM,
+        missing_users=spec.family.missing_users,
         download_options=_list_download_options(spec.install),
         **describe_installation(install),
     )

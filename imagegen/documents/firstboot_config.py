@@ -28,7 +28,7 @@ from imagegen.on_member.common.contract import (
     SnapshotSource,
 )
 from imagegen.pki.pem import describe_certificate
-from imagegen.specification.model import Install
+from imagegen.specification.model import Install, Spec
 from imagegen.specification.secrets import Secrets
 
 _LONGEST_VALUE = 80
@@ -136,7 +136,7 @@ def compose_firstboot_config(
             "unit": guest.KEYS_UNIT.rpartition("/")[2],
         },
         "owned": [{"path": path, "mode": "0400"} for path in (*keys, *list_private_files(spec))],
-        "install": compose_install_config(spec.install, restic=spec.backup is not None),
+        "install": compose_install_config(spec.install, restic=installs_restic(spec)),
         "not_before": format_timestamp(not_before),
         "bootstrap_until": format_timestamp(cluster.bootstrap_until),
         "snapshot": _compose_snapshot(cluster, member),
@@ -203,13 +203,18 @@ def select_modules(config: FirstBootConfig) -> frozenset[str]:
     return frozenset(name for name, is_needed in needed.items() if is_needed)
 
 
+def installs_restic(spec: Spec) -> bool:
+    """Tell whether first boot installs restic. Otherwise backups need it in the image or bundle."""
+    uses_apt = spec.family.has_apt and spec.install.mode in ("package", "release")
+    return uses_apt and spec.backup is not None
+
+
 def compose_install_config(install: Install, *, restic: bool = False) -> Installation:
     """Return the part of member.json from which the first-boot program installs or checks etcd."""
     minimum = install.minimum_version
-    has_apt = restic and install.mode in ("package", "release")
     config: Installation = {
         "mode": install.mode,
-        "packages": [*install.apt_packages, *(["restic"] if has_apt else [])],
+        "packages": [*install.apt_packages, *(["restic"] if restic else [])],
         "minimum_version": str(minimum) if minimum else None,
     }
     if install.held_package:

@@ -206,6 +206,7 @@ def _create_environment(
         yaml_block=format_yaml_block,
         env=quote_env,
         unit=_escape_unit_word,
+        unit_words=lambda words: " ".join(map(_escape_unit_word, words)),
         shell=shlex.quote,
         shell_words=shlex.join,
         here_document=_check_here_document,

@@ -41,6 +41,7 @@ from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import ImportedPki
 from imagegen.pki.passphrase import Passphrase
 from imagegen.specification.distributions import get_default_user
+from imagegen.specification.families import RED_HAT
 from imagegen.specification.first_boot import PLAIN_LIMITS
 from imagegen.specification.model import Spec
 from imagegen.specification.openpgp import find_expiry
@@ -234,6 +235,8 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
     if spec.is_plain:
         where = f"{loaded.path}: first_boot"
         yield create_note(where, PLAIN_LIMITS, summary=PLAIN_LIMITS)
+    if spec.family is RED_HAT:
+        yield from _note_red_hat_limits(loaded)
     extra = spec.extra_user_data
     if not (
         spec.ssh_authorized_keys
@@ -251,6 +254,20 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
             summary="no user can log in and become root: see ssh_authorized_keys in "
             "`imagegen docs spec`",
         )
+
+
+def _note_red_hat_limits(loaded: LoadedSpec) -> Iterator[Problem]:
+    distribution = loaded.spec.distribution
+    message = (
+        f"support for {distribution} is experimental: it was not tested on a system of the Red Hat"
+        " family, or with an enforced SELinux policy"
+    )
+    hint = "See `imagegen docs platforms the-red-hat-family`"
+    where = f"{loaded.path}: distribution"
+    yield create_note(where, message, hint, summary=message, kind="experimental")
+    if loaded.spec.backup:
+        message = f"backups need restic in the image: imagegen cannot install it on {distribution}"
+        yield create_note(f"{loaded.path}: backup", message, hint, summary=message)
 
 
 def suggest_production_settings(loaded: LoadedSpec) -> Iterator[Problem]:

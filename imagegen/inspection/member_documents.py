@@ -38,6 +38,7 @@ from imagegen.pki.pem import (
     parse_private_key,
 )
 from imagegen.specification.distributions import MAY_BE
+from imagegen.specification.families import RED_HAT
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.setting_types import Address
 
@@ -205,6 +206,7 @@ class MemberDocuments:
             if text is None:
                 yield make_error(self.where, f"{path} is not in write_files")
                 continue
+            text = text.replace(RED_HAT.format_command(""), "")
             for line in lines:
                 if not re.search(f"^{re.escape(line)}", text, re.MULTILINE):
                     yield make_error(self.where, f"{path} is missing the line {line}")

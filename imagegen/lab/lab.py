@@ -184,6 +184,13 @@ def check_lab_requirements(spec: Spec, lab_options: LabOptions, directory: Path)
             "a lab is already running here", where=str(directory), hint="imagegen lab down"
         )
     check_plain_support(spec, "imagegen lab")
+    if not spec.family.has_apt:
+        raise ImagegenError(
+            f"the lab does not support {spec.distribution}",
+            where=f"{spec.cluster}: distribution",
+            hint="try a copy of the spec with `distribution: debian-13`, or attach the seeds of"
+            " `imagegen build` to your own machines",
+        )
     outbound = ("pasta", "nft", "sysctl") if lab_options.has_outbound_access else ()
     dhcp = ("dnsmasq",) if any(_uses_dhcp(spec, member) for member in spec.members) else ()
     if spec.data_disk and (device := suggest_virtio_device(spec.data_disk)):

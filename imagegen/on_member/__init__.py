@@ -1,4 +1,4 @@
-"""The program that runs on the members, as root. It needs only the standard library of Python 3.10.
+"""The program that runs on the members, as root. It needs only the standard library of Python 3.9.
 
 Each command has one module as its entry point:
 

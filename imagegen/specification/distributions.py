@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from imagegen.etcd.versions import EXAMPLE_RELEASE, Version
+from imagegen.specification.families import RED_HAT_CLOUD_INIT, RED_HAT_USERS
 
 #: The etcd version of each supported release, which determines the available settings
 #: (packages.debian.org, packages.ubuntu.com). Debian 14 is still in testing and may get a newer
@@ -29,6 +30,8 @@ CODENAMES: Mapping[str, str] = {
     "resolute": "ubuntu-26.04",
     "stonking": "ubuntu-26.10",
     "jammy": "ubuntu-22.04",
+    "alma-9": "almalinux-9",
+    "alma-10": "almalinux-10",
     **{name.partition("-")[2]: name for name in DISTRIBUTIONS},
 }
 #: The cloud-init version of each release, which determines the network settings that work. Ubuntu
@@ -68,10 +71,10 @@ TOO_OLD: Mapping[str, str] = {
     "ubuntu-20.04": "3.2.26",
     "ubuntu-22.04": "3.3.25",
 }
-#: Releases whose Python (3.9 or 3.8) is also too old for the first-boot program.
+#: Releases that are not supported with an etcd from another source either.
 TOO_OLD_FOR_ANY = ("debian-11", "ubuntu-20.04")
 #: The releases that members can run. Those in TOO_OLD need an etcd from another source.
-SUPPORTED = tuple(sorted({*DISTRIBUTIONS, *TOO_OLD} - {*TOO_OLD_FOR_ANY}))
+SUPPORTED = (*sorted({*DISTRIBUTIONS, *TOO_OLD} - {*TOO_OLD_FOR_ANY}), *RED_HAT_USERS)
 #: The etcd versions to assume if nothing is known about the members, the newest one last.
 MAY_BE = tuple(sorted(map(Version.parse, {*DISTRIBUTIONS.values(), EXAMPLE_RELEASE})))
 
@@ -83,14 +86,16 @@ def get_shipped_etcd(distribution: str | None) -> Version:
 
 def get_cloud_init_version(distribution: str | None) -> tuple[int, int]:
     """Return the distribution's cloud-init version, or the oldest one (Debian 12) if unknown."""
+    if distribution in RED_HAT_USERS:
+        return RED_HAT_CLOUD_INIT
     return CLOUD_INIT.get(distribution or "", CLOUD_INIT["debian-12"])
 
 
 def list_default_users(distribution: str | None) -> tuple[str, ...]:
     """Return the name of the image's default user, or each possible name if it is unknown."""
-    return (distribution.partition("-")[0],) if distribution else ("debian", "ubuntu")
+    return (get_default_user(distribution),) if distribution else ("debian", "ubuntu")
 
 
 def get_default_user(distribution: str) -> str:
     """Return the user who gets the SSH keys in a distribution's cloud image."""
-    return distribution.partition("-")[0]
+    return RED_HAT_USERS.get(distribution) or distribution.partition("-")[0]

@@ -29,6 +29,7 @@ from imagegen.specification.distributions import (
     TRACKERS,
     get_shipped_etcd,
 )
+from imagegen.specification.families import Family, get_family
 from imagegen.specification.first_boot import FirstBoot
 from imagegen.specification.network_renderers import Renderer
 from imagegen.specification.openpgp import normalize_public_keys
@@ -1004,7 +1005,8 @@ class Spec:
     distribution: str | None = declare_setting(
         OneOf(SUPPORTED, CODENAMES, TOO_OLD_FOR_ANY),
         "Linux distribution that the members run. It determines which etcd settings are"
-        " available. If it is not set, imagegen assumes the oldest supported distribution.",
+        " available. If it is not set, imagegen assumes Debian or Ubuntu, in the oldest supported"
+        " version. Support for AlmaLinux, RHEL and Rocky Linux is experimental.",
     )
     network: NetworkSpec | None = declare_setting(
         Section(NetworkSpec), "Network of the members' first NIC."
@@ -1099,6 +1101,11 @@ class Spec:
     def is_plain(self) -> bool:
         """Tell whether members boot without the first-boot program."""
         return self.first_boot == FirstBoot.PLAIN
+
+    @property
+    def family(self) -> Family:
+        """Return the family of the members' distribution."""
+        return get_family(self.distribution)
 
     @property
     def etcd_version(self) -> Version:

@@ -10,6 +10,7 @@ from ipaddress import ip_interface, ip_network
 from typing import Any, NamedTuple
 
 from imagegen.specification.distributions import get_cloud_init_version
+from imagegen.specification.families import get_family
 from imagegen.specification.model import MemberSpec, NetworkSpec, Nic, Spec
 from imagegen.specification.network_renderers import (
     LONGEST_NAME,
@@ -252,8 +253,8 @@ def _find_needs_of_nic(nic: Nic) -> Iterator[NetworkFeature]:
 
 def list_renderers(distribution: str | None, network: NetworkSpec | None) -> tuple[Renderer, ...]:
     """Return the renderers that the members' image may have, the most likely one first."""
-    if network and network.renderer:
-        return (Renderer(network.renderer),)
+    if renderer := (network and network.renderer) or get_family(distribution).renderer:
+        return (Renderer(renderer),)
     if (network and network.version == 2) or (distribution or "").startswith("ubuntu"):
         return (Renderer.NETPLAN,)
     return (Renderer.NETPLAN, Renderer.NETWORKD, Renderer.IFUPDOWN)

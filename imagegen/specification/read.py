@@ -11,6 +11,7 @@ from imagegen.base.problems import ImagegenError, Problem, raise_errors, select_
 from imagegen.specification.checks import (
     backup,
     etcd,
+    family,
     install,
     members,
     network,
@@ -57,6 +58,7 @@ CHECKS: tuple[Callable[[Draft], Iterator[SettingProblem]], ...] = (
     install.check_name_servers,
     servers.check_loopback_addresses,
     servers.check_renewal_directory,
+    family.check_needs_of_apt,
     etcd.check_distribution_support,
     etcd.check_pinned_etcd,
     etcd.check_each_setting,

@@ -15,6 +15,9 @@ fail() {
     exit 1
 }
 
+command -v apt-get >/dev/null ||
+    fail "the base image has no apt. Use Debian or Ubuntu, or boot other images directly from seeds"
+
 # The URL is not printed, because it can contain a password.
 check_url() { # VARIABLE VALUE
     case $2 in

@@ -133,9 +133,29 @@ def test_other_versions_of_python_write_the_same_programs(version):
 
 @pytest.mark.programs
 @every_entry
-def test_python_3_10_loads_each_program(entry):
-    command = (require_program("python-3.10"), "-I", "-c", "import sys; exec(sys.stdin.read(), {})")
-    subprocess.run(command, input=join_program(entry), text=True, check=True)
+@pytest.mark.parametrize("is_short", [False, True])
+def test_python_3_9_loads_each_program(entry, is_short):
+    command = (require_program("python-3.9"), "-I", "-c", "import sys; exec(sys.stdin.read(), {})")
+    subprocess.run(command, input=join_program(entry, is_short=is_short), text=True, check=True)
+
+
+@pytest.mark.programs
+def test_python_3_9_has_each_name_that_the_programs_use_of_a_module():
+    """Loading a program does not evaluate the names in its functions."""
+    names = set()
+    for source in MODULES.values():
+        nodes = list(ast.walk(ast.parse(source)))
+        modules = {
+            name.name for node in nodes if isinstance(node, ast.Import) for name in node.names
+        }
+        names |= {
+            (ast.unparse(node.value), node.attr)
+            for node in nodes
+            if isinstance(node, ast.Attribute) and ast.unparse(node.value) in modules
+        }
+    assert ("ssl", "SSLContext") in names
+    code = "".join(f"import {module}; {module}.{name}\n" for module, name in sorted(names))
+    subprocess.run((require_program("python-3.9"), "-I"), input=code, text=True, check=True)
 
 
 def test_a_program_has_only_modules_of_its_folder_and_of_common():

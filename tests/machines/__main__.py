@@ -27,12 +27,13 @@ from tests.harness.virtual.testbed import Testbed, example
 from . import drill
 from .drill import DRILLS as INCIDENTS
 from .life import LIFE, restored
+from .red_hat import RED_HAT
 from .report import Report, Trial
 from .scenario import SCENARIOS as ARRIVALS
 from .ubuntu import UBUNTU
 
 DRILLS = INCIDENTS | LIFE
-SCENARIOS = ARRIVALS | {"restored": restored} | UBUNTU
+SCENARIOS = ARRIVALS | {"restored": restored} | UBUNTU | RED_HAT
 
 
 def main() -> int:
@@ -84,7 +85,7 @@ def parse_arguments() -> argparse.Namespace:
     if unknown := set(arguments.names) - set(names):
         parser.error(f"no drill or scenario: {', '.join(sorted(unknown))}")
     if not arguments.names:
-        arguments.names = [name for name in names if name not in UBUNTU]
+        arguments.names = [name for name in names if name not in UBUNTU | RED_HAT]
     return arguments
 
 

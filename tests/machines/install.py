@@ -80,7 +80,7 @@ def _stop_package_source(testbed: Testbed) -> Iterator[None]:
 
 
 @contextmanager
-def _serve_folder(
+def serve_folder(
     testbed: Testbed, name: str, *, pair: Path | None = None
 ) -> Iterator[tuple[Path, str]]:
     """Serve an empty folder over HTTP, and yield it with its URL."""
@@ -105,7 +105,7 @@ def pin_files(*files: Path, bundle: bool = False, url: str | None = None) -> dic
 def serve_release(testbed: Testbed, name: str) -> Iterator[dict[str, Any]]:
     """Return the ``install`` section for a release on a web server, also for IPv6-only guests."""
     path = release_archive(testbed)
-    with _serve_folder(testbed, name) as (folder, _):
+    with serve_folder(testbed, name) as (folder, _):
         (folder / path.name).write_bytes(path.read_bytes())
         yield pin_files(path, url="http://[fd00:240::1]:8080")
 
@@ -119,7 +119,7 @@ def release(testbed: Testbed, members: int = 3) -> str:
     name = f"release-of-{members}"
     certificate, pair = _create_certificate(testbed.work / name)
     trust = {"ca_certs": {"trusted": [certificate]}}
-    with _stop_package_source(testbed), _serve_folder(testbed, name, pair=pair) as (folder, url):
+    with _stop_package_source(testbed), serve_folder(testbed, name, pair=pair) as (folder, url):
         (folder / path.name).write_bytes(path.read_bytes())
         spec = example(members, install=pin_files(path, url=url), extra_user_data=trust)
         output = testbed.build(name, spec)
@@ -196,7 +196,7 @@ def release_faults(testbed: Testbed) -> str:
         architecture for architecture in ARCHITECTURES.values() if architecture.name != kind.name
     ]
     stub = {"etcd": elf(foreign_kind.elf), "etcdctl": elf(foreign_kind.elf)}
-    with _stop_package_source(testbed), _serve_folder(testbed, "release-faults") as (folder, url):
+    with _stop_package_source(testbed), serve_folder(testbed, "release-faults") as (folder, url):
         # Built for another architecture than that of these machines.
         foreign = archive(folder, version, stub, foreign_kind.name)
         spec = example(3, install=pin_files(foreign, url=url))
@@ -240,7 +240,7 @@ def upgraded(testbed: Testbed) -> str:
     folder = testbed.work / "releases"
     folder.mkdir()
     old, new = (_create_archive(folder, minor)[0] for minor in ("3.4", "3.5"))
-    with _stop_package_source(testbed), _serve_folder(testbed, "upgraded") as (served, url):
+    with _stop_package_source(testbed), serve_folder(testbed, "upgraded") as (served, url):
         for path in (old, new):
             (served / path.name).write_bytes(path.read_bytes())
         spec = example(3, install=pin_files(old, url=url))
@@ -276,7 +276,7 @@ def upgrade_cut(testbed: Testbed) -> str:
     folder = testbed.work / "upgrade-cut-releases"
     folder.mkdir()
     old, new = (_create_archive(folder, version)[0] for version in ("3.5.35", "3.6"))
-    with _stop_package_source(testbed), _serve_folder(testbed, "upgrade-cut") as (served, url):
+    with _stop_package_source(testbed), serve_folder(testbed, "upgrade-cut") as (served, url):
         for path in (old, new):
             (served / path.name).write_bytes(path.read_bytes())
         spec = example(1, install=pin_files(old, url=url))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 import ssl
 from collections.abc import Iterable
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
@@ -12,6 +13,8 @@ from urllib.parse import urlsplit
 from imagegen.on_member.common.errors import FailedError, NotYetError
 
 ANSWER_TIMEOUT = 10  # seconds; a TLS handshake takes several seconds on an emulated machine
+#: ssl.VERIFY_X509_PARTIAL_CHAIN, for which Python 3.9 has no name.
+PARTIAL_CHAIN = ssl.VerifyFlags(0x80000)
 
 
 def create_client_tls(tls: dict[str, str], role: str) -> ssl.SSLContext:
@@ -29,7 +32,7 @@ def load_credential(context: ssl.SSLContext, tls: dict[str, str], role: str) -> 
         context.load_cert_chain(tls[f"{role}_cert"], tls[f"{role}_key"])
         context.load_verify_locations(tls[f"{role}_ca"])
         # Like etcd, accept an intermediate CA as a trust anchor.
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.verify_flags |= PARTIAL_CHAIN
     except OSError as problem:
         files = ", ".join(tls[f"{role}_{part}"] for part in ("cert", "key", "ca"))
         raise FailedError(f"cannot load {files}: {problem}") from problem
@@ -81,7 +84,7 @@ def describe(problem: Exception) -> str:
         return f"tls: {problem.verify_message}"
     if isinstance(problem, ssl.SSLError):
         return f"tls: {problem.reason}"
-    if isinstance(problem, TimeoutError):
+    if isinstance(problem, (TimeoutError, socket.timeout)):  # two classes in Python 3.9
         return f"no answer within {ANSWER_TIMEOUT} s"
     return getattr(problem, "strerror", None) or repr(problem)
 

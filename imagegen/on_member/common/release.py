@@ -12,6 +12,7 @@ from http.client import HTTPException
 from pathlib import Path
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
+from imagegen.on_member.common.connections import PARTIAL_CHAIN
 from imagegen.on_member.common.contract import EtcdConfig, InstallFile
 from imagegen.on_member.common.copies import copy_from_disk, hash_file
 from imagegen.on_member.common.errors import FailedError
@@ -84,7 +85,7 @@ def download(file: InstallFile, path: Path) -> str:
     problem, end = "", time.monotonic() + LONGEST
     tls = ssl.create_default_context()
     # The rules of curl. Since Python 3.13, the default rejects a CA from `openssl req -x509`.
-    tls.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
+    tls.verify_flags = PARTIAL_CHAIN
     try:
         opener = build_opener(ProxyHandler(proxy), HTTPSHandler(context=tls))
         opened = opener.open(file["url"], timeout=60)

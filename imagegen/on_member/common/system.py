@@ -49,7 +49,7 @@ def show_unit(unit: str, *properties: str) -> dict[str, str]:
 
 def restart_program() -> None:
     """Start this program again: it forgets all answers, and releases the peer port for etcd."""
-    os.execv(sys.executable, sys.orig_argv)  # noqa: S606 - runs this program again
+    os.execv(sys.executable, [sys.executable, "-I", *sys.argv])  # noqa: S606 - this program
 
 
 def backoff(pause: float, longest: float) -> Iterator[float]:
@@ -61,7 +61,7 @@ def backoff(pause: float, longest: float) -> Iterator[float]:
 
 def parse_time(text: str) -> float:
     """Convert an RFC 3339 time to seconds since the epoch."""
-    # Python 3.10 does not accept Z for UTC.
+    # Before 3.11, Python does not accept Z for UTC.
     return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
 
 

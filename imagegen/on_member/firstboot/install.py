@@ -44,7 +44,8 @@ def try_install_script(script: Path, config: FirstBootConfig, progress: Progress
     if status and result.get("state") == "failed":  # `firstboot fetch` has reported the reason
         raise FailedError(result["reason"], result["hint"])
     if status:
-        raise FailedError(f"{script}: {get_last_line(output)}")
+        hint = "" if shutil.which("apt-get") else "this image has no apt: check `distribution`"
+        raise FailedError(f"{script}: {get_last_line(output)}", hint)
     return ""
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 
 from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
@@ -15,6 +16,11 @@ APT_GET = (
     *("-o", "Dpkg::Options::=--force-confold"),
     *("-o", "DPkg::Lock::Timeout=600", "-o", "Acquire::Retries=3"),
 )
+
+
+def has_apt() -> bool:
+    """Tell whether this machine has apt and dpkg, unlike those of the Red Hat family."""
+    return shutil.which("apt-get") is not None
 
 
 def try_install(packages: list[str], held: str = "") -> str:

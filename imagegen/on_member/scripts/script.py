@@ -33,6 +33,8 @@ def run_script(command: Callable[[Any, Path, bool], ScriptResult], option: str =
     for number in STOP_SIGNALS:
         signal.signal(number, stop)
     os.umask(0o022)  # etcd's user has to read what the script installs
+    # The programs of a release are linked there, and sudo may have left it out of PATH.
+    os.environ["PATH"] = f"/usr/local/bin:{os.environ.get('PATH', os.defpath)}"
     with os.fdopen(CONFIG_DESCRIPTOR, "rb") as file:
         config = json.load(file)
     try:

@@ -10,7 +10,7 @@ from imagegen.on_member.common.contract import ApplyConfig
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import open_path
 from imagegen.on_member.common.system import run_systemctl
-from imagegen.on_member.scripts.packages import try_install
+from imagegen.on_member.scripts.packages import has_apt, try_install
 from imagegen.on_member.scripts.script import announce
 
 
@@ -31,6 +31,9 @@ def install_restic(config: ApplyConfig) -> None:
     """Install restic, unless the member has it."""
     if shutil.which("restic"):
         return
+    if not has_apt():
+        hint = "install restic 0.14 or newer on each member, then run this again"
+        raise FailedError("backups need restic, which this member does not have", hint)
     announce(config, "installing restic")
     # With this variable, Ubuntu does not restart etcd because of earlier updates.
     os.environ["NEEDRESTART_SUSPEND"] = "1"

@@ -15,7 +15,7 @@ from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.release import fetch_pinned
 from imagegen.on_member.common.system import get_etcd_version, run_program
 from imagegen.on_member.scripts.etcd_unit import Etcd
-from imagegen.on_member.scripts.packages import APT_GET, report_apt_error, try_install
+from imagegen.on_member.scripts.packages import APT_GET, has_apt, report_apt_error, try_install
 from imagegen.on_member.scripts.script import say
 
 PACKAGED = "/usr/bin/etcd"
@@ -63,6 +63,8 @@ def fetch(etcd: Etcd, release: str, folder: Path) -> None:
 
 def hold_package(install: Installation) -> None:
     """Put etcd's package on hold if it is installed, unless the spec says otherwise."""
+    if not has_apt():
+        return
     is_missing, output = run_program("dpkg-query", "--search", PACKAGED)
     if not is_missing:
         word = "unhold" if install["mode"] == "package" and not install.get("hold") else "hold"

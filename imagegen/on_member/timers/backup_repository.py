@@ -38,7 +38,7 @@ class Saved:
     def __init__(self, entry: dict[str, Any]) -> None:
         self.id: str = entry["id"]
         self.tags: dict[str, str] = dict(tag.partition("=")[::2] for tag in entry["tags"])
-        # restic writes nanoseconds, and Python 3.10 reads exactly six digits.
+        # restic writes nanoseconds, and Python before 3.11 reads exactly six digits.
         self.time = parse_time(re.sub(r"\.\d+", lambda part: f"{part[0]:0<7.7}", entry["time"]))
         self.number = int(self.tags.get("number", 0))  # imagegen 0.2.0 wrote none
 

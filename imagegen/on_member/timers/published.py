@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
-from itertools import pairwise
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
@@ -65,7 +64,7 @@ def remove_extra_certificates(text: bytes, ca: str) -> bytes:
     etcd rejects a connection if any certificate that it receives is revoked, even an unrelated one.
     """
     certificates = list_certificates(text)
-    for length, (child, parent) in enumerate(pairwise(certificates), start=1):
+    for length, (child, parent) in enumerate(zip(certificates, certificates[1:]), start=1):
         is_next = read_field(child, "-issuer") == read_field(parent, "-subject")
         if is_root(child) or not is_next or not is_trusted(b"".join(certificates[length:]), ca):
             return b"".join(certificates[:length])

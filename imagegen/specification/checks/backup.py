@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 
 from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.families import get_family
 from imagegen.specification.model import BackupSpec, Install
 
 
@@ -14,7 +15,8 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
     backup, install = draft.get(BackupSpec, "backup"), draft.get(Install, "install")
     if backup is None:
         return
-    if draft.get(str, "distribution") == "ubuntu-22.04":
+    distribution = draft.get(str, "distribution")
+    if distribution == "ubuntu-22.04":
         message = (
             "needs restic 0.14 or newer on the members, but ubuntu-22.04 ships an older version"
         )
@@ -36,7 +38,8 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
             message = "is required for" if not getattr(backup, key) else "has no effect without"
             yield SettingProblem(("backup",), f"{key} {message} an SFTP repository")
     files = [file.name for file in install.bundled_files] if install else []
-    if files and not any(name.startswith("restic_") for name in files):
+    has_apt = get_family(distribution).has_apt
+    if has_apt and files and not any(name.startswith("restic_") for name in files):
         message = "does not contain restic, which backups need"
         hint = "add the restic package to the bundle, unless the image already has it"
         yield create_warning(("install", "bundle"), message, hint)

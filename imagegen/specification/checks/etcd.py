@@ -46,10 +46,7 @@ def check_distribution_support(draft: Draft) -> Iterator[SettingProblem]:
     distribution = draft.get(str, "distribution") or ""
     install = draft.get(Install, "install")
     if distribution in TOO_OLD_FOR_ANY:
-        message = (
-            f"{distribution} ships an outdated Python version: first boot requires Python 3.10 or"
-            " newer"
-        )
+        message = f"{distribution} is too old: members need at least Debian 12 or Ubuntu 22.04"
         yield SettingProblem(("distribution",), message, f"use one of: {', '.join(DISTRIBUTIONS)}")
     elif distribution in TOO_OLD and install and install.mode == "package":
         yield SettingProblem(

@@ -18,6 +18,7 @@ from imagegen.specification.distributions import (
     list_default_users,
 )
 from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
+from imagegen.specification.families import get_family
 from imagegen.specification.first_boot import FirstBoot
 from imagegen.specification.model import APPENDED, Apt, DataDisk, EtcdSpec, Ntp, User
 from imagegen.specification.yaml_nodes import Path, format_path
@@ -192,11 +193,12 @@ def check_logins(draft: Draft) -> Iterator[SettingProblem]:
 
     Their passwords are locked, and they do not get the SSH keys of the default user.
     """
+    family = get_family(draft.get(str, "distribution"))
     for path, user in draft.iterate(User, "users", int):
         if not user.ssh_authorized_keys:
             message = f"{user.name} does not have an SSH key, and so cannot log in"
             yield create_warning(path, message, "add ssh_authorized_keys to this user")
-        if user.name in SYSTEM_USERS:
+        if user.name in SYSTEM_USERS.union(family.more_system_users):
             yield create_warning(
                 path,
                 f"{user.name} is an existing system user, so it would not be able to log in",

@@ -224,6 +224,10 @@ def test_a_lost_connection_does_not_cause_a_reboot(cluster: ScriptedCluster, pro
         ("6.12.9+deb13-amd64", "6.12.43+deb13-amd64", True),
         ("6.1.0-10-amd64", "6.1.0-9-amd64 6.1.0-11-cloud-amd64", False),
         ("6.8.0-31-generic", "", False),
+        ("5.14.0-570.el9.x86_64", "5.14.0-570.12.1.el9_6.x86_64", True),
+        ("6.12.0-55.9.1.el10_0.aarch64", "6.12.0-124.8.1.el10_1.aarch64", True),
+        ("5.14.0-570.12.1.el9_6.x86_64", "5.14.0-570.el9.x86_64 0-rescue-9f3a", False),
+        ("5.14.0-570.12.1.el9_6.x86_64", "5.14.0-611.5.1.el9_7.x86_64+rt", False),
     ],
 )
 def test_a_newer_kernel_of_the_same_flavour_needs_a_reboot(tmp_path, running, installed, needed):

@@ -173,6 +173,7 @@ class Member:
             "links": f"{self.root}/usr/local/bin",
             "bundle": f"{config['state_dir']}/bundle",
             "user": config["owner"],
+            "missing_users": (),
         }
         for template, path in ((INSTALL, guest.INSTALL_SCRIPT), (START, guest.START_SCRIPT)):
             write(self.root / path.lstrip("/"), Templates().render(template, **variables))

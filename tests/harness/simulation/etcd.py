@@ -122,6 +122,8 @@ class Server:
     restore_flags: dict[str, str] = field(default_factory=dict)
     #: The releases and settings with which its etcd does not start, and programs that fail.
     fails_with: frozenset[str] = frozenset()
+    #: Programs that its machine does not have.
+    lacks: frozenset[str] = frozenset()
 
     @property
     def revision(self) -> int:

@@ -123,6 +123,8 @@ class SimulatedMachine:
 
     def run(self, program: str, *arguments: str) -> tuple[int, str]:
         """Run a program; return its exit status and its output."""
+        if program in self.server.lacks:
+            raise FileNotFoundError(program)
         match Path(program).name, *arguments:
             case "sh", "-c", line:
                 return self.run(*shlex.split(line))

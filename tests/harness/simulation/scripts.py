@@ -175,7 +175,9 @@ class _Process:
             "shutil": _Replacement(
                 shutil,
                 copy=lambda source, target: shutil.copy(server.locate(source), target),
-                which=lambda name, path="": None if path else f"/usr/bin/{name}",
+                which=lambda name, path="": (
+                    None if path or name in server.lacks else f"/usr/bin/{name}"
+                ),
                 disk_usage=lambda _: SimpleNamespace(free=server.free_space),
             ),
             "signal": _Replacement(signal, signal=_ignore),

@@ -97,9 +97,18 @@ HARDENED = replace(
     components=(*_UBUNTU_COMPONENTS, "ufw"),
     scripts=(*UBUNTU_LIKE.scripts, Path(__file__).with_name("hardened.sh")),
 )
+# Neither is an image of the Red Hat family available.
+RED_HAT_LIKE = replace(
+    TRIXIE,
+    distribution="rocky-9",
+    variant="red-hat-like",
+    network=("network-manager",),
+    components=("restic",),
+    scripts=(Path(__file__).with_name("red_hat.sh"),),
+)
 RELEASES = {
     release.variant or release.codename: release
-    for release in (FORKY, TRIXIE, BOOKWORM, UBUNTU_LIKE, HARDENED)
+    for release in (FORKY, TRIXIE, BOOKWORM, UBUNTU_LIKE, HARDENED, RED_HAT_LIKE)
 }
 
 
