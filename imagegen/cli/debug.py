@@ -5,6 +5,8 @@ import sys
 
 from imagegen.base.debug import LOGGER
 
+DEBUG_HELP = "Log each SSH command and request to standard error, with its duration."
+
 
 class _StderrHandler(logging.Handler):
     """Writes to the present standard error, which a progress display replaces with its own."""

@@ -13,7 +13,7 @@ from imagegen._version import __version__
 from imagegen.base.commit import describe_commit
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.cli.commands import COMMANDS, HEADINGS
-from imagegen.cli.debug import enable_debug_log
+from imagegen.cli.debug import DEBUG_HELP, enable_debug_log
 from imagegen.cli.groups import make_group_class
 from imagegen.cli.output import print_problems
 
@@ -83,12 +83,7 @@ def imagegen(
         ),
     ] = False,
     debug: Annotated[
-        bool,
-        typer.Option(
-            "--debug",
-            callback=enable_debug_log,
-            help="Log each SSH command and request to standard error, with its duration.",
-        ),
+        bool, typer.Option("--debug", callback=enable_debug_log, help=DEBUG_HELP)
     ] = False,
 ) -> None:
     """Declare the options that precede a command."""

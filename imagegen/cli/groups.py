@@ -8,13 +8,13 @@ documentation ("Lazily Loading Subcommands").
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from importlib import import_module
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import typer
-from typer.core import TyperCommand, TyperGroup, TyperOption
+from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command, get_group
 
-from imagegen.cli.debug import enable_debug_log
+from imagegen.cli.debug import DEBUG_HELP, enable_debug_log
 
 #: The parameters of the running command by their names.
 running_parameters: dict[str, Any] = {}
@@ -94,13 +94,30 @@ class _LoadedCommand(TyperCommand):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         # `imagegen --help` lists this option, but people also add it at the end of a command.
-        self.params.append(TyperOption(param_decls=["--debug"], is_flag=True, hidden=True))
+        self.params.append(_create_debug_option())
 
     def invoke(self, ctx: Any) -> Any:
         enable_debug_log(ctx.params.pop("debug"))
         running_parameters.clear()
         running_parameters.update(ctx.params)
         return super().invoke(ctx)
+
+
+def _create_debug_option() -> Any:
+    """Return the hidden option ``--debug`` of a command.
+
+    Typer derives it from a signature, because the constructors of its options are not public API.
+    """
+    app = typer.Typer(add_completion=False)
+
+    @app.command()
+    def declare(
+        debug: Annotated[bool, typer.Option("--debug", hidden=True, help=DEBUG_HELP)] = False,
+    ) -> None:
+        """Declare the option."""
+
+    [option] = get_command(app).params
+    return option
 
 
 def _load_command(command: Command | Group, *words: str) -> Any:

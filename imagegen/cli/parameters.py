@@ -186,7 +186,10 @@ ThroughSsh = Annotated[
 ]
 Yes = Annotated[bool, typer.Option("--yes", help="With --ssh: do not ask before changing members.")]
 #: Scripts pass --yes to every command with --ssh.
-NeedlessYes = Annotated[bool, typer.Option("--yes", hidden=True)]
+NeedlessYes = Annotated[
+    bool,
+    typer.Option("--yes", hidden=True, help="Has no effect, because this command does not ask."),
+]
 NeedlessSsh = Annotated[
     bool, typer.Option("--ssh", help="Has no effect, because this command always uses SSH.")
 ]

@@ -6,6 +6,7 @@ import base64
 import gzip
 import hashlib
 import json
+import logging
 import os
 import re
 import shlex
@@ -830,6 +831,22 @@ def test_help_shows_complete_summaries_and_valid_examples(tmp_path):
         while isinstance(command, TyperGroup):
             _, command, rest = command.resolve_command(context, rest)
         command.make_context(words[-1], rest)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "level"),
+    [
+        (["targets"], logging.NOTSET),
+        (["--debug", "targets"], logging.DEBUG),
+        (["targets", "--debug"], logging.DEBUG),
+        (["lab", "images", "--debug"], logging.DEBUG),
+    ],
+)
+def test_debug_is_accepted_before_and_after_a_command(arguments, level, monkeypatch):
+    logger = logging.Logger("imagegen")
+    monkeypatch.setattr("imagegen.cli.debug.LOGGER", logger)
+    assert not app(arguments, standalone_mode=False)
+    assert logger.level == level
 
 
 def test_unknown_target_is_wrong_usage(workdir):

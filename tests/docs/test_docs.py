@@ -111,6 +111,11 @@ def test_paths_exist(page: Path) -> None:
         assert list(ROOT.glob(path.rstrip("/"))), path
 
 
+def test_every_option_has_a_description() -> None:
+    parameters = (parameter for command in COMMANDS.values() for parameter in command.params)
+    assert {parameter.opts[0] for parameter in parameters if not parameter.help} == set()
+
+
 def test_platforms_page_lists_every_target() -> None:
     """Compare also the size limits and the defaults for private keys."""
     rows = re.findall(
