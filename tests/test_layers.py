@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT
+from tests.conftest import MODULE_PATHS, ROOT
 
 #: The stages, in the order in which data goes through them.
 STAGES = (
@@ -19,6 +19,14 @@ STAGES = (
     "documents", "targets", "inputs", "output", "inspection", "live", "day2", "lab", "cli",
     "__main__",
 )  # fmt: skip
+#: The adapters for old programs share one folder, so that they can be removed together. Two stages
+#: need them, so each module follows the rules of the stage that it serves.
+ADAPTER_STAGES = {
+    "imagegen.compatibility": "documents",
+    "imagegen.compatibility.old_programs": "documents",
+    "imagegen.compatibility.template_faults": "documents",
+    "imagegen.compatibility.old_scripts": "day2",
+}
 PUBLIC_API = "imagegen"
 CONTRIBUTING = (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8")
 
@@ -28,7 +36,7 @@ def get_module_name(path: Path) -> str:
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
 
-SOURCES = {get_module_name(path): path for path in (ROOT / PUBLIC_API).rglob("*.py")}
+SOURCES = {get_module_name(path): path for path in MODULE_PATHS}
 
 
 def find_imports(source: str) -> Iterator[str]:
@@ -55,8 +63,8 @@ IMPORTS = {
 INTERNAL = sorted(SOURCES.keys() - {PUBLIC_API})
 
 
-def get_stage(module: str) -> int:
-    return STAGES.index(module.split(".")[1])
+def get_stage(module: str) -> str:
+    return ADAPTER_STAGES.get(module, module.split(".")[1])
 
 
 def test_modules_do_not_import_from_later_packages():
@@ -65,7 +73,7 @@ def test_modules_do_not_import_from_later_packages():
         f"{module} imports {imported}"
         for module in INTERNAL
         for imported in sorted(IMPORTS[module] - {PUBLIC_API})
-        if get_stage(imported) > get_stage(module)
+        if STAGES.index(get_stage(imported)) > STAGES.index(get_stage(module))
     ]
     assert not violations
 
@@ -89,8 +97,8 @@ def test_diagram_in_contributing_matches_the_imports():
     """Expect an arrow for each import between packages that other arrows do not imply."""
     direct: dict[str, set[str]] = {}
     for module in INTERNAL:
-        direct.setdefault(module.split(".")[1], set()).update(
-            imported.split(".")[1] for imported in IMPORTS[module] - {PUBLIC_API}
+        direct.setdefault(get_stage(module), set()).update(
+            get_stage(imported) for imported in IMPORTS[module] - {PUBLIC_API}
         )
     reachable: dict[str, set[str]] = {}
     arrows = set()

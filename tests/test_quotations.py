@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT
+from tests.conftest import MODULE_PATHS, ROOT
 from tests.helpers.quotations import list_phrases, read_messages
 
 #: Code that `make test` does not run completely, although it has no mark.
@@ -19,7 +19,7 @@ SLOW_PATHS = (
     *("live/test_client.py", "live/test_probe.py"),
 )
 SLOW_MARK = r"pytest\.mark\.(clients|crashes|etcd|kubernetes|programs)\b"
-SOURCES = ("imagegen/**/*.py", "cloud_init_templates/*.j2", "packer/*/*.*")
+SOURCES = (*MODULE_PATHS, *ROOT.glob("cloud_init_templates/*.j2"), *ROOT.glob("packer/*/*.*"))
 
 
 def find_slow_code(path: Path) -> Iterator[ast.AST]:
@@ -36,7 +36,7 @@ def find_slow_code(path: Path) -> Iterator[ast.AST]:
 
 @pytest.fixture(scope="module")
 def messages() -> str:
-    return "\n".join(read_messages(path) for pattern in SOURCES for path in ROOT.glob(pattern))
+    return "\n".join(read_messages(path) for path in SOURCES)
 
 
 def test_slow_suites_quote_only_what_is_in_the_source(messages):

@@ -12,10 +12,10 @@ from typing import Any
 
 from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.compatibility.old_programs import render_old_firstboot
 from imagegen.documents import guest
 from imagegen.documents.cloud_config import list_private_files
 from imagegen.documents.contents import Sources
-from imagegen.documents.old_programs import render_old_firstboot
 from imagegen.documents.program import OPTIONAL, join_program
 from imagegen.etcd.ids import format_id
 from imagegen.media.iso_writer import DISC_LIMIT

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.conftest import ROOT
+from tests.conftest import MODULE_PATHS, ROOT
 from tests.helpers.cluster_commands import CLUSTER_COMMANDS, OTHER_COMMANDS
 from tests.helpers.command import Run, all_commands, tree
 from tests.helpers.kinds import list_kinds
@@ -37,10 +37,11 @@ def test_exactly_the_commands_for_a_cluster_have_ssh(command, tmp_path):
 
 
 def test_only_one_package_opens_connections():
-    sources = (ROOT / "imagegen").rglob("*.py")
     opening = re.compile(r"socket\.(socket|create_connection)\(|urlopen\(")
     paths = {
-        path.relative_to(ROOT / "imagegen") for path in sources if opening.search(path.read_text())
+        path.relative_to(ROOT / "imagegen")
+        for path in MODULE_PATHS
+        if opening.search(path.read_text())
     }
     allowed = ("live/access/", "on_member/", "lab/", "cli/lab.py")
     assert [path for path in paths if not str(path).startswith(allowed)] == []

@@ -14,10 +14,9 @@ import typer
 from typer.core import TyperGroup
 
 from imagegen.cli.entry import app
-from tests.conftest import ROOT
+from tests.conftest import MODULE_PATHS, ROOT
 from tests.helpers.command import Run, spec_of
 
-SOURCES = [*(ROOT / "imagegen").rglob("*.py"), *(ROOT / "cloud_init_templates").glob("*.py")]
 #: A command to run begins its text, or follows a colon or the step that saves data. Other
 #: commands are only mentioned.
 COMMAND = re.compile(r"(?:^|: |\{save\}run )imagegen ([^;:,.()`\"\n]+)")
@@ -39,7 +38,7 @@ def test_suggested_commands_are_complete() -> None:
     """Parse each command in a message with the command line itself."""
     context = typer.Context(typer.main.get_command(app))
     valid, errors = set(), []
-    for path in SOURCES:
+    for path in MODULE_PATHS:
         for words in (match for text in list_texts(path) for match in COMMAND.findall(text)):
             command, rest = context.command, words.replace("--1", "--member 1").split()
             try:

@@ -11,15 +11,15 @@ import pytest
 import yaml
 
 from imagegen import Options, Software, apply_settings, build_cluster, load_spec
-from imagegen.day2.rollout.old_scripts import UPGRADE_PROGRAMS as PROGRAMS
+from imagegen.compatibility.old_programs import load_script_programs
+from imagegen.compatibility.old_scripts import UPGRADE_PROGRAMS as PROGRAMS
+from imagegen.compatibility.template_faults import check_templates, find_template_faults
 from imagegen.day2.upgrade import render_upgrade_script
 from imagegen.documents import guest
-from imagegen.documents.old_programs import load_script_programs
 from imagegen.documents.readback import drop_file_defaults
-from imagegen.documents.template_faults import check_templates, find_template_faults
 from imagegen.documents.templates import OLD_PROGRAMS, Templates
 from imagegen.media.encodings import decode_file_content
-from tests.conftest import EXAMPLES, NOW, TEMPLATES
+from tests.conftest import EXAMPLES, FROZEN, NOW, TEMPLATES
 from tests.documents.rendered import RENDERED, built, documents, files_of
 
 GUARDED, PLAIN = "user-data.yaml.j2", "user-data-plain.yaml.j2"
@@ -100,7 +100,7 @@ def test_exported_files_with_known_faults_cause_warnings(exported: Path) -> None
 
 
 def test_corrected_files_cause_no_warning_about_faults(tmp_path: Path) -> None:
-    for path in (*TEMPLATES.glob("*.j2"), *TEMPLATES.glob("frozen/*.*")):
+    for path in (*TEMPLATES.glob("*.j2"), *FROZEN.glob("*.*")):
         shutil.copy(path, tmp_path)
     assert list(find_template_faults(Templates(tmp_path))) == []
 

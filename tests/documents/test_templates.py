@@ -76,7 +76,7 @@ def test_words_with_a_special_meaning_in_yaml_stay_text(text):
 
 def test_all_templates_are_shipped():
     """Compare the list of templates with the files."""
-    files = {path.name for path in TEMPLATES.iterdir()} - {"README.md", "frozen", "__pycache__"}
+    files = {path.name for path in TEMPLATES.iterdir()} - {"README.md", "__pycache__"}
     assert files == set(NAMES)
 
 

@@ -9,7 +9,7 @@ from itertools import combinations
 import pytest
 
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, suggest_rescue_of_all
-from tests.conftest import ROOT
+from tests.conftest import MODULE_PATHS, ROOT
 
 E = Evidence
 #: The smallest sets of evidence that justify each hint.
@@ -133,7 +133,7 @@ ALLOWED = {
 def test_no_other_module_has_destructive_hints() -> None:
     """Search all string constants except docstrings."""
     hints = []
-    for path in sorted((ROOT / "imagegen").rglob("*.py")):
+    for path in MODULE_PATHS:
         name = str(path.relative_to(ROOT))
         tree = ast.parse(path.read_text(encoding="utf-8"))
         docstrings = {

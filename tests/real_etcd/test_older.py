@@ -12,7 +12,7 @@ import pytest
 
 from imagegen import __version__
 from imagegen.documents import guest
-from tests.conftest import ROOT, require_program
+from tests.conftest import FROZEN, ROOT, require_program
 from tests.docs.pages import list_inline_code, read, split_sections
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
 from tests.harness.namespaces.sshd import Ssh
@@ -138,7 +138,7 @@ def test_members_with_exported_programs(version, releases, tmp_path):
     if version == "frozen":
         templates = tmp_path / "templates"
         templates.mkdir()
-        text = (ROOT / "cloud_init_templates/frozen/etcd_log.py").read_text()
+        text = (FROZEN / "etcd_log.py").read_text()
         (templates / "etcd_log.py").write_text(f"{text}# changed\n")
 
     with built_by(ROOT, tmp_path, releases, f"--templates={templates}") as cluster:

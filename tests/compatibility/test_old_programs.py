@@ -1,4 +1,4 @@
-"""Test imagegen.documents.old_programs: programs that users exported from imagegen 0.2.0."""
+"""Test imagegen.compatibility.old_programs: programs that users exported from imagegen 0.2.0."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.day2.rollout.old_scripts import UPGRADE_PROGRAMS
-from imagegen.documents.old_programs import load_script_programs, prepare_firstboot
+from imagegen.compatibility.old_programs import load_script_programs, prepare_firstboot
+from imagegen.compatibility.old_scripts import UPGRADE_PROGRAMS
 from imagegen.documents.templates import Templates
-from tests.conftest import TEMPLATES
+from tests.conftest import FROZEN
 
 
 @pytest.mark.parametrize(
@@ -21,7 +21,7 @@ def test_a_program_that_does_not_fit_is_rejected_by_name(
     tmp_path: Path, name: str, function: str
 ) -> None:
     """Either file can be the outdated one."""
-    text = (TEMPLATES / "frozen" / name).read_text()
+    text = (FROZEN / name).read_text()
     (tmp_path / name).write_text(text.replace(function, "other"))
     with pytest.raises(ImagegenError, match=f"{function}|other") as caught:
         load_script_programs(Templates(tmp_path), UPGRADE_PROGRAMS)

@@ -1,7 +1,7 @@
 """Support users who have changed a program or a script that imagegen 0.2.0 exported.
 
-If `--templates` has such a file, members get the programs in cloud_init_templates/frozen, with the
-user's files on top, and nothing from `imagegen.on_member`.
+If `--templates` has such a file, members get the programs in `frozen/`, with the user's files on
+top, and nothing from `imagegen.on_member`.
 """
 
 from __future__ import annotations
