@@ -57,10 +57,11 @@ lifecycle {
   # List every argument that you set from the module, and the machine's image, size and host.
   # hcloud_server: [user_data, image, server_type, location, placement_group_id]
   # openstack_compute_instance_v2: [user_data, image_id, flavor_id, scheduler_hints]
-  # proxmox_virtual_environment_vm: [initialization, node_name, disk]
+  # proxmox_virtual_environment_vm: [initialization, node_name, cpu, memory, disk]
   #   Also set reboot_after_update = false in that resource.
+  # libvirt_domain, libvirt_volume: all
   # aws_instance:
-  ignore_changes       = [user_data_base64, ami, instance_type, placement_group]
+  ignore_changes       = [user_data_base64, ami, instance_type, placement_group, root_block_device]
   replace_triggered_by = [terraform_data.instance_id[each.key].id]
 }"""
 

@@ -99,9 +99,7 @@ def add_printed_lines(path: Path, output: str) -> None:
     """Add the lines that a build printed to the configuration, as their comments describe."""
     lines = re.search(r'(?s)(resource "terraform_data".*?\}).*?(lifecycle \{.*?\})', output)
     assert lines, output
-    lifecycle = lines[2].replace(
-        "[user_data_base64, ami, instance_type, placement_group]", "[triggers_replace]"
-    )
+    lifecycle = re.sub(r"\[user_data_base64, [^]]+\]", "[triggers_replace]", lines[2])
     edit(path, "user_data\n}\n", f"user_data\n{lifecycle}\n}}\n{lines[1]}\n")
 
 

@@ -6,11 +6,13 @@ import base64
 import json
 import random
 import re
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from imagegen.cluster.hardware import MachineSize
 from imagegen.targets.terraform import LIFECYCLE_LINES
 from tests.conftest import EXAMPLES
 from tests.helpers.command import Run, spec_of
@@ -159,3 +161,26 @@ def test_a_resize_or_a_migration_changes_no_machine(example, argument):
     assert f"[{ignored}]" in LIFECYCLE_LINES
     if example == "proxmox":
         assert re.search(r"(?m)^  reboot_after_update += false$", machine)
+
+
+@pytest.mark.parametrize(
+    "path", sorted(EXAMPLES.glob("terraform/providers/*.tf")), ids=lambda path: path.stem
+)
+def test_a_new_quota_changes_no_machine(path):
+    """The examples and the printed lines ignore each argument or block that has a derived size."""
+    size = re.compile(rf"each\.value\.({'|'.join(asdict(MachineSize()))})\b")
+    example = re.sub(r"#.*", "", path.read_text())
+    found = 0
+    for kind, body in re.findall(r'(?ms)^resource "(\w+)"(.*?)^\}', example):
+        # An argument or a block continues until the next name with the same indentation.
+        arguments = re.findall(r"(?ms)^  (\w+)(.*?)(?=^  \w|\Z)", body)
+        derived = {name for name, value in arguments if size.search(value)}
+        if not derived:
+            continue
+        found += len(size.findall(body))
+        [ignored] = re.findall(r"ignore_changes += (all|\[.*\])", body)
+        assert ignored == "all" or derived <= set(re.findall(r"\w+", ignored))
+        printed = re.search(rf"\b{kind}\b[\w, ]*:\s+(?:ignore_changes += )?(.*)", LIFECYCLE_LINES)
+        assert printed, kind
+        assert printed[1] == ignored
+    assert found == len(size.findall(example))

@@ -48,7 +48,8 @@ resource "aws_instance" "machine" {
 
   lifecycle {
     # A new instance_type would restart all members at once: imagegen docs terraform resize
-    ignore_changes       = [user_data_base64, ami, instance_type, placement_group]
+    # The size of root_block_device changes with the quota.
+    ignore_changes       = [user_data_base64, ami, instance_type, placement_group, root_block_device]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }

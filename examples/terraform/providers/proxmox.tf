@@ -147,7 +147,8 @@ resource "proxmox_virtual_environment_vm" "machine" {
 
   lifecycle {
     # A migration changes node_name. The provider would replace the VM, and destroy its disks.
-    ignore_changes       = [initialization, node_name, disk]
+    # The sizes change with the quota: imagegen docs terraform resize
+    ignore_changes       = [initialization, node_name, cpu, memory, disk]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }
