@@ -122,6 +122,10 @@ users:
     sudo: true
     shell: /bin/bash
 
+# Commands with --ssh log in as this user.
+ssh:
+  user: debian
+
 ntp:
   servers: [10.20.0.123]
   pools: [pool.ntp.example.org]

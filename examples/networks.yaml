@@ -28,3 +28,5 @@ network:
   gateway: 198.51.100.1
   dns: [198.51.100.53]
   renderer: netplan   # the network tool of most cloud images
+etcd:
+  auto_compaction: 1h

@@ -19,6 +19,9 @@ network:
   gateway: 10.240.1.1
   dns: [10.240.1.1]
 
+etcd:
+  auto_compaction: 1h
+
 pki:
   # One CA, and one certificate and key for each member, with the lab's file names.
   layout: lab

@@ -12,6 +12,9 @@ members:
 
 distribution: ubuntu-22.04 # its own package is etcd 3.3
 
+etcd:
+  auto_compaction: 1h
+
 install:
   mode: release
   release:

@@ -14,5 +14,6 @@ members:
     address: 192.0.2.23
     extra_addresses: *everybody
 etcd:
+  auto_compaction: 1h
   listen: any
   metrics: {port: 2381, at: member, tls: false}   # plain HTTP, for keepalived and Prometheus

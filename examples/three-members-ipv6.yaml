@@ -16,4 +16,7 @@ network:
   gateway: "fe80::1" # IPv6 routers often have only a link-local address
   dns: ["2001:db8::53"]
 
+etcd:
+  auto_compaction: 1h
+
 distribution: debian-13

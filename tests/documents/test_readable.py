@@ -89,7 +89,9 @@ def test_only_a_tight_or_unknown_limit_shortens_the_program(document, is_real, t
 )
 def test_the_compact_form_is_not_larger_than_the_seeds_of_0_4_0(example, more, plain, compressed):
     """Otherwise a seed that was one document could need a second one."""
-    cluster = make_cluster((EXAMPLES / f"{example}.yaml").read_text() + more)
+    # The example `release` did not have this section in 0.4.0.
+    spec = (EXAMPLES / f"{example}.yaml").read_text().replace("etcd:\n  auto_compaction: 1h\n", "")
+    cluster = make_cluster(spec + more)
     pki = issue_pki(cluster, stored=None, now=NOW).pki
     node = render_node(cluster, cluster.members[0], pki, Templates(), secrets="split", compact=True)
     assert len(node.user_data) <= plain

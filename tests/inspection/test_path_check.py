@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 import pytest
+import yaml
 
 from imagegen.base.problems import ImagegenError
 from imagegen.inspection.path_check import check_path, find_problems
@@ -215,3 +216,20 @@ def test_missing_settings_for_production_are_only_notes(more, kinds, tmp_path):
     path.write_text(f"{ONE}{KEY}distribution: debian-13\n{more}")
     problems = find_problems(path, now=NOW)
     assert {p.kind for p in problems if p.kind and p.severity == "note"} == kinds
+
+
+@pytest.mark.parametrize(
+    "path",
+    sorted(path for path in EXAMPLES.rglob("*.yaml") if path.parent.name != "ansible"),
+    ids=lambda path: str(path.relative_to(EXAMPLES)),
+)
+def test_examples_have_the_settings_for_production(path, tmp_path):
+    """Three examples are minimal on purpose: the smallest spec, and the tutorial's cluster."""
+    spec = yaml.safe_load(path.read_text())
+    spec.get("pki", {}).pop("imports", None)  # the files do not exist
+    (tmp_path / "c.yaml").write_text(yaml.safe_dump(spec))
+    problems = find_problems(tmp_path / "c.yaml", now=NOW)
+    assert not [problem for problem in problems if problem.severity == "error"]
+    kinds = {problem.kind for problem in problems} & {"no-compaction", "no-ssh-user"}
+    is_minimal = path.stem in ("smallest", "icc-etcd", "icc-etcd-plain")
+    assert kinds == ({"no-compaction"} if is_minimal else set())
