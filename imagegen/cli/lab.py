@@ -190,6 +190,11 @@ def images(as_json: parameters.Json = False) -> None:
         return
     for name, url in urls.items():
         print(f"{name}\n  {url}")
+    print_message(
+        "note: Debian's `genericcloud` images lack drivers for e1000, rtl8139 and LSI devices\n"
+        "hint: use virtio devices, or write `generic` instead of `genericcloud` in the URL",
+        file=sys.stderr,
+    )
 
 
 def status(as_json: parameters.Json = False, directory: parameters.LabDirectory = LAB) -> None:

@@ -887,6 +887,12 @@ def test_targets_lists_names_and_shows_details(tmp_path):
     assert "did you mean proxmox?" in Run("targets", "proxmx", cwd=tmp_path).err
 
 
+def test_lab_images_names_the_image_with_all_drivers(tmp_path):
+    run = Run("lab", "images", cwd=tmp_path)
+    assert "debian-13-genericcloud-" in run.out
+    assert "`generic`" in run.err
+
+
 def test_check_of_several_paths(built):
     """Check that each has a result, and that one invalid path decides the exit status."""
     run = Run("check", "icc-etcd.yaml", "nothing", "out/icc-etcd", cwd=built)
