@@ -839,6 +839,25 @@ def test_the_disk_of_a_proxmox_machine_only_grows(variables, sizes, tmp_path):
     assert later == [["resize", "101", "virtio0", size] for size in sizes]
 
 
+@pytest.mark.parametrize(
+    ("example", "variables", "expected"),
+    [
+        ("icc-etcd", {}, ("2", "4096", None, "20G")),
+        ("hardened", {}, ("2", "10240", "local-lvm:38,serial=etcd-data", "38G")),
+        ("icc-etcd", {"CPUS": "1", "MEMORY": "1024"}, ("1", "1024", None, "20G")),
+    ],
+)
+def test_a_proxmox_machine_has_its_size_and_starts_with_its_host(
+    example, variables, expected, tmp_path
+):
+    """The example `hardened` has a quota of 8 GiB, and a data disk."""
+    settings = run_create_script(documents(example), tmp_path, **variables)
+    *_, root_size = json.loads((tmp_path / "told").read_text().splitlines()[-1])
+    sizes = settings["--cores"], settings["--memory"], settings.get("--virtio1"), root_size
+    assert sizes == expected
+    assert settings["--onboot"] == "1"
+
+
 def test_a_proxmox_machine_has_the_firmware_of_its_template(tmp_path):
     settings = run_create_script(documents("icc-etcd"), tmp_path, IMAGE="uefi")
     source = "local-lvm:0,import-from=nas:9001/base-9001-disk"
