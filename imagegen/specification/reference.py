@@ -17,7 +17,13 @@ from imagegen.specification.schema import (
     Section,
     SettingType,
 )
-from imagegen.specification.setting_types import VerbatimText
+from imagegen.specification.setting_types import (
+    ABSOLUTE_PATH,
+    ADDRESS,
+    FILE_NAME,
+    URL,
+    VerbatimText,
+)
 
 _INTRODUCTION = """\
 # Settings
@@ -94,6 +100,10 @@ renewal:
   url: https://www.example.org/etcd
 templates: my-templates
 """
+
+#: Types that unrelated settings share. The example in such a type's hint would mislead for most of
+#: them: a login shell and a data directory are both absolute paths.
+_GENERAL_TYPES = (ABSOLUTE_PATH, ADDRESS, FILE_NAME, URL)
 
 #: Features that users look for but that do not have a setting.
 _ALTERNATIVES: Mapping[str, str] = {
@@ -228,6 +238,8 @@ def _describe_values(kind: SettingType[Any]) -> str:
         case Integer():
             return f"{kind.least} to {kind.most}" if kind.most < 2**32 else "a whole number"
         case ParsedSetting():
-            example = re.search(r"such as (.+?)( or |, |;|$)", kind.hint)
-            return f"{kind.description}, `{example[1]}`" if example else kind.description
+            example = re.search(r"such as (.+?)( or |[,:] |;|$)", kind.hint)
+            if example and kind not in _GENERAL_TYPES:
+                return f"{kind.description}, such as `{example[1]}`"
+            return kind.description
     return "anything"
