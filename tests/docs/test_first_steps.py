@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -13,11 +14,24 @@ import yaml
 
 import imagegen
 from tests.conftest import require_program
-from tests.docs.pages import list_blocks, list_inline_code, list_shell_lines, read
+from tests.docs.pages import list_blocks, list_inline_code, list_shell_lines, read, split_sections
 from tests.helpers.command import spec_of
 
 README = read(Path("README.md"))
 SPEC, FILES, USER_DATA = [block for _, block in list_blocks(README)][:3]
+
+
+def type_in_new_home(home: Path, commands: Sequence[str]) -> None:
+    """Create an SSH key, and run commands that must succeed without a warning."""
+    (home / ".ssh").mkdir()
+    create_key = (require_program("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f")
+    subprocess.run((*create_key, home / ".ssh/id_ed25519"), check=True)
+    script = "\n".join((f'imagegen() {{ {sys.executable} -m imagegen "$@"; }}', *commands))
+    done = subprocess.run(
+        ("sh", "-ec", script),
+        cwd=home, env=os.environ | {"HOME": str(home)}, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert (done.returncode, "warning" in done.stderr) == (0, False), done.stderr
 
 
 @pytest.fixture(scope="module")
@@ -27,17 +41,9 @@ def demo(tmp_path_factory: pytest.TempPathFactory) -> Path:
     The installation needs a package index, so tests/lab/getting_started.py runs it.
     """
     home = tmp_path_factory.mktemp("home")
-    (home / ".ssh").mkdir()
-    create_key = (require_program("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f")
-    subprocess.run((*create_key, home / ".ssh/id_ed25519"), check=True)
     install, *commands = list_shell_lines(README)
     assert install.endswith("pip install .")
-    script = "\n".join((f'imagegen() {{ {sys.executable} -m imagegen "$@"; }}', *commands))
-    done = subprocess.run(
-        ("sh", "-ec", script),
-        cwd=home, env=os.environ | {"HOME": str(home)}, capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert (done.returncode, "warning" in done.stderr) == (0, False), done.stderr
+    type_in_new_home(home, commands)
     return home / "demo"
 
 
@@ -68,3 +74,21 @@ def test_the_python_example_builds_a_cluster(tmp_path: Path) -> None:
 def test_the_python_page_has_every_public_name() -> None:
     words = re.findall(r"\w+", " ".join(list_inline_code(read(Path("docs/python.md")))))
     assert set(imagegen.__all__) - set(words) == {"__version__"}
+
+
+def test_getting_started_builds_a_cluster_for_production(tmp_path: Path) -> None:
+    """Follow the page up to the build. tests/lab/getting_started.py boots its trial cluster."""
+    require_program("openssl")
+    sections = split_sections(read(Path("docs/getting-started.md")))
+    commands: list[str] = []
+    for heading in ("Write the spec", "Prepare for production", "Build"):
+        for language, block in list_blocks(sections[heading]):
+            if language == "yaml":
+                commands.append(f"cat >>cluster.yaml <<'END'\n{block}END")
+            else:
+                commands += list_shell_lines(f"```{language}\n{block}```")
+    type_in_new_home(tmp_path, commands)
+    output = tmp_path / "out/demo"
+    assert "imagegen-backup.timer" in (output / "members/demo-1/user-data").read_text()
+    for name in ("monitoring/alerts.yaml", "client/ca.pem", "client/app.pem", "client/app-key.pem"):
+        assert (output / name).is_file()
