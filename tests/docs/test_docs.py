@@ -32,6 +32,7 @@ from tests.docs.pages import (
 )
 
 COMMANDS = {command.name.removeprefix("imagegen "): command.command for command in find_commands()}
+GROUPS = {name.split()[0] for name in COMMANDS if " " in name}
 OPTIONS = {
     name for command in COMMANDS.values() for option in command.params for name in option.opts
 }
@@ -76,16 +77,22 @@ def parse(arguments: list[str]) -> tuple[Any, dict[str, Any]]:
     return command, values
 
 
+def list_missing(arguments: list[str]) -> list[str]:
+    """Return the required parameters that a command lacks."""
+    command, values = parse(arguments)
+    return [p.name for p in command.params if p.required and not values.get(p.name)]
+
+
 @every_page
 def test_commands_in_code_blocks_are_complete(page: Path) -> None:
     for line in list_shell_lines(read(page)):
         for arguments in find_calls("imagegen", line):
             if arguments and arguments[0].startswith("--"):  # options of imagegen itself
                 continue
+            assert list_missing(arguments) == [], line
             command, values = parse(arguments)
             for parameter in command.params:
                 value = values.get(parameter.name)
-                assert value or not parameter.required, f"{line}: {parameter.name} is missing"
                 for word in value if isinstance(value, list | tuple) else [value]:
                     if word and hasattr(parameter.type, "choices"):
                         assert word in parameter.type.choices, line
@@ -95,14 +102,31 @@ def test_commands_in_code_blocks_are_complete(page: Path) -> None:
 
 @every_page
 def test_commands_in_the_text_exist(page: Path) -> None:
-    groups = {name.split()[0] for name in COMMANDS if " " in name}
     for word in list_inline_code(read(page)):
-        if re.match(r"imagegen [a-z]", word) and word.removeprefix("imagegen ") not in groups:
+        if re.match(r"imagegen [a-z]", word) and word.removeprefix("imagegen ") not in GROUPS:
             parse(word.split()[1:])
         elif word.startswith("make "):
             assert is_target(word.split()[1]), word
         elif word.startswith("--"):
             assert re.split("[ =]", word)[0] in OPTIONS | OTHER_OPTIONS, word
+
+
+@pytest.mark.parametrize("page", sorted({*find_pages()} - {Path("docs/cli.md")}), ids=str)
+def test_commands_to_type_in_the_text_are_complete(page: Path) -> None:
+    """A command's bare name may stand for the command, except after "run" and in the README."""
+    incomplete = [
+        call
+        for verb, call in re.findall(r"([Rr]un \[?)?`imagegen ([a-z][^`\n]*)`", read(page))
+        if (verb or call not in {*COMMANDS, *GROUPS} or page == Path("README.md"))
+        and list_missing(call.split())
+    ]
+    assert incomplete == []
+
+
+def test_each_rescue_in_a_procedure_fetches_its_file() -> None:
+    """Without --ssh, the command writes only a script, and the next step lacks the snapshot."""
+    lines = list_shell_lines(read(Path("docs/recovery.md")))
+    assert [line for line in lines if "snapshot rescue" in line and "--ssh" not in line] == []
 
 
 @every_page

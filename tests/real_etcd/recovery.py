@@ -143,7 +143,11 @@ class Recovery:
         self.cluster.new_machine(name).boot()
 
     def rescue(self, command: str, *, status: int = 0) -> str:
-        """Run `snapshot rescue` and the steps that it prints. Return the output of the script."""
+        """Run `snapshot rescue` and the steps that it prints. Return the output of the script.
+
+        These members do not have sshd, so this takes by hand the steps of --ssh.
+        """
+        command = command.removesuffix(" --ssh")
         *_, file, _, name = command.split()
         [script] = re.findall(r"^wrote (\S+);", self.run(command), re.MULTILINE)
         programs = Path(require_program(f"etcd-{self._etcd}")).resolve().parent
