@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from imagegen.on_member.common.protobuf import read_fields
 from imagegen.on_member.scripts.wal import ENTRY, SNAPSHOT, split_records
@@ -22,7 +22,7 @@ from imagegen.on_member.scripts.wal import ENTRY, SNAPSHOT, split_records
 METADATA, HARD_STATE, CHECKSUM = 1, 3, 4
 CASTAGNOLI = 0x82F63B78
 #: The fields of a record, and the position after it.
-Record: TypeAlias = "tuple[dict[int, Any], int]"
+Record = tuple[dict[int, Any], int]
 
 
 def list_records(log: bytes) -> list[Record]:
