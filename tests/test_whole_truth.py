@@ -142,7 +142,7 @@ def randomness(monkeypatch: pytest.MonkeyPatch) -> random.Random:
 def read_store(cluster: SimulatedCluster) -> dict[str, object]:
     """Return the files of a store, without the times at which `status` has read the real clock."""
     return {
-        str(path.relative_to(cluster.pki)): re.sub('"at": "[^"]*"', "", path.read_text())
+        str(path.relative_to(cluster.pki)): re.sub(r'"at\\?": \\?"[^"]*"', "", path.read_text())
         for path in cluster.pki.rglob("*")
         if path.is_file() and path.name != ".gitignore"
     }

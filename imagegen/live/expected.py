@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property, reduce
@@ -98,8 +99,13 @@ class ExpectedCluster:
 
     @cached_property
     def stamps(self) -> StampHistory:
-        """Return the stamps of the changes that this copy of the store has made."""
-        return read_stamps(self.store_path)
+        """Return the stamps of the changes that this copy of the store has made.
+
+        A damaged file does not keep `status` from working: its stamps count as unknown.
+        """
+        with suppress(ImagegenError):
+            return read_stamps(self.store_path)
+        return StampHistory(stamps=())
 
     @cached_property
     def renewed_authorities(self) -> tuple[RenewedAuthority, ...]:

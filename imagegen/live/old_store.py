@@ -68,7 +68,8 @@ def find_unknown_cluster(expected: ExpectedCluster, view: ClusterState) -> Itera
         if cluster_id not in list_cluster_ids(expected.history):
             evidence = (
                 f"{', '.join(serving)} run cluster {cluster_id} with its certificates, but it does"
-                " not know that cluster. The store is probably older than a restore"
+                " not know that cluster. The store is probably older than a restore; otherwise the"
+                " members' data is from an earlier bootstrap"
             )
             yield replace(_report(expected, evidence), kind="unknown-cluster")
 

@@ -36,7 +36,7 @@ class Stamp:
 class StampHistory:
     """The content of ``stamps.json``, the oldest change first."""
 
-    stamps: tuple[Stamp, ...] = ()
+    stamps: tuple[Stamp, ...]
     #: The serial numbers of members' certificates that another copy of the store has signed.
     foreign_serials: tuple[int, ...] = ()
 
@@ -73,4 +73,4 @@ class StampHistory:
 
 def read_stamps(store: Path) -> StampHistory:
     """Return the history in a store's directory."""
-    return read_state(store, STAMPS, StampHistory) or StampHistory()
+    return read_state(store, STAMPS, StampHistory) or StampHistory(stamps=())

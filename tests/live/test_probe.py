@@ -302,7 +302,7 @@ def test_a_stale_data_directory(any_cluster):
     """All disks are from an earlier bootstrap with another token and the same addresses."""
     any_cluster.form(flags=("--initial-cluster-token=earlier",))
     report = any_cluster.report()
-    assert get_errors(report) >= {("wrong-token", member.name) for member in any_cluster.members}
+    assert {kind for kind, _ in get_errors(report)} == {"unknown-cluster"}
     assert "earlier bootstrap" in report.findings[0].what
     assert report.observation() is None
 

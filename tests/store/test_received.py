@@ -11,7 +11,7 @@ from imagegen._version import __version__
 from imagegen.documents import guest
 from imagegen.output.session import Session
 from imagegen.store.received import Certainty, Item, Received
-from imagegen.store.state_files import SUBJECTS, list_state_files
+from imagegen.store.state_files import OBSERVED_EVENTS, SUBJECTS, list_state_files
 from imagegen.store.store import Store
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import Run, edit, spec_of
@@ -177,6 +177,7 @@ def test_the_store_does_not_keep_the_secrets_of_seeds(tmp_path):
 def test_a_damaged_file_is_named_and_can_be_deleted(running, name, text):
     (running.pki / "made" / name).write_text(text)
     assert f"pki/made/{name}: is unreadable" in running.imagegen("apply", "cluster.yaml", status=1)
-    assert "made: healthy" in running.imagegen("status", "cluster.yaml")
+    if name != OBSERVED_EVENTS:  # without these, status could overlook a loss of data
+        assert "made: healthy" in running.imagegen("status", "cluster.yaml")
     (running.pki / "made" / name).unlink()
     running.imagegen("apply", "cluster.yaml")
