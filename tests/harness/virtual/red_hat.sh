@@ -22,9 +22,10 @@ ID=rocky
 ID_LIKE="rhel centos fedora"
 VERSION_ID=9.6
 RELEASE
+    # With `distro: rocky`, cloud-init would need D-Bus earlier than Debian's units start it.
     cat >"$root/etc/cloud/cloud.cfg.d/02_rocky.cfg" <<CFG
 system_info:
-  distro: rocky
+  distro: debian
   default_user: {name: rocky, gecos: Cloud User, groups: [adm, systemd-journal]}
   network: {renderers: [network-manager], activators: [network-manager]}
 CFG
