@@ -30,6 +30,7 @@ system_info:
   network: {renderers: [network-manager], activators: [network-manager]}
 CFG
     sed -i '/^manage_etc_hosts:/d' "$root/etc/cloud/cloud.cfg.d/01_debian_cloud.cfg"
+    sed -i -E '/^ *- (apt.configure|apt.pipelining|grub.dpkg)$/d' "$root/etc/cloud/cloud.cfg"
 }
 
 remove_debian_traits() {
