@@ -44,8 +44,7 @@ def try_install_script(script: Path, config: FirstBootConfig, progress: Progress
     if status and result.get("state") == "failed":  # `firstboot fetch` has reported the reason
         raise FailedError(result["reason"], result["hint"])
     if status:
-        hint = "" if shutil.which("apt-get") else "this image has no apt: check `distribution`"
-        raise FailedError(f"{script}: {get_last_line(output)}", hint)
+        raise FailedError(f"{script}: {get_last_line(output)}")
     return ""
 
 

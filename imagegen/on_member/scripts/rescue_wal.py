@@ -22,7 +22,7 @@ from imagegen.on_member.scripts.wal import ENTRY, SNAPSHOT, split_records
 METADATA, HARD_STATE, CHECKSUM = 1, 3, 4
 CASTAGNOLI = 0x82F63B78
 #: The fields of a record, and the position after it.
-Record = tuple[dict[int, Any], int]
+Record = tuple["dict[int, Any]", int]
 
 
 def list_records(log: bytes) -> list[Record]:

@@ -124,7 +124,7 @@ FAULTS = {
         PLAIN + "distribution: ubuntu-22.04\n", ("3.3", "mode: release")
     ),
     "a distribution too old for first boot": Fault(
-        PLAIN + "distribution: debian-11\n", ("Python", "debian-12")
+        PLAIN + "distribution: debian-11\n", ("too old", "debian-12")
     ),
     "setting not in this release": Fault(
         PLAIN
