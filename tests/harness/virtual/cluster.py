@@ -24,7 +24,7 @@ _WHAT_RUNS = r"""
 uname -m; uname -r
 systemctl --version | sed -n '1s/.*(\(.*\))/\1/p'
 python3 --version | cut -d ' ' -f 2
-dpkg-query --show --showformat '${Version}\n' cloud-init
+dpkg-query --show --showformat '${Version}\n' cloud-init 2>/dev/null || echo unknown
 etcd=/proc/$(pidof etcd)/exe
 "$etcd" --version | sed -n 's/^etcd Version: //p'
 readlink "$etcd"
