@@ -919,7 +919,8 @@ class BackupSpec:
         "File with environment variables for restic, one per line, such as AWS_ACCESS_KEY_ID=...",
     )
     ca_file: str | None = declare_setting(
-        kinds.LINE, "PEM file of the CA certificate, if the repository's server uses a private CA."
+        kinds.LOCAL_FILE,
+        "PEM file of the CA certificate, if the repository's server uses a private CA.",
     )
     ssh_key_file: str | None = declare_setting(
         kinds.LOCAL_FILE, "Private SSH key for an `sftp:` repository."

@@ -25,6 +25,7 @@ PEM = f"-----BEGIN PRIVATE KEY-----\n{BODY}\n-----END PRIVATE KEY-----\n"
         "pki: {layout: lab, imports: {ca: {certificate: ca.pem, key: X}}}",
         "pki: {layout: lab, imports: {ca: X}}",
         "backup: {repository: /b, password_file: X}",
+        "backup: {repository: /b, password_file: p, ca_file: X}",
     ],
 )
 def test_pem_text_belongs_in_a_file(template: str, text: str) -> None:

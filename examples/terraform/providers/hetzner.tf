@@ -32,11 +32,12 @@ resource "hcloud_placement_group" "etcd" {
 }
 
 resource "hcloud_server" "machine" {
-  for_each    = module.etcd
-  name        = each.value.name
-  image       = var.image
+  for_each  = module.etcd
+  name      = each.value.name
+  image     = var.image
+  user_data = each.value.user_data_base64 # cloud-init decodes it on this platform
+
   server_type = "cx23" # needs at least each.value.cores, memory_mib and disk_gib
-  user_data   = each.value.user_data_base64 # cloud-init decodes it on this platform
 
   location           = var.location
   placement_group_id = hcloud_placement_group.etcd.id
