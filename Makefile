@@ -150,7 +150,7 @@ boot-hardened: venv  ## the same guest with a firewall and other rules of the CI
 	$(BOOT) --release hardened hardened firewalled golden-release
 
 boot-red-hat: venv  ## boot and change a cluster of Debian with the components of Rocky Linux; needs root and .ci/tools
-	$(BOOT) --release red-hat-like red-hat red-hat-weekly
+	$(BOOT) --release red-hat-like red-hat red-hat-recovery red-hat-weekly
 
 boot-weekly: venv  ## run the script of the weekly workflow for Ubuntu with that guest; needs root
 	$(BOOT) --release ubuntu-like weekly

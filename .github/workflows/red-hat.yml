@@ -40,7 +40,8 @@ jobs:
       - name: Boot the member, and change it
         working-directory: ${{ runner.temp }}
         run: |
-          "$GITHUB_WORKSPACE/.ci/boot-red-hat" "almalinux-$VERSION" AlmaLinux-*.qcow2 etcd-*.tar.gz
+          "$GITHUB_WORKSPACE/.ci/boot-red-hat" "almalinux-$VERSION" AlmaLinux-*.qcow2 \
+            etcd-*.tar.gz -accel kvm
           grep -x 1 selinux.txt
       - uses: actions/upload-artifact@v4
         if: always()

@@ -21,7 +21,7 @@ OVER_SSH = ("spec.yaml", "--ssh", "--yes")
 
 
 def red_hat(testbed: Testbed) -> str:
-    """Form a cluster from a release, and change it over SSH with each program of the members."""
+    """Form a cluster from a release, and maintain it over SSH."""
     folder = testbed.work / "red-hat"
     key = prepare_ssh(folder)
     (folder / "password").write_text("correct horse\n")
@@ -30,16 +30,11 @@ def red_hat(testbed: Testbed) -> str:
     try:
         with serve_folder(testbed, "red-hat") as (served, url):
             (old, _), (new, version) = (real_archive(served, minor) for minor in ("3.6", "3.7"))
-            spec = example(
-                3,
-                distribution=testbed.image.release.distribution,
-                install=pin_files(old, url=url),
-                backup={"repository": "rest:http://10.240.0.1:8000/", "password_file": "password"},
-                ssh_authorized_keys=[key],
-                ssh={"user": "rocky"},
-            )
-            for member in spec["members"]:
-                member.pop("mac", None)  # as in the spec of `imagegen init`
+            spec = _create_spec(testbed, key, install=pin_files(old, url=url))
+            spec["backup"] = {
+                "repository": "rest:http://10.240.0.1:8000/",
+                "password_file": "password",
+            }
             with testbed.cluster(testbed.build("red-hat", spec)) as cluster:
                 figures = drill.form(cluster, seed=0, stagger=0)
                 _check_guest(cluster)
@@ -47,11 +42,35 @@ def red_hat(testbed: Testbed) -> str:
                 cluster.imagegen("backup", "now", "spec.yaml", "--ssh")
                 _upgrade(cluster, spec | {"install": pin_files(new, url=url)}, version)
                 _reboot(cluster)
-                replaced(cluster, testbed)
-                _rescue_and_restore(cluster)
     finally:
         end(backups)
     return f"last of 3 healthy after {max(member.healthy for member in figures):.0f} s"
+
+
+def red_hat_recovery(testbed: Testbed) -> str:
+    """Replace a lost member. Then rescue a member's data, and restore the cluster from it."""
+    key = prepare_ssh(testbed.work / "red-hat-recovery")
+    with serve_folder(testbed, "red-hat-recovery") as (served, url):
+        archive, _ = real_archive(served, "3.7")
+        spec = _create_spec(testbed, key, install=pin_files(archive, url=url))
+        with testbed.cluster(testbed.build("red-hat-recovery", spec)) as cluster:
+            drill.form(cluster, seed=0, stagger=0)
+            replaced(cluster, testbed)
+            _rescue_and_restore(cluster, spec)
+    return "a replacement, a rescue and a restore"
+
+
+def _create_spec(testbed: Testbed, key: str, *, install: dict[str, Any]) -> dict[str, Any]:
+    spec = example(
+        3,
+        distribution=testbed.image.release.distribution,
+        install=install,
+        ssh_authorized_keys=[key],
+        ssh={"user": "rocky"},
+    )
+    for member in spec["members"]:
+        member.pop("mac", None)  # as in the spec of `imagegen init`
+    return spec
 
 
 def _check_guest(cluster: VirtualCluster) -> None:
@@ -90,14 +109,14 @@ def _reboot(cluster: VirtualCluster) -> None:
     drill.check_reads(cluster, "rebooted")
 
 
-def _rescue_and_restore(cluster: VirtualCluster) -> None:
+def _rescue_and_restore(cluster: VirtualCluster, spec: dict[str, Any]) -> None:
     """Rescue the data of a killed etcd, which needs the etcd that sudo's PATH lacks."""
     first = cluster.members[0]
-    (cluster.folder / "known-hosts").unlink()  # the replaced member has a new host key
     drill.put(cluster, "rescued")
     drill.wait_for_copy(cluster, first, "rescued")
     _ask_each(cluster, "systemctl kill --signal=KILL etcd; systemctl stop etcd")
     cluster.imagegen("snapshot", "rescue", "spec.yaml", "rescued.db", "--from", first.name, "--ssh")
+    (cluster.folder / "spec.yaml").write_text(json.dumps(spec | {"token": "a-new-one"}))
     cluster.imagegen("snapshot", "restore", "spec.yaml", "rescued.db", "--ssh", "--yes")
     for member in cluster.members:
         drill.wait_for_copy(cluster, member, "rescued")
@@ -112,6 +131,7 @@ def red_hat_weekly(testbed: Testbed) -> str:
         *("sh", "-c", 'cd "$0" && PATH=$1:$PATH && shift && exec "$@"', str(folder)),
         *(str(Path(sys.executable).parent), str(ROOT / ".ci/boot-red-hat")),
         *(image.release.distribution, str(image.disk), str(archive)),
+        *("-accel", image.release.architecture.accelerator),
         *("-kernel", str(image.kernel), "-initrd", str(image.initrd)),
         *("-append", image.release.architecture.kernel_arguments),
         timeout=3 * FIRST_BOOT,
@@ -120,4 +140,8 @@ def red_hat_weekly(testbed: Testbed) -> str:
     return "one member, a renewal and a reboot"
 
 
-RED_HAT = {"red-hat": red_hat, "red-hat-weekly": red_hat_weekly}
+RED_HAT = {
+    "red-hat": red_hat,
+    "red-hat-recovery": red_hat_recovery,
+    "red-hat-weekly": red_hat_weekly,
+}

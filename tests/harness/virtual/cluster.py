@@ -36,6 +36,8 @@ CLOUD_INIT_DONE = r"Cloud-init v\..* finished at"
 # Time limits for machines that share two emulated cores with other work.
 FIRST_BOOT = 2400.0
 LATER_BOOT = 1500.0
+# The slowest command reboots one member after another.
+_COMMAND_TIME = 2 * LATER_BOOT
 
 
 @dataclass(frozen=True, order=True)
@@ -158,7 +160,7 @@ class VirtualCluster(BaseCluster):
         """Run imagegen on the LAN. It also finds the programs in the operator's directory."""
         shell = ("sh", "-c", 'cd "$0" && PATH="$0:$PATH" exec "$@"', str(self.folder))
         return self.network.client(
-            *shell, sys.executable, "-m", "imagegen", *arguments, timeout=900
+            *shell, sys.executable, "-m", "imagegen", *arguments, timeout=_COMMAND_TIME
         )
 
     def power_on(self, *, seed: int, stagger: float) -> None:
