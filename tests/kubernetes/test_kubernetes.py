@@ -54,6 +54,7 @@ def build_seeds(folder: Path) -> None:
     spec = yaml.safe_load((folder / "cluster.yaml").read_text())
     spec["install"]["release"]["url"] = format_url(ADDRESSES["cp-1"])
     spec["clients"].append({"name": "stolen"})
+    spec["ssh"]["user"] = "root"  # these machines lack the default user of a cloud image
     (folder / "cluster.yaml").write_text(yaml.safe_dump(spec))
     run(build)
 
