@@ -33,6 +33,7 @@ from imagegen.day2.rollout.sudo import SudoPassword, compose_root_command
 from imagegen.documents.output_names import SCRIPT
 from imagegen.live.access import ssh_errors
 from imagegen.live.access.member_access import MemberAccess
+from imagegen.live.access.processes import stop_process
 from imagegen.live.access.ssh_connection import LOGIN_TIMEOUT, SshConnection
 from imagegen.live.access.ssh_errors import NotUpError, SshError
 
@@ -264,8 +265,7 @@ class SshHost:
     def close(self) -> None:
         """Unlock the member."""
         if self._process:
-            with self._process:
-                self._process.terminate()
+            stop_process(self._process)
 
 
 class SshHosts(dict[str, SshHost]):

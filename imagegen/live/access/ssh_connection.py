@@ -20,6 +20,7 @@ from imagegen.base.debug import LOGGER, log_duration, log_end
 from imagegen.live.access import ssh_errors
 from imagegen.live.access.direct import Endpoint
 from imagegen.live.access.operator import Operator
+from imagegen.live.access.processes import stop_process
 from imagegen.live.access.ssh_errors import NotUpError, SshError
 from imagegen.live.access.ssh_login import SshLogin
 from imagegen.live.access.tunnel import TunnelRefusedError, open_tunnel
@@ -242,6 +243,5 @@ class SshConnection:
     def close(self) -> None:
         """End the connection with all its commands and tunnels."""
         for process in filter(None, (self._watchdog, self._process)):
-            with process:
-                process.terminate()
+            stop_process(process)
         self._control.unlink(missing_ok=True)
