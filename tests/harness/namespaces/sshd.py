@@ -34,6 +34,15 @@ StrictHostKeyChecking yes
 GROUP = 4321
 
 
+class _Program(subprocess.Popen):
+    """A program that is killed if its test fails, so that the suite does not wait for it."""
+
+    def __exit__(self, kind, error, traceback) -> None:
+        if error:
+            self.kill()
+        super().__exit__(kind, error, traceback)
+
+
 class Ssh:
     """The operator's ssh, which reaches all members of a cluster."""
 
@@ -78,7 +87,7 @@ class Ssh:
         """Start a program on the operator's machine, without a terminal."""
         wrapper = ("sh", "-c", 'cd "$0" && exec "$@"', str(cwd))
         path = f"{self.folder}/bin:{PATH}"
-        return subprocess.Popen(
+        return _Program(
             self.cluster.operator.inside(*wrapper, *command),
             env=ENVIRONMENT | {"PATH": path, "PYTHONPATH": str(ROOT), "HOME": str(self.folder)},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
