@@ -84,7 +84,9 @@ def export(commit: str, folder: Path) -> Path:
 
 
 @pytest.mark.parametrize(
-    "commit", ["457a81a", "ad013b90", "0efb2293"], ids=["0.2.0", "0.3.0", "0.4.0"]
+    "commit",
+    ["457a81a", "ad013b90", "0efb2293", "ae87d2e8"],
+    ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0"],
 )
 def test_the_upgrade_steps_of_the_changelog(commit, releases, tmp_path):
     """The user has exported all templates, and has added a variable to one of them."""
@@ -116,13 +118,15 @@ def test_the_upgrade_steps_of_the_changelog(commit, releases, tmp_path):
             assert "ETCD_MAX_TXN_OPS=200" in member.run("cat", guest.ETCD_DEFAULTS).stdout
 
 
-@pytest.mark.parametrize("commit", ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90", "0efb2293"])
+@pytest.mark.parametrize(
+    "commit", ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90", "0efb2293", "ae87d2e8"]
+)
 def test_members_of_a_released_version(commit, releases, tmp_path):
     with built_by(export(commit, tmp_path), tmp_path, releases) as cluster:
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
         current = f"#!/usr/bin/python3 -I\n# imagegen {__version__};"
         assert not program.read_text().startswith(current)
-        if commit == "0efb2293":  # its settings are today's, so only the programs change
+        if commit in ("0efb2293", "ae87d2e8"):  # only the programs change, not the settings
             processes = [member.etcd for member in cluster.members]
             cluster.imagegen("apply", "cluster.yaml")
             cluster.run_scripts("apply")

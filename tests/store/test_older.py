@@ -17,10 +17,20 @@ from imagegen.base.json_values import format_json
 from imagegen.documents.output_names import MANIFEST
 from imagegen.specification.read import parse_spec
 from imagegen.store.last_build import LastBuild
+from imagegen.store.observations import Observations
 from imagegen.store.received import ReceivedByMembers
 from imagegen.store.record import MemberAdded, MemberPromoted, MemberRemoved, ObservedStatus
 from imagegen.store.runs import UnfinishedRuns
-from imagegen.store.state_files import BUILD, RECEIVED, RUNS, list_state_files, read_state
+from imagegen.store.stamps import StampHistory
+from imagegen.store.state_files import (
+    BUILD,
+    OBSERVED_EVENTS,
+    RECEIVED,
+    RUNS,
+    STAMPS,
+    list_state_files,
+    read_state,
+)
 from imagegen.store.store import Store
 from tests.conftest import ROOT
 from tests.fixtures.make import SPECS
@@ -30,6 +40,7 @@ from tests.fixtures.older import (
     NOW,
     VERSIONS,
     VERSIONS_WITH_BACKUP,
+    VERSIONS_WITH_STAMPS,
     VERSIONS_WITHOUT_RECORDS,
     Older,
     put_in_place,
@@ -66,6 +77,9 @@ CHANGED = {
     "0.4.0": {
         "/usr/local/lib/imagegen/firstboot": "it names its version",
     },
+    "0.5.0": {
+        "/usr/local/lib/imagegen/firstboot": "it names its version",
+    },
 }
 #: The same for all versions before 0.4.0.
 CHANGED_IN_0_4 = {
@@ -74,8 +88,8 @@ CHANGED_IN_0_4 = {
     "/etc/systemd/system/etcd.service.d/10-imagegen.conf": "etcd ignores the image's proxy",
     "first boot's keys": "a member that waits for files also accepts a disk",
 }
-#: The same for all versions.
-CHANGED_SINCE_ALL = {
+#: The same for all versions before 0.5.0.
+CHANGED_IN_0_5 = {
     "/usr/local/lib/imagegen/install-etcd.sh": "the commands are text",
     "/usr/local/lib/imagegen/start-etcd.sh": "the commands are text",
     "user-data bootcmd": "it has several lines",
@@ -127,8 +141,12 @@ def test_old_store_loads_without_changes(older):
     """There are no warnings, and the record is written back identically."""
     stored = Store(older.folder / "pki", CLUSTER).load_existing()
     assert stored.warnings == ()
-    assert stored.record.to_json() == (older.store / "cluster.json").read_text()
     assert stored.pki.has_one_ca == (older.layout != "separate")
+    if older.layout == "shared" and older.version in VERSIONS_WITH_STAMPS:
+        [observed] = stored.record.events
+        assert (observed.raft_term, observed.raft_index, observed.revision) == (2, 9, 1)
+        return
+    assert stored.record.to_json() == (older.store / "cluster.json").read_text()
     if older.layout != "separate":
         assert stored.record.events == ()
         return
@@ -156,7 +174,8 @@ def test_build_reproduces_the_old_output(older):
     assert "note:" not in run.out
     after = tree(older.store)
     changed_records = {name for name, _ in after.items() ^ before.items()}
-    assert changed_records == {"build.json", "received.json", "stamps.json"}
+    assert changed_records - {STAMPS} == {BUILD, RECEIVED}
+    assert (STAMPS in changed_records) is (older.version not in VERSIONS_WITH_STAMPS)
     files = manifest["files"] | {
         name: facts for member in manifest["members"] for name, facts in member["files"].items()
     }
@@ -202,7 +221,9 @@ def test_check_and_compare_the_original_output(tmp_path):
         assert diff.status == 0, diff.err
         changes = json.loads(diff.out)["changes"]
         changed = {change["what"].removeprefix("client/") for change in changes}
-        expected = {*CHANGED[version], *CHANGED_SINCE_ALL}
+        expected = {*CHANGED[version]}
+        if version not in VERSIONS_WITH_STAMPS:
+            expected.update(CHANGED_IN_0_5)
         if version in VERSIONS_WITHOUT_RECORDS:
             expected.update(CHANGED_IN_0_4)
         assert changed == expected
@@ -256,7 +277,7 @@ def test_an_old_backup_restores_the_store_and_the_spec(version, tmp_path):
     assert run.status == 0, run.err
     assert tree(restored / "pki" / CLUSTER / "generations") == tree(older.store / "generations")
     for record in list_state_files(older.store):
-        assert (restored / "pki" / CLUSTER / record.name).read_text() == record.read_text()
+        assert (restored / record.relative_to(older.folder)).read_text() == record.read_text()
     run = Run("build", "cluster.yaml", "--now", NOW, cwd=restored)
     assert run.status == 0, run.err
 
@@ -266,6 +287,15 @@ def test_an_old_backup_restores_the_store_and_the_spec(version, tmp_path):
     ("name", "kind"), [(BUILD, LastBuild), (RECEIVED, ReceivedByMembers), (RUNS, UnfinishedRuns)]
 )
 def test_old_records_are_read_whole(version, name, kind, tmp_path):
+    store = put_in_place(version, "shared", tmp_path).store
+    assert format_json(read_state(store, name, kind)) == (store / name).read_text()
+
+
+@pytest.mark.parametrize("version", VERSIONS_WITH_STAMPS)
+@pytest.mark.parametrize(
+    ("name", "kind"), [(STAMPS, StampHistory), (OBSERVED_EVENTS, Observations)]
+)
+def test_old_stamps_and_observations_are_read_whole(version, name, kind, tmp_path):
     store = put_in_place(version, "shared", tmp_path).store
     assert format_json(read_state(store, name, kind)) == (store / name).read_text()
 
