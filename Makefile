@@ -137,8 +137,8 @@ bench: venv  ## compare the speed with a shell script of cfssl, envsubst and clo
 # JSON reports are in out/boot/.
 BOOT = $(BIN)/python -m tests.machines --report out/boot/$@.json
 
-boot-test: venv  ## boot three Debian 13 machines from their seed ISOs; needs root
-	$(BOOT) --members 3 --seed 1 form refusals
+boot-test: venv  ## boot three Debian 13 machines through GRUB, with their seed ISOs; needs root
+	$(BOOT) --cloud-image --members 3 --seed 1 form refusals
 
 packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root and .ci/packer-plugin
 	$(BOOT) golden-one

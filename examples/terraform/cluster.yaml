@@ -11,6 +11,6 @@ targets: [terraform]
 etcd:
   auto_compaction: 1h
 
-# `imagegen member send-keys` needs your SSH key. The image's user differs between clouds.
+# `imagegen member send-keys` needs your SSH key. Debian's user is admin on AWS, and root on Hetzner.
 # ssh_authorized_keys: ["ssh-ed25519 AAAA... you@desk"]
 # ssh: {user: debian}

@@ -100,6 +100,13 @@ def build(
         bool,
         typer.Option("--ssh", help="With --new-cluster: look for the old cluster through SSH."),
     ] = False,
+    replace_machines: Annotated[
+        bool,
+        typer.Option(
+            "--replace-machines",
+            help="Accept that Terraform destroys machines and their data after this build.",
+        ),
+    ] = False,
     existing_store: Annotated[
         bool,
         typer.Option(
@@ -153,6 +160,7 @@ def build(
         force=force,
         dry_run=dry_run,
         new_cluster=new_cluster,
+        replace_machines=replace_machines,
         existing_store=existing_store or frozen_store,
         frozen_store=frozen_store,
         passphrase=read_passphrase(ca_passphrase_file),

@@ -8,11 +8,11 @@ from imagegen.base.problems import Problem
 from imagegen.base.wording import format_count
 from imagegen.cli.output import print_message, print_notes, print_problems, print_table
 from imagegen.cluster.cluster import Cluster
-from imagegen.cluster.hardware import list_mac_addresses
 from imagegen.etcd.ids import format_id
 from imagegen.output.artifacts import FileChanges
 from imagegen.output.build import BuiltCluster
 from imagegen.pki.model import CLIENT_CA, ONE_CA, PEER_CA
+from imagegen.targets.target import Target, find_mac_address, load_target
 
 #: Fields of :class:`~imagegen.output.artifacts.FileChanges`.
 CHANGES = ("added", "changed", "removed")
@@ -41,7 +41,7 @@ def print_build_report(
         print_notes(built.notes)
     # The IDs of a new cluster are not final in a dry run.
     if not dry_run and (select_content_changes(changes) or verbose):
-        _print_members(built.cluster)
+        _print_members(built.cluster, [load_target(name) for name in built.targets])
     if built.notes and not verbose:
         print_message(_summarize_certificates(built.notes))
     _print_changes(built.directory, changes, dry_run=dry_run)
@@ -53,7 +53,7 @@ def select_content_changes(changes: FileChanges) -> FileChanges:
     return replace(changes, changed=changed, modes=())
 
 
-def _print_members(cluster: Cluster) -> None:
+def _print_members(cluster: Cluster, targets: Collection[Target]) -> None:
     identity = cluster.identity
     members = format_count(len(cluster.members) + len(identity.adopted), "member")
     # The ID of an adopted cluster does not come from the token in its store.
@@ -62,7 +62,7 @@ def _print_members(cluster: Cluster) -> None:
     if not cluster.members:  # adopted members do not get seeds
         return
     rows = (
-        (m.name, format_id(m.member_id), m.client_url, list_mac_addresses(cluster, m)[0] or "-")
+        (m.name, format_id(m.member_id), m.client_url, find_mac_address(cluster, m, targets) or "-")
         for m in cluster.members
     )
     print_table(("MEMBER", "ID", "CLIENT URL", "MAC"), rows)

@@ -28,6 +28,14 @@ from imagegen.output.comparison import Comparison, compare_cluster
 from imagegen.output.session import Session
 from imagegen.store.renamed import check_not_renamed
 
+#: With Terraform, a new instance-id does not rerun first boot, but replaces the machine.
+_TERRAFORM_EFFECTS = {
+    ChangeEffect.FIRST_BOOT: "Terraform creates a new machine. It destroys the member's present"
+    " machine, with its etcd data",
+    ChangeEffect.IGNORED: "no effect on running members: cloud-init applies this only on first"
+    " boot. Make the change on each member by hand",
+}
+
 
 def diff(
     spec: parameters.Spec,
@@ -126,7 +134,9 @@ def _print_comparison(comparison: Comparison, members: int) -> None:
         members_by_change.setdefault(replace(change, member=""), []).append(change.member)
     for effect in ChangeEffect:
         changes = [change for change in members_by_change if change.effect is effect]
-        if changes:
+        if changes and comparison.uses_terraform:
+            print_message(f"Effect: {_TERRAFORM_EFFECTS.get(effect, effect)}")
+        elif changes:
             print_message(f"Effect: {effect}")
         for change in changes:
             names = members_by_change[change]

@@ -15,6 +15,7 @@ from imagegen.cli.hints import complete_commands
 from imagegen.cluster.cluster import Member
 from imagegen.cluster.hardware import assign_mac_addresses, size_machine
 from imagegen.documents import guest
+from imagegen.documents.network_config import compose_member_network, identifies_by_mac
 from imagegen.documents.output_names import (
     BUNDLE_DISC,
     KEYS,
@@ -29,10 +30,19 @@ from imagegen.output.build import BuiltCluster
 from imagegen.output.key_files import find_key_files
 from imagegen.output.manifest import read_manifest
 from imagegen.output.session import Session
+from imagegen.specification.model import MemberSpec, Spec
+from imagegen.specification.nics import find_own_addresses, is_network_config_disabled, uses_dhcp
 from imagegen.specification.secrets import Secrets
 from imagegen.store.record import ClusterRecord
+from imagegen.targets.logins import suggest_ssh_user
 from imagegen.targets.needs import Need, describe_needs
-from imagegen.targets.target import KeysDisk, Target, choose_secrets_by_target
+from imagegen.targets.target import (
+    Addressing,
+    KeysDisk,
+    Target,
+    choose_secrets_by_target,
+    find_mac_address,
+)
 
 #: The beginning of a step's next line, and of a command in it.
 LINE = "\n     "
@@ -94,6 +104,7 @@ def format_creation(build: Build) -> str:
         target: LINE.join(
             (
                 *describe_needs(needs & ~target.provides, size_machine(build.spec)),
+                *_list_preparations(build, target),
                 _format_instructions(target.get_instructions(build.spec), build),
                 *_list_attachments(build, target, secrets),
             )
@@ -110,6 +121,33 @@ def format_creation(build: Build) -> str:
             " to the old cluster.",
         )
     return LINE.join(parts)
+
+
+def _list_preparations(build: Build, target: Target) -> Iterator[str]:
+    """Yield what the operator must do first, so that the machines will be reachable."""
+    if suggestion := suggest_ssh_user(build.spec, target.default_user(build.spec)):
+        yield suggestion
+    cluster = build.built.cluster
+    members = [
+        member
+        for member in cluster.members
+        if member.name in build.members and _needs_reservation(build.spec, member.plan)
+    ]
+    if not members or target.addressing is Addressing.BY_PLATFORM:
+        return
+    for member in members:
+        mac = find_mac_address(cluster, member, [target]) or "the machine's MAC address"
+        yield f"On the DHCP server, reserve {member.plan.address} for {mac} ({member.name})."
+    is_by_mac = all(identifies_by_mac(compose_member_network(cluster, m)) for m in members)
+    if not is_by_mac or build.record.has_run:
+        yield "If an earlier machine had such an address, delete its lease."
+
+
+def _needs_reservation(spec: Spec, member: MemberSpec) -> bool:
+    config = member.network_config
+    if is_network_config_disabled(config) or member.address in find_own_addresses(config):
+        return False
+    return uses_dhcp(spec.network, member)
 
 
 def format_retirement(build: Build) -> str:

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Annotated
+from urllib.parse import urlsplit
 
 import typer
 
@@ -37,6 +38,7 @@ from imagegen.live.findings import runs
 from imagegen.live.findings.data import describe_data
 from imagegen.live.findings.performance import format_duration, format_size, get_quota
 from imagegen.live.hash_check import HASHED_SIZE
+from imagegen.live.probe import MemberProbe
 from imagegen.live.report import StatusReport, accept_loss, count_days_left, save_observation
 
 #: Seconds between two checks while waiting.
@@ -261,7 +263,7 @@ def _list_states(report: StatusReport) -> Iterator[tuple[str, ...]]:
         days = [count_days_left(chain, report.at) for chain in chains]
         first = str(min((number for number in days if number is not None), default="?"))
         facts = _format_facts(view.get_facts(probe))
-        yield _shorten(probe.name), report.state_of(probe), *facts, first
+        yield _label(report, probe), report.state_of(probe), *facts, first
 
 
 def _format_facts(facts: Facts) -> tuple[str, ...]:
@@ -281,13 +283,13 @@ def _list_performance(report: StatusReport) -> Iterator[tuple[str, ...]]:
     for probe in report.view.probes:
         status, metrics = probe.status, probe.metrics
         if status is None:
-            yield (_shorten(probe.name), *("?" for _ in PERFORMANCE_COLUMNS[1:]))
+            yield (_label(report, probe), *("?" for _ in PERFORMANCE_COLUMNS[1:]))
             continue
         lag = report.view.count_entries_behind(status)
         disk_latencies = (metrics.fsync, metrics.commit)
         quota = get_quota(report, probe)
         yield (
-            _shorten(probe.name),
+            _label(report, probe),
             status.version,
             format_duration(probe.response_seconds or 0),
             "?" if lag is None else str(lag),
@@ -295,6 +297,13 @@ def _list_performance(report: StatusReport) -> Iterator[tuple[str, ...]]:
             f"{status.db_size / quota:.0%}" if quota > 0 else "none",
             *("?" if value is None else format_duration(value) for value in disk_latencies),
         )
+
+
+def _label(report: StatusReport, probe: MemberProbe) -> str:
+    """Return a member's name, with its address if it was asked at several addresses."""
+    if sum(other.name == probe.name for other in report.view.probes) == 1:
+        return _shorten(probe.name)
+    return f"{_shorten(probe.name)} at {urlsplit(probe.client_url).hostname}"
 
 
 def _shorten(name: str) -> str:

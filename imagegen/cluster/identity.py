@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Mapping
 from dataclasses import field
 from datetime import datetime
@@ -81,6 +82,8 @@ class Identity:
     and ``adopted`` has the members from that time that are still in the cluster, by name.
 
     ``stamps`` has the stamps that each member may have. Seeds and scripts leave the last one.
+    ``with_default_dhcp_id`` are the members whose machines may have a DHCP lease under the image's
+    own identifier. Their seeds do not set another one.
     """
 
     store_id: str
@@ -93,6 +96,7 @@ class Identity:
     adopted_id: int | None = None
     adopted: Mapping[str, MemberAdopted] = field(default_factory=dict)
     stamps: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    with_default_dhcp_id: frozenset[str] = frozenset()
 
 
 def compute_instance_id(
@@ -112,6 +116,12 @@ def compute_instance_id(
 def _format_instance_id(store_id: str, cluster: str, member: str, installation: str) -> str:
     digest = hashlib.sha256(f"{store_id}\0{cluster}\0{member}\0{installation}".encode())
     return f"{member}-{digest.hexdigest()[:16]}-g{installation}"
+
+
+def read_generation(instance_id: str) -> int | None:
+    """Return the member's ``generation`` in an instance-id, or None for any other text."""
+    match = re.search(r"-g(\d+)(?:r\d+)?$", instance_id)
+    return int(match[1]) if match else None
 
 
 def is_instance_id_of(store_id: str, cluster: str, member: str, instance_id: str) -> bool:

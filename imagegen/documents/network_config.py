@@ -7,24 +7,45 @@ change log of 25.3).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from imagegen.cluster.cluster import Cluster, Member
 from imagegen.specification.model import MemberSpec, Nic, Route, Spec
+from imagegen.specification.network_renderers import Renderer, find_losses
 from imagegen.specification.nics import (
     accepts_ra,
     choose_config_version,
+    iterate_values,
     list_needs,
     list_nics,
+    list_renderers,
     matches_any_nic,
     name_nics,
     name_vlans,
 )
 from imagegen.specification.setting_types import Address
 
+#: By default, networkd identifies itself to a DHCP server by the machine-id. Some servers then deny
+#: a replacement the address that is reserved for its MAC. Only netplan gets this from cloud-init.
+_MAC_AS_IDENTIFIER = ("dhcp-identifier", "mac")
 
-def compose_network_config(spec: Spec, member: MemberSpec) -> dict[str, Any] | None:
-    """Return a member's network-config, or None if cloud-init should use DHCP."""
+
+def compose_member_network(cluster: Cluster, member: Member) -> dict[str, Any] | None:
+    """Return the network-config of a member's seed, or None if cloud-init should use DHCP."""
+    keeps_dhcp_id = member.name in cluster.identity.with_default_dhcp_id
+    return compose_network_config(cluster.spec, member.plan, keeps_dhcp_id=keeps_dhcp_id)
+
+
+def identifies_by_mac(config: Mapping[str, Any] | None) -> bool:
+    """Tell whether a network-config makes the MAC address the identifier for DHCP."""
+    return _MAC_AS_IDENTIFIER in iterate_values(config)
+
+
+def compose_network_config(
+    spec: Spec, member: MemberSpec, *, keeps_dhcp_id: bool = False
+) -> dict[str, Any] | None:
+    """Return a member's network-config. With ``keeps_dhcp_id``, the image's identifier applies."""
     if member.network_config:
         return dict(member.network_config)
     network = spec.network
@@ -33,14 +54,33 @@ def compose_network_config(spec: Spec, member: MemberSpec) -> dict[str, Any] | N
     nics = list_nics(network, member)
     dhcp = "dhcp6" if member.address.version == 6 else "dhcp4"
     dns = ([str(a) for a in network.dns], list(network.search)) if network else ([], [])
-    if matches_any_nic(network, member):
-        config = _compose_version_2(nics, dhcp, *dns)
+    is_for_any_nic = matches_any_nic(network, member)
+    version = 2
+    if not is_for_any_nic:
+        version = choose_config_version(spec.distribution, network, list_needs(network, nics))
+    dhcp_settings: dict[str, Any] = {dhcp: True}
+    if dhcp == "dhcp4" and not keeps_dhcp_id and _can_set_identifier(spec, nics, version):
+        dhcp_settings.update([_MAC_AS_IDENTIFIER])
+    elif version == 1:
+        return {"version": 1, "config": list(_compose_version_1(nics, dhcp, *dns))}
+    config = _compose_version_2(nics, dhcp_settings, *dns)
+    if is_for_any_nic:
         [device] = config["ethernets"].values()
         device["match"] = {"name": "e*"}
-        return {"version": 2, **config}
-    if choose_config_version(spec.distribution, network, list_needs(network, nics)) == 1:
-        return {"version": 1, "config": list(_compose_version_1(nics, dhcp, *dns))}
-    return {"version": 2, **_compose_version_2(nics, dhcp, *dns)}
+    return {"version": 2, **config}
+
+
+def _can_set_identifier(spec: Spec, nics: Sequence[Nic], version: int) -> bool:
+    """Tell whether DHCP probably runs through netplan, and version 2 is as good as this version."""
+    network, distribution = spec.network, spec.distribution
+    renderers, needs = list_renderers(distribution, network), list_needs(network, nics)
+    if renderers[0] is not Renderer.NETPLAN or (network and network.version == 1):
+        return False
+    return any(nic.dhcp for nic in nics) and all(
+        find_losses(renderer, distribution, 2, needs)
+        <= find_losses(renderer, distribution, version, needs)
+        for renderer in renderers
+    )
 
 
 def _compose_version_1(
@@ -102,7 +142,7 @@ def _list_routes(nic: Nic, families: set[int]) -> list[dict[str, Any]]:
 
 
 def _compose_version_2(
-    nics: Sequence[Nic], dhcp: str, dns: list[str], search: list[str]
+    nics: Sequence[Nic], dhcp: Mapping[str, Any], dns: list[str], search: list[str]
 ) -> dict[str, Any]:
     ethernets: dict[str, Any] = {}
     vlans: dict[str, Any] = {}
@@ -112,7 +152,7 @@ def _compose_version_2(
             device = {"match": {"macaddress": nic.mac}, "set-name": name}
         if nic.mtu:
             device["mtu"] = nic.mtu
-        settings: dict[str, Any] = {dhcp: True} if nic.dhcp else {}
+        settings: dict[str, Any] = dict(dhcp) if nic.dhcp else {}
         if nic.addresses:
             settings["addresses"] = [str(address) for address in nic.addresses]
         if accepts_ra(nic) is not None:

@@ -22,7 +22,7 @@ from imagegen.documents.cloud_config import (
 )
 from imagegen.documents.contents import Sources
 from imagegen.documents.member_files import RenderedFile, render_member_files
-from imagegen.documents.network_config import compose_network_config
+from imagegen.documents.network_config import compose_member_network
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.path_conflicts import find_path_conflicts, list_user_data_paths
 from imagegen.documents.plain_config import (
@@ -135,7 +135,7 @@ def _render_meta_data(cluster: Cluster, member: Member, templates: Templates) ->
 
 
 def _render_network_config(cluster: Cluster, member: Member, templates: Templates) -> str:
-    network = compose_network_config(cluster.spec, member.plan)
+    network = compose_member_network(cluster, member)
     return templates.render_checked(
         "network-config.yaml.j2",
         load_trusted_yaml,

@@ -283,7 +283,8 @@ def suggest_production_settings(loaded: LoadedSpec) -> Iterator[Problem]:
             kind="no-compaction",
         )
     if spec.ssh_authorized_keys and spec.distribution and not spec.ssh.user:
-        user = get_default_user(spec.distribution)
+        renamed = (load_target(name).default_user(spec) for name in spec.targets)
+        user = next(filter(None, renamed), get_default_user(spec.distribution))
         yield create_note(
             where,
             f"the SSH keys are for user {user}, but --ssh logs in with your own user name",

@@ -54,6 +54,8 @@ class Options:
     #: Whether a function only returns its plan, and changes neither files nor the cluster.
     dry_run: bool = False
     new_cluster: bool = False
+    #: Whether the build may write a module with which Terraform destroys machines.
+    replace_machines: bool = False
     #: Whether a missing store is an error. If not, the build creates it.
     existing_store: bool = False
     #: Whether a build fails instead of saving new keys, certificates or IDs.

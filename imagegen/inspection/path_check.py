@@ -7,11 +7,18 @@ one document.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
-from imagegen.base.problems import ImagegenError, Problem, judge_for_seeds, select_warnings
+from imagegen.base.problems import (
+    ImagegenError,
+    Problem,
+    Severity,
+    judge_for_seeds,
+    select_warnings,
+)
 from imagegen.documents.cloud_config import normalize_extra_user_data
 from imagegen.inputs.load import (
     collect_notes,
@@ -36,6 +43,7 @@ from imagegen.inspection.seed.source import (
 from imagegen.inspection.seed.user_data import UserDataReader
 from imagegen.output.member_packager import find_oversized_seeds
 from imagegen.output.session import Session
+from imagegen.output.terraform_module import check_generations, list_managed_members
 from imagegen.specification.document_reader import compose_yaml
 from imagegen.specification.model import Spec
 
@@ -67,14 +75,22 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
     loaded = load_spec(path, data, now=now, checks_ca_keys=True)
     user_data_problems = _check_extra_user_data(loaded.spec, read_spec_text(path, data), str(path))
     # The store in the default directory, if there is one, has the targets of the last build.
-    oversized = find_oversized_seeds(Session(loaded, Options(now=now, dry_run=True)))
+    session = Session(loaded, Options(now=now, dry_run=True))
     return [
         *judge_for_seeds(loaded.problems),
         *collect_notes(loaded, now),
         *suggest_production_settings(loaded),
         *user_data_problems,
-        *oversized,
+        *find_oversized_seeds(session),
+        *_warn_of_replaced_machines(session),
     ]
+
+
+def _warn_of_replaced_machines(session: Session) -> Iterator[Problem]:
+    with suppress(ImagegenError):  # the commands that need the store report why they cannot use it
+        if managed := list_managed_members(session):
+            for problem in check_generations(session, session.cluster, managed):
+                yield replace(problem, severity=Severity.WARNING)
 
 
 def _check_extra_user_data(spec: Spec, text: str, source: str) -> Iterator[Problem]:

@@ -30,6 +30,7 @@ from imagegen.cluster.cluster import Member
 from imagegen.cluster.hardware import (
     assign_mac_addresses,
     get_data_disk_serial,
+    size_machine,
     suggest_virtio_device,
 )
 from imagegen.documents.env_file import parse_env
@@ -58,7 +59,7 @@ from imagegen.lab.programs import require_programs
 from imagegen.output.build import BuiltCluster, build_cluster
 from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.model import MemberSpec, Spec
-from imagegen.specification.nics import find_addresses, list_nics
+from imagegen.specification.nics import uses_dhcp
 from imagegen.specification.setting_types import Address
 from imagegen.targets.nocloud import NOCLOUD_TAKES_URL
 
@@ -286,7 +287,7 @@ def _create_lab(
         machine = lab.get_machine(member.name)
         folder = built.directory / MEMBERS / member.name
         command = [*qemu, "-name", member.name, "-m", str(lab_options.memory)]
-        command += list_hardware_options(nics[member.name])
+        command += list_hardware_options(nics[member.name], lab_options.architecture)
         disks: dict[str, Path | None] = {"disk": lab_options.image.resolve()}
         if serial is not None:  # a second disk is /dev/vdb, unless it has a serial number
             disks["data"] = None
@@ -297,7 +298,7 @@ def _create_lab(
             command += list_seed_options(folder / SEED, lab_options.bus)
         for iso in filter(Path.exists, (folder / KEYS_DISC, built.directory / BUNDLE_DISC)):
             command += ["-drive", f"if=virtio,format=raw,readonly=on,file={iso}"]
-        machine.create(command, disks)
+        machine.create(command, disks, size_machine(cluster.spec).disk_gib)
     return lab
 
 
@@ -310,11 +311,8 @@ def _list_http_options(built: BuiltCluster, member: Member) -> Iterator[str]:
 
 
 def _uses_dhcp(spec: Spec, member: MemberSpec) -> bool:
-    if member.network_config:
-        uses_dhcp = find_addresses(member.network_config) is None
-    else:
-        uses_dhcp = list_nics(spec.network, member)[0].dhcp
-    if uses_dhcp and member.address.version == 6:
+    is_dynamic = uses_dhcp(spec.network, member)
+    if is_dynamic and member.address.version == 6:
         hint = "for the lab, use static addresses: network: {prefix: 64}"
         raise ImagegenError("labs do not support DHCP for IPv6", where=member.name, hint=hint)
-    return uses_dhcp
+    return is_dynamic

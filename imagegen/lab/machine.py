@@ -50,14 +50,17 @@ class VirtualMachine:
         """Return the name of the member."""
         return self.folder.name
 
-    def create(self, qemu: Sequence[str], disks: Mapping[str, Path | None]) -> None:
+    def create(
+        self, qemu: Sequence[str], disks: Mapping[str, Path | None], disk_gib: int = 0
+    ) -> None:
         """Save the configuration and create the disks.
 
         ``disks`` has the image for each disk, or None for a blank one. Images are not modified.
+        A disk whose image is smaller than ``disk_gib`` gets that size.
         """
         self.folder.mkdir(parents=True)
         images = {name: image and str(image) for name, image in disks.items()}
-        text = json.dumps({"qemu": list(qemu), "disks": images}, indent=1)
+        text = json.dumps({"qemu": list(qemu), "disks": images, "disk_gib": disk_gib}, indent=1)
         replace_file(self.folder / MACHINE_FILE, text.encode())
         self.reset_disks()
 
@@ -69,8 +72,9 @@ class VirtualMachine:
 
     def reset_disks(self) -> None:
         """Replace all disks with new disks."""
-        for name, image in self.configuration["disks"].items():
-            create_disk(self.folder / f"{name}.qcow2", image)
+        configuration = self.configuration
+        for name, image in configuration["disks"].items():
+            create_disk(self.folder / f"{name}.qcow2", image, configuration.get("disk_gib", 0))
 
     def power_on(self, *, at: datetime | None = None) -> None:
         """Start the machine without waiting until it has booted.
@@ -139,18 +143,19 @@ class VirtualMachine:
         return re.split(r"\W", self.get_last_message(), maxsplit=1)[0]
 
 
-def create_disk(path: Path, image: Path | str | None = None) -> None:
-    """Create a disk that is based on an image, or a blank disk."""
+def create_disk(path: Path, image: Path | str | None = None, least_gib: int = 0) -> None:
+    """Create a disk that is based on an image and has at least this size, or a blank disk."""
     create = ("qemu-img", "create", "-q", "-f", "qcow2")
     if image:
         details = json.loads(run_program(("qemu-img", "info", "--output=json", str(image))))
-        run_program((*create, "-F", details["format"], "-b", str(image), str(path)))
+        size = max(details["virtual-size"], least_gib * 2**30)
+        run_program((*create, "-F", details["format"], "-b", str(image), str(path), str(size)))
     else:
         run_program((*create, str(path), "8G"))  # the file is sparse
 
 
-def list_hardware_options(nics: Mapping[str, str]) -> Iterator[str]:
-    """Yield QEMU's options for the boot disk, the console and the NICs.
+def list_hardware_options(nics: Mapping[str, str], architecture: str) -> Iterator[str]:
+    """Yield QEMU's options for the boot disk, the consoles and the NICs.
 
     ``nics`` has the MAC address of each NIC by the name of its tap device.
     """
@@ -163,6 +168,9 @@ def list_hardware_options(nics: Mapping[str, str]) -> Iterator[str]:
         yield from ("-netdev", f"tap,id={tap},ifname={tap},script=no,downscript=no")
         yield from ("-device", f"virtio-net-pci,netdev={tap},mac={mac},romfile=")
     yield from ("-device", "virtio-rng-pci")
+    if architecture == "amd64":
+        # With a BIOS, the GRUB of Debian 13's image needs a video device to start the kernel.
+        yield from ("-device", "VGA")
 
 
 def list_disk_options(name: str, path: str | Path, *properties: str) -> Iterator[str]:

@@ -26,7 +26,7 @@ from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
 from imagegen.output.manifest import read_manifest
 from imagegen.output.new_seeds import list_seeds, note_running_members
-from imagegen.output.packaging import assemble_output, package_members
+from imagegen.output.packaging import assemble_output, package_members, select_members
 from imagegen.output.prepare import prepare_with_store
 from imagegen.output.session import Session, open_session
 from imagegen.output.store_guard import (
@@ -51,6 +51,8 @@ class BuiltCluster(ResultWithProblems):
     differs_from_members: bool = False
     #: The targets whose members get imagegen's programs beside user-data.
     without_programs: frozenset[str] = frozenset()
+    #: The targets that were built.
+    targets: frozenset[str] = frozenset()
 
 
 @frozen
@@ -91,7 +93,7 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
             hint="Run `imagegen build SPEC --force` where the store is saved afterwards",
             kind="frozen-store",
         )
-    check_choices(session, options.members or [m.name for m in prepared.cluster.members])
+    check_choices(session, [member.name for member in select_members(prepared.cluster, session)])
     packaged = package_members(prepared, session)
     files, build = assemble_output(prepared, packaged, previous, session)
     seeds = list_seeds(session, prepared, packaged, record, keeps_machines=keeps_machines)
@@ -124,6 +126,7 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
         notes=prepared.notes,
         differs_from_members=any(seed.may_differ for seed in seeds),
         without_programs=packaged.without_programs,
+        targets=frozenset(name for m in packaged.built.values() for name in m.choices.targets),
         problems=problems,
     )
 

@@ -18,6 +18,7 @@ from imagegen.output.packaging import assemble_output, package_members
 from imagegen.output.prepare import prepare_with_store
 from imagegen.output.session import Session
 from imagegen.output.store_guard import check_store_matches
+from imagegen.output.terraform_module import list_managed_members
 from imagegen.pki.pem import KEY_ENDING
 
 
@@ -32,6 +33,8 @@ class Comparison:
     removed_clients: tuple[str, ...]
     #: Every file that a build would write or remove.
     files: FileChanges
+    #: Whether Terraform replaces a machine whose instance-id changes.
+    uses_terraform: bool = False
 
     def __bool__(self) -> bool:
         return bool(self.files or self.changes or self.removed_members)
@@ -52,7 +55,7 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
     Nothing is written. Certificates that a build would reissue are signed in memory, and differ in
     every run.
     """
-    options = replace(options, reissue=True, for_running_cluster=True)
+    options = replace(options, reissue=True, for_running_cluster=True, replace_machines=True)
     session = Session(loaded, options)
     stored, last, directory = session.stored, session.last_build, session.directory
     if not last.members and not directory.is_dir():
@@ -80,4 +83,5 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
         removed_members=tuple(sorted(last.members.keys() - build.members.keys())),
         removed_clients=tuple(sorted(match[1] for match in clients if match)),
         files=compare_files(files.artifacts, directory, files.obsolete),
+        uses_terraform=bool(list_managed_members(session)),
     )

@@ -58,7 +58,7 @@ def list_seeds(
         earlier = _find_record(session, member, keeps_machines=keeps_machines)
         last = session.last_build.get_seed(member.name)
         delivery = _describe_delivery(session, prepared, member, built.seed, changeable)
-        boots_again = last is not None and last.meta_data.get("instance-id") != member.instance_id
+        boots_again = last is not None and last.instance_id != member.instance_id
         if earlier is None:
             received = Received.from_seed(member.name, delivery)
             seeds.append(NewSeed(member_id=member.member_id, received=received))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field, replace
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 from typing import Any
 
 from imagegen.base.problems import Problem, create_note, raise_errors
@@ -20,7 +20,6 @@ from imagegen.documents.output_names import (
     KEYS_DISC,
     MANIFEST,
     SNAPSHOT_DISC,
-    TERRAFORM,
 )
 from imagegen.documents.templates import Templates
 from imagegen.etcd.ids import format_id
@@ -49,7 +48,7 @@ from imagegen.output.monitoring import FILES, render_monitoring
 from imagegen.output.prepare import PreparedCluster
 from imagegen.output.seed_summary import summarize_client_files, summarize_seed
 from imagegen.output.session import OutputFiles, Session
-from imagegen.output.terraform_module import check_module
+from imagegen.output.terraform_module import check_consent, check_module, list_missing_members
 from imagegen.specification.secrets import Secrets
 from imagegen.store.last_build import BuiltMember, LastBuild, SeedSummary
 from imagegen.targets.capabilities import check_capabilities
@@ -84,15 +83,14 @@ class _PackagedMember:
 
 def package_members(prepared: PreparedCluster, session: Session) -> PackagedMembers:
     """Package the documents of the selected members for their targets. Nothing is written."""
-    cluster, options, templates = prepared.cluster, session.options, session.templates
-    selected = [m for m in cluster.members if not options.members or m.name in options.members]
+    cluster, templates = prepared.cluster, session.templates
     bundle = read_bundle(cluster.spec, prepared.directory)
     artifacts: list[Artifact] = []
     entries, built = [], {}
     problems: list[Problem] = []
     payloads: dict[Target, Payload] = {}
     without_programs: set[str] = set()
-    for member in selected:
+    for member in select_members(cluster, session):
         own_options = session.choose_options(member.name)
         # Measure smaller alternatives only for the first problem, because sizes hardly differ.
         packaged = _package_member(
@@ -105,9 +103,8 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
         problems += packaged.size_problems
         payloads |= {package.target: package.payload for package in packaged.packages}
         without_programs |= {p.target.name for p in packaged.packages if p.documents.programs}
-    raise_errors(problems)
+    raise_errors((*problems, *check_consent(session, cluster, built)))
     needs_bundle_iso = bundle and not all(target.makes_seed for target in payloads)
-    module_warnings = _check_terraform(cluster, selected, artifacts, session.directory)
     return PackagedMembers(
         artifacts=artifacts,
         entries=entries,
@@ -116,11 +113,19 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
             *problems,
             *_note_separate_programs(without_programs),
             *check_capabilities(cluster.spec, payloads),
-            *module_warnings,
+            *check_module(session, cluster, built, artifacts),
         ],
         bundle_iso=_build_bundle_iso(cluster, bundle) if needs_bundle_iso else None,
         without_programs=frozenset(without_programs),
     )
+
+
+def select_members(cluster: Cluster, session: Session) -> Sequence[Member]:
+    """Return the members to build. Terraform would destroy a member that its module lacks."""
+    if not session.options.members:
+        return cluster.members
+    names = {*session.options.members, *list_missing_members(session)}
+    return [member for member in cluster.members if member.name in names]
 
 
 def _package_member(
@@ -181,14 +186,6 @@ def _build_bundle_iso(cluster: Cluster, bundle: Mapping[str, bytes]) -> Artifact
     label = guest.get_bundle_label([file.sha256 for file in cluster.spec.install.bundled_files])
     image = build_image(bundle, when=cluster.identity.created, label=label)
     return create_artifact(BUNDLE_DISC, image)
-
-
-def _check_terraform(
-    cluster: Cluster, selected: Sequence[Member], artifacts: Sequence[Artifact], directory: Path
-) -> Iterator[Problem]:
-    """Check the Terraform module, if this build or an earlier one has written it."""
-    if (directory / TERRAFORM).is_dir() or any(a.path.parts[0] == TERRAFORM for a in artifacts):
-        yield from check_module(cluster, selected, artifacts, directory)
 
 
 def assemble_output(

@@ -17,7 +17,8 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -25,7 +26,13 @@ from shlex import quote
 from typing import Any
 
 from imagegen.base.ownership import explain_access_errors
-from imagegen.base.problems import ImagegenError, Problem, create_note, create_warning
+from imagegen.base.problems import (
+    ImagegenError,
+    Problem,
+    ProblemsError,
+    create_note,
+    create_warning,
+)
 from imagegen.cluster.identity import is_instance_id_of
 from imagegen.documents.output_names import CLIENT, MANIFEST, MEMBERS
 from imagegen.inputs.load import LoadedSpec
@@ -90,12 +97,34 @@ def _is_separate(spec: Path, now: datetime, other: ClusterRecord) -> bool:
     """
     if other.created >= now and not other.has_run:
         return True
-    setting = re.compile(rf"^cluster: *[\"']?{re.escape(other.cluster)}(?![\w.-])", re.MULTILINE)
-    for path in spec.parent.glob("*.y*ml"):
+    return any(_find_specs(spec.parent, other.cluster))
+
+
+def _find_specs(directory: Path, cluster: str) -> Iterator[Path]:
+    """Yield the specs in a directory that are for the cluster of this name."""
+    setting = re.compile(rf"^cluster: *[\"']?{re.escape(cluster)}(?![\w.-])", re.MULTILINE)
+    for path in sorted(directory.glob("*.y*ml")):
         with suppress(OSError):
             if setting.search(path.read_text(encoding="utf-8", errors="replace")):
-                return True
-    return False
+                yield path
+
+
+@contextmanager
+def explain_copied_spec(loaded: LoadedSpec) -> Iterator[None]:
+    """If a spec does not fit its store, name another spec that the store may belong to."""
+    try:
+        yield
+    except ProblemsError as error:
+        path, cluster = loaded.path, loaded.spec.cluster
+        for other in _find_specs(path.parent, cluster):
+            if other.resolve() != path.resolve():
+                first, *rest = error.problems
+                hint = (
+                    f"{other} also has `cluster: {cluster}`. If {path} is for a second cluster,"
+                    f" change its `cluster`. The rest applies only if it is not.\n{first.hint}"
+                )
+                raise ProblemsError((replace(first, hint=hint), *rest)) from None
+        raise
 
 
 def check_store_matches(manifest: Mapping[str, Any] | None, store: Store, options: Options) -> None:

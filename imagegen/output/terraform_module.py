@@ -1,69 +1,166 @@
-"""Warn about changes to the Terraform module that make Terraform destroy machines.
+"""Find the changes to the Terraform module that make Terraform destroy machines.
 
-imagegen cannot see the operator's configuration or state, only the module in the output directory.
+imagegen cannot see the operator's configuration or state. It compares with the store's record of
+the last build, which a git clone has too. The module in the output only adds to that.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from textwrap import indent
 
 from imagegen.base.problems import Problem, create_warning, explain_os_errors
-from imagegen.cluster.cluster import Cluster, Member
+from imagegen.cluster.cluster import Cluster
+from imagegen.cluster.identity import read_generation
+from imagegen.inputs.options import resolve_targets
 from imagegen.output.artifacts import Artifact
+from imagegen.output.session import Session
 from imagegen.output.terraform_providers import check_network, check_sizes
-from imagegen.targets.terraform import ENDING, LIFECYCLE_LINES, MODULE, read_field
+from imagegen.store.last_build import BuiltMember
+from imagegen.targets.terraform import ENDING, LIFECYCLE_LINES, MODULE, TARGET_NAME, read_field
+
+
+def list_managed_members(session: Session) -> set[str]:
+    """Return the members whose last build was for Terraform."""
+    members = session.last_build.members
+    return {name for name, built in members.items() if TARGET_NAME in built.choices.targets}
+
+
+def list_missing_members(session: Session) -> set[str]:
+    """Return the members that a build of other members must add, so that the module is complete."""
+    return {
+        name
+        for name in list_managed_members(session) - _read_module(session).keys()
+        if TARGET_NAME in resolve_targets(session.spec, session.choose_options(name))
+    }
 
 
 def check_module(
-    cluster: Cluster, selected: Iterable[Member], artifacts: Iterable[Artifact], directory: Path
+    session: Session,
+    cluster: Cluster,
+    built: Mapping[str, BuiltMember],
+    artifacts: Iterable[Artifact],
 ) -> Iterator[Problem]:
-    """Check the module in the ``artifacts`` of the ``selected`` members, before it is written."""
-    built = {
+    """Check the module in the ``artifacts`` of the ``built`` members, before it is written."""
+    files = {
         artifact.path.name.removesuffix(ENDING): artifact.data
         for artifact in artifacts
         if artifact.path.parent.as_posix() == MODULE
     }
-    if built:
-        yield from check_sizes(built)
+    if files:
+        yield from check_sizes(files)
         yield from check_network(cluster.spec)
-    yield from _check_changes(cluster, selected, built, directory / MODULE)
+    yield from _check_documents(session, cluster, built, files)
+    yield from _check_members(session, cluster, built.keys(), files.keys())
 
 
-def _check_changes(
-    cluster: Cluster, selected: Iterable[Member], built: Mapping[str, bytes], module: Path
+def check_consent(
+    session: Session, cluster: Cluster, built: Mapping[str, BuiltMember]
 ) -> Iterator[Problem]:
-    """Compare the files that were ``built`` with those in the folder ``module``."""
-    names = [member.name for member in cluster.members]
-    before = _read_module(module, names)
-    kept = before.keys() - {member.name for member in selected}
-    where = str(module)
+    """Yield an error if Terraform would destroy machines whose data the operator may still need.
 
-    if changed := [name for name in built if before.get(name, built[name]) != built[name]]:
+    A replaced member and a cluster from a snapshot get their data from elsewhere.
+    """
+    options, managed = session.options, list_managed_members(session)
+    if options.replace_machines or options.start or not managed:
+        return
+    in_module = {name for name, member in built.items() if TARGET_NAME in member.choices.targets}
+    omitted = (managed & built.keys()) - in_module
+    if options.new_cluster:
+        cause = "a new cluster gets new instance IDs"
+        remedy = "To add a second cluster, change `cluster` in its spec instead"
+        yield _refuse(session, managed, cause, remedy)
+    elif omitted and managed - omitted and options.members and not options.for_running_cluster:
+        cause = "this build removes members from the module"
+        yield _refuse(session, omitted, cause, "To keep them, build with --target terraform")
+    else:
+        yield from check_generations(session, cluster, built.keys())
+
+
+def check_generations(
+    session: Session, cluster: Cluster, names: Collection[str]
+) -> Iterator[Problem]:
+    """Yield an error if one of these members gets a new instance-id only from its `generation`."""
+    earlier_ids, changed = _read_instance_ids(session), {}
+    for member in cluster.members:
+        if member.name not in names or member.name not in earlier_ids:
+            continue
+        generation = read_generation(earlier_ids[member.name])
+        joined = cluster.joined(member)
+        is_new_machine = joined and not joined.promoted and member.name in session.options.members
+        if generation not in (None, member.plan.generation) and not is_new_machine:
+            changed[member.name] = generation
+    if changed:
+        values = ", ".join(f"{number} for {name}" for name, number in changed.items())
+        remedy = f"Set `generation` back to {values}, and change running members by hand"
+        yield _refuse(session, changed, "`generation` has changed", remedy)
+
+
+def _refuse(session: Session, names: Iterable[str], cause: str, remedy: str) -> Problem:
+    return Problem(
+        where=str(session.directory / MODULE),
+        what=f"{cause}, so the next `terraform apply` would destroy the machines of"
+        f" {', '.join(sorted(names))}, with their etcd data",
+        hint=f"{remedy}. If these machines do not exist, or you no longer need their data, build"
+        " with --replace-machines",
+        kind="terraform-replaces",
+    )
+
+
+def _check_documents(
+    session: Session, cluster: Cluster, built: Mapping[str, BuiltMember], files: Mapping[str, bytes]
+) -> Iterator[Problem]:
+    """Warn of members whose new ``files`` in the module differ from their last ones."""
+    before, managed = _read_module(session), list_managed_members(session)
+    where = str(session.directory / MODULE)
+
+    def has_changed(name: str) -> bool:
+        if name in before:
+            return before[name] != files[name]
+        return name in managed and session.last_build.members[name] != built[name]
+
+    if changed := [name for name in files if has_changed(name)]:
         yield _warn_about_changed_documents(where, changed)
-    if replaced := [name for name in changed if _has_new_instance_id(before[name], built[name])]:
+    earlier_ids = _read_instance_ids(session)
+    new_ids = {member.name: member.instance_id for member in cluster.members}
+    if replaced := [name for name in files if earlier_ids.get(name) not in (None, new_ids[name])]:
         yield _warn_about_new_instance_ids(where, replaced)
-    missing = [name for name in names if name not in built and name not in kept]
-    if missing and (built or before.keys() & missing):
+
+
+def _check_members(
+    session: Session, cluster: Cluster, selected: Collection[str], written: Collection[str]
+) -> Iterator[Problem]:
+    """Warn of members that the module lacks after a build of the ``selected`` members."""
+    names = [member.name for member in cluster.members]
+    existing = _read_module(session).keys()
+    before, after = existing | list_managed_members(session), {*written, *(existing - selected)}
+    where = str(session.directory / MODULE)
+    missing = [name for name in names if name not in after]
+    if missing and (written or before.intersection(missing)):
         yield _warn_about_missing_members(where, missing)
-    if former := sorted(before.keys() - names):
+    if former := sorted(before.difference(names)):
         yield _warn_about_former_members(where, former)
 
 
-def _read_module(module: Path, names: Sequence[str]) -> dict[str, bytes]:
+def _read_module(session: Session) -> dict[str, bytes]:
     """Return the files of present and former members by name, without the operator's files."""
+    module, names = session.directory / MODULE, {member.name for member in session.spec.members}
     with explain_os_errors(module):
         files = {p.name.removesuffix(ENDING): p.read_bytes() for p in module.glob(f"*{ENDING}")}
-    return {name: data for name, data in files.items() if name in names or _read_instance_id(data)}
+    return {
+        name: data
+        for name, data in files.items()
+        if name in names or read_field(data, "instance_id")
+    }
 
 
-def _read_instance_id(data: bytes) -> str | None:
-    return read_field(data, "instance_id")
-
-
-def _has_new_instance_id(before: bytes, after: bytes) -> bool:
-    return _read_instance_id(before) not in (None, _read_instance_id(after))
+def _read_instance_ids(session: Session) -> dict[str, str]:
+    """Return the instance-id that each member had in the last module."""
+    ids = {name: read_field(data, "instance_id") for name, data in _read_module(session).items()}
+    for name in list_managed_members(session):
+        if seed := session.last_build.get_seed(name):
+            ids[name] = seed.instance_id
+    return {name: instance_id for name, instance_id in ids.items() if instance_id}
 
 
 def _warn_about_changed_documents(where: str, names: Sequence[str]) -> Problem:
@@ -82,9 +179,9 @@ def _warn_about_new_instance_ids(where: str, names: Sequence[str]) -> Problem:
         f"new instance_id for {', '.join(names)}. Terraform will replace these machines, and "
         "their etcd data will be lost",
         "If you ran `member replace` or used --new-cluster, check that `terraform plan` replaces"
-        " exactly these machines. If the plan misses one, pass -replace=ADDRESS for it. If you"
-        " increased `generation` to rerun first boot, revert that and rebuild before `terraform"
-        " apply`",
+        " exactly these machines. If the plan misses one, pass -replace=ADDRESS for it. To keep"
+        " the machines instead, as after `snapshot restore`, first run: terraform state rm"
+        " terraform_data.instance_id",
     )
 
 

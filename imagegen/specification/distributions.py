@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from difflib import get_close_matches
 
 from imagegen.etcd.versions import EXAMPLE_RELEASE, Version
 from imagegen.specification.families import RED_HAT_CLOUD_INIT, RED_HAT_USERS
@@ -77,6 +79,20 @@ TOO_OLD_FOR_ANY = ("debian-11", "ubuntu-20.04")
 SUPPORTED = (*sorted({*DISTRIBUTIONS, *TOO_OLD} - {*TOO_OLD_FOR_ANY}), *RED_HAT_USERS)
 #: The etcd versions to assume if nothing is known about the members, the newest one last.
 MAY_BE = tuple(sorted(map(Version.parse, {*DISTRIBUTIONS.values(), EXAMPLE_RELEASE})))
+
+
+def explain_other_system(name: str) -> str:
+    """Return that a system is not supported, unless its name resembles that of one that is."""
+    systems = {_strip_to_system(known) for known in (*SUPPORTED, *CODENAMES, "redhat")} - {""}
+    system = _strip_to_system(name)
+    if not system or system.startswith(tuple(systems)):
+        return ""
+    return "" if get_close_matches(system, systems, cutoff=0.7) else "is not a supported system"
+
+
+def _strip_to_system(name: str) -> str:
+    """Return a name without its version, and without the word that most systems share."""
+    return re.sub("linux|[^a-z]", "", name)
 
 
 def get_shipped_etcd(distribution: str | None) -> Version:

@@ -27,6 +27,7 @@ from imagegen.specification.distributions import (
     SUPPORTED,
     TOO_OLD_FOR_ANY,
     TRACKERS,
+    explain_other_system,
     get_shipped_etcd,
 )
 from imagegen.specification.families import Family, get_family
@@ -122,7 +123,9 @@ class MemberSpec:
         kinds.HOST_LABEL, "Name of the member. It is also the host name of its machine."
     )
     address: Address = declare_required(
-        kinds.MEMBER_ADDRESS, "IP address. See also `peer_address` and `client_address`."
+        kinds.MEMBER_ADDRESS,
+        "Fixed IP address, which must be known before the build. With DHCP, reserve it: see"
+        " `imagegen docs network fixed-addresses`. See also `peer_address` and `client_address`.",
     )
     peer_address: Address | None = declare_setting(
         kinds.MEMBER_ADDRESS, "IP address that the other members connect to. Default: `address`."
@@ -1004,7 +1007,7 @@ class Spec:
         " Each member needs a `name` and an `address`.",
     )
     distribution: str | None = declare_setting(
-        OneOf(SUPPORTED, CODENAMES, TOO_OLD_FOR_ANY),
+        OneOf(SUPPORTED, CODENAMES, TOO_OLD_FOR_ANY, explain=explain_other_system),
         "Linux distribution that the members run. It determines which etcd settings are"
         " available. If it is not set, imagegen assumes Debian or Ubuntu, in the oldest supported"
         " version. Support for AlmaLinux, RHEL and Rocky Linux is experimental.",

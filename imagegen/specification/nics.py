@@ -55,6 +55,13 @@ def list_nics(network: NetworkSpec | None, member: MemberSpec) -> list[Nic]:
     return [first, *member.nics]
 
 
+def uses_dhcp(network: NetworkSpec | None, member: MemberSpec) -> bool:
+    """Tell whether the member's address comes from a server or the image, and not from its seed."""
+    if member.network_config:
+        return find_addresses(member.network_config) is None
+    return list_nics(network, member)[0].dhcp
+
+
 def matches_any_nic(network: NetworkSpec | None, member: MemberSpec) -> bool:
     """Return whether the settings are for the machine's only NIC, whatever its name is.
 

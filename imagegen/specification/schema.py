@@ -358,6 +358,8 @@ class OneOf(SettingType[str]):
     aliases: Mapping[str, str] = field(default_factory=dict)
     #: Words that are read, so that a check can explain why they do not work. Hints omit them.
     unsupported: tuple[str, ...] = ()
+    #: Returns why an invalid word is not a misspelling of a valid one, or an empty text.
+    explain: Callable[[str], str] = lambda _: ""
 
     def read(self, node: yaml.Node, *_context: object) -> str:
         """Return the word."""
@@ -367,6 +369,8 @@ class OneOf(SettingType[str]):
         hint = f"use one of: {', '.join(self.words)}"
         if word in self.aliases:
             hint = f"write {self.aliases[word]}"
+        elif reason := self.explain(word):
+            raise SettingError(f"{format_node(node)!r} {reason}", hint)
         elif nearest := find_nearest(word, self.words):
             hint = f"did you mean {nearest}?"
         raise SettingError(f"{format_node(node)!r} is not a valid value", hint)

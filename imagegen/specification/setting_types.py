@@ -249,7 +249,8 @@ HOST = Text(
 MEMBER_ADDRESS = ParsedSetting(
     description="a reachable IP address",
     parse=parse_member_address,
-    hint="use an IP address such as 10.240.0.11; names belong in dns_names",
+    hint="use an IP address such as 10.240.0.11; each member needs a fixed address that is known"
+    " before the build, also with DHCP or dns_names: see `imagegen docs network fixed-addresses`",
     suggest=_find_address,
 )
 INTERFACE = ParsedSetting(

@@ -42,6 +42,11 @@ class SeedSummary:
     files: Mapping[str, str]
     attributes: Mapping[str, str]
 
+    @property
+    def instance_id(self) -> str:
+        """Return the ID by which cloud-init recognises a first boot."""
+        return self.meta_data.get("instance-id", "")
+
 
 @frozen
 class BuiltMember:

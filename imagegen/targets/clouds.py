@@ -35,6 +35,7 @@ from imagegen.specification.model import Spec
 from imagegen.targets.generic import Files, package
 from imagegen.targets.needs import Need
 from imagegen.targets.target import (
+    Addressing,
     Exposure,
     KeysDisk,
     Payload,
@@ -90,12 +91,17 @@ def _check_google_image(spec: Spec) -> Iterator[Problem]:
         )
 
 
+def _get_oci_user(spec: Spec) -> str | None:
+    return "opc" if (spec.distribution or "").startswith("almalinux") else None
+
+
 def _create_cloud(name: str, *, encoding: Encoding, files: Files = None, **fields: Any) -> Target:
     """Create a target from the platform's ``fields``, with the defaults that most clouds share."""
     defaults: dict[str, Any] = {
         "output": f"members/NAME/{name}/, user-data in the platform's format",
         "package": partial(package, name=name, encoding=encoding, files=files),
         "readers": Exposure.GUEST,
+        "addressing": Addressing.BY_PLATFORM,
         "keys_disk": KeysDisk.NO_STEPS,
         "unverified": "booting on this platform",
     }
@@ -111,9 +117,11 @@ TARGETS = (
         " Google's Ubuntu images do, but its Debian images do not. Then run:"
         ' `gcloud compute instances create NAME --zone "$ZONE" --machine-type "$TYPE"'
         ' --image "$IMAGE" --subnet "$SUBNET" --private-network-ip ADDRESS'
-        " --boot-disk-size <disk_gib>GB"
-        "[[ --create-disk name=NAME-data,device-name=etcd-data,size=<disk_gib>GB]]"
-        " --metadata-from-file user-data=members/NAME/gce/user-data`",
+        ' --boot-disk-size <disk_gib>GB --boot-disk-type "${DISK_TYPE:-pd-ssd}"'
+        "[[ --create-disk name=NAME-data,device-name=etcd-data,size=<disk_gib>GB,"
+        'type="${DISK_TYPE:-pd-ssd}"]]'
+        " --metadata-from-file user-data=members/NAME/gce/user-data`. For a machine type that"
+        " supports only Hyperdisk, set DISK_TYPE=hyperdisk-balanced",
         source="https://cloud.google.com/compute/docs/reference/rest/v1/instances;"
         " https://github.com/andsens/bootstrap-vz/pull/469",
         unverified=_SIMULATED,
@@ -135,7 +143,9 @@ TARGETS = (
         instructions="set GROUP, TYPE, IMAGE, VNET and SUBNET, and run:"
         ' `az vm create --name NAME --resource-group "$GROUP" --size "$TYPE" --image "$IMAGE"'
         ' --vnet-name "$VNET" --subnet "$SUBNET" --private-ip-address ADDRESS --generate-ssh-keys'
+        ' --admin-username <ssh_user> --storage-sku "${DISK_TYPE:-Premium_LRS}"'
         "[[ --data-disk-sizes-gb <disk_gib>]] --custom-data members/NAME/azure/user-data`."
+        " For a size without premium storage, set DISK_TYPE=StandardSSD_LRS."
         " If you deploy with Bicep or Terraform instead, encode the custom data with"
         " loadFileAsBase64 or filebase64"
         "[[. The data disk appears under /dev/disk/azure/data only if the image includes"
@@ -157,6 +167,7 @@ TARGETS = (
     ),
     _create_cloud(
         "hetzner",
+        default_user=lambda _: "root",
         encoding=Encoding.GZIP_BASE64,
         limit=SizeLimit(bytes=32 * 1024, counted_data="user_data"),
         # Only the command that attaches a network can choose the address.
@@ -183,6 +194,7 @@ TARGETS = (
     ),
     _create_cloud(
         "digitalocean",
+        default_user=lambda _: "root",
         provides=Need.START_WITH_HOST,
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=64 * 1024, counted_data="user_data"),
@@ -199,6 +211,7 @@ TARGETS = (
     ),
     _create_cloud(
         "oci",
+        default_user=_get_oci_user,
         provides=Need.START_WITH_HOST,
         encoding=Encoding.GZIP_BASE64,
         limit=SizeLimit(
@@ -235,6 +248,7 @@ TARGETS = (
     ),
     _create_cloud(
         "linode",
+        default_user=lambda _: "root",
         provides=Need.START_WITH_HOST,
         encoding=Encoding.GZIP_BASE64,
         package=_package_for_linode,

@@ -32,11 +32,13 @@ from typing import Any
 from imagegen.cluster.hardware import size_machine
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding, encode_document
+from imagegen.specification.model import Spec
 from imagegen.specification.nics import list_addresses_by_nic
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.setting_types import Address
 from imagegen.targets.needs import Need, fill_in_size
 from imagegen.targets.target import (
+    Addressing,
     Exposure,
     KeysDisk,
     NetworkCoverage,
@@ -232,6 +234,13 @@ _S3_AFTER = (
     'echo "When the member is healthy, delete its user-data from S3: aws s3 rm $object" >&2\n'
 )
 
+
+def _get_default_user(spec: Spec) -> str | None:
+    """Return the user of an official AMI, if it differs from that of the generic cloud image."""
+    users = {"almalinux": "ec2-user", "debian": "admin", "rhel": "ec2-user"}
+    return users.get((spec.distribution or "").partition("-")[0])
+
+
 TARGETS = (
     Target(
         name="ec2",
@@ -246,6 +255,8 @@ TARGETS = (
         " `[[DISKS='DeviceName=/dev/sdg,Ebs={VolumeSize=<disk_gib>,VolumeType=gp3}' ]]"
         "members/NAME/ec2/run-instance`. EC2 assigns its own instance-id"
         "[[. The data disk appears as /dev/sdg only if the image includes amazon-ec2-utils]]",
+        addressing=Addressing.BY_PLATFORM,
+        default_user=_get_default_user,
         source="https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html",
         provides=Need.DISK | Need.START_WITH_HOST,
         package=package,

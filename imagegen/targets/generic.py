@@ -9,6 +9,7 @@ from typing import TypeAlias
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import ENDINGS, Encoding, encode_document
 from imagegen.targets.target import (
+    Addressing,
     Exposure,
     NetworkCoverage,
     Payload,
@@ -54,6 +55,7 @@ TARGETS = (
         readers=Exposure.GUEST,
         instructions="pass the file in members/NAME/generic to the platform as user-data, and give"
         " each machine its member's address[[ and a blank data disk]]",
+        addressing=Addressing.BY_PLATFORM,
         source="https://docs.cloud-init.io/en/latest/explanation/format.html",
         package=package_generic,
         unverified="who can read user-data on the platform",

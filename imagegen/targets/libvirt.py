@@ -25,6 +25,7 @@ from imagegen.documents.output_names import SEED
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.needs import SIZE_VARIABLES, Need, fill_in_size
 from imagegen.targets.target import (
+    Addressing,
     KeysDisk,
     Payload,
     PayloadOptions,
@@ -35,6 +36,8 @@ from imagegen.targets.target import (
 
 #: With an empty URI, virsh uses its default.
 _VIRSH = 'virsh -c "${URI_N-}"'
+#: The usual directory of the storage pool named default.
+_POOL_DIRECTORY = "/var/lib/libvirt/images"
 
 _UPLOAD = r"""
 # Uploads the member's disks to a storage pool, also on a remote libvirt host. The root and
@@ -74,8 +77,10 @@ if ! virsh --quiet pool-info "$pool" >/dev/null; then
     echo "$uri is your user's own daemon. For the host's pools and networks, join group libvirt" \
       "and run: export LIBVIRT_DEFAULT_URI=qemu:///system" >&2
   else
+    directory=/var/lib/libvirt/images
+    [ "$pool" = default ] || directory+=/$pool
     echo "Set POOL to a pool from virsh pool-list, or create one:" \
-      "virsh pool-define-as $pool dir --target /var/lib/libvirt/images/$pool &&" \
+      "virsh pool-define-as $pool dir --target $directory &&" \
       "virsh pool-build $pool && virsh pool-start $pool && virsh pool-autostart $pool" >&2
   fi
   exit 1
@@ -106,7 +111,7 @@ fi
 _INSTALL = r"""
 # Creates the member's machine with the volumes that upload.sh created, and starts it now
 # and whenever its host boots.
-# Arguments, such as --print-xml or --dry-run, are passed to virt-install. Settings:
+# Arguments, such as --print-xml or --boot uefi, are passed to virt-install. Settings:
 #   POOL    the storage pool (default: default)
 #   NET_0   value of virt-install's --network for the first NIC, such as bridge=br0
 #           (default: network=default); NET_1 for the second, and so on
@@ -130,6 +135,16 @@ for index in "${!macs[@]}"; do
   network=NET_$index
   devices+=(--network "${!network:-network=default},model=virtio,mac=${macs[index]}")
 done
+
+# Without KVM, QEMU's emulation of cmpxchg16b causes random failures of Linux 6.12 and later.
+host=$(virsh --quiet capabilities 2>/dev/null) || true
+if [[ $host == *"<arch>x86_64<"* && $host != *"<domain type='kvm'"* ]]; then
+  devices+=(--cpu "Westmere,-cx16")
+fi
+# With a BIOS, the GRUB of Debian 13's image needs a video device to start the kernel.
+if [[ $host != *"<arch>aarch64<"* ]]; then
+  devices+=(--video vga)
+fi
 
 exec virt-install --name "$name" --memory "${MEMORY:-<memory_mib>}" --vcpus "${CPUS:-<cores>}" \
   --osinfo "${OSINFO:-linux2020}" --import --autostart --graphics none --noautoconsole \
@@ -164,7 +179,10 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
 def _render_domain(
     name: str, size: MachineSize, macs: Sequence[str], volumes: dict[str, str], serial: str
 ) -> bytes:
-    """Return the machine as XML for ``virsh define``, with the pool and network named default."""
+    """Return the machine as XML for ``virsh define``, with the default pool and network.
+
+    Disks have paths, because libvirt 9.0 leaves those of type volume out of its AppArmor profile.
+    """
     domain = ET.Element("domain", type="kvm")
     _add(domain, "name", name)
     _add(domain, "memory", str(size.memory_mib), unit="MiB")
@@ -176,9 +194,9 @@ def _render_domain(
     _add(domain, "cpu", mode="host-passthrough")
     devices = _add(domain, "devices")
     for letter, volume in zip("abcd", filter(None, volumes.values()), strict=False):
-        disk = _add(devices, "disk", type="volume", device="disk")
+        disk = _add(devices, "disk", type="file", device="disk")
         _add(disk, "driver", name="qemu", type="raw" if volume.endswith(".iso") else "qcow2")
-        _add(disk, "source", pool="default", volume=volume)
+        _add(disk, "source", file=f"{_POOL_DIRECTORY}/{volume}")
         _add(disk, "target", dev=f"vd{letter}", bus="virtio")
         if volume.endswith(".iso"):
             _add(disk, "readonly")
@@ -193,6 +211,7 @@ def _render_domain(
         _add(interface, "model", type="virtio")
     _add(_add(devices, "serial", type="pty"), "target", port="0")
     _add(_add(devices, "console", type="pty"), "target", type="serial", port="0")
+    _add(_add(devices, "video"), "model", type="vga")
     _add(_add(devices, "rng", model="virtio"), "backend", "/dev/urandom", model="random")
     ET.indent(domain)
     return ET.tostring(domain) + b"\n"
@@ -223,13 +242,15 @@ TARGETS = (
         " network between them, such as bridge=br0. For a trial on one host, leave the URIs unset."
         " Then run: `CONNECT=${URI_N-} members/NAME/libvirt/upload.sh`"
         f" `CONNECT=${{URI_N-}} members/NAME/libvirt/virt-install.sh`. {SIZE_VARIABLES}."
-        " If the storage pool and the network are both named 'default', 'virsh define' with"
-        " members/NAME/libvirt/domain.xml and 'virsh autostart' can replace virt-install.sh",
+        f" If the storage pool is in {_POOL_DIRECTORY} and the network is named 'default',"
+        " 'virsh define' with members/NAME/libvirt/domain.xml and 'virsh autostart' can replace"
+        " virt-install.sh",
         provides=Need.ALL,
         retirement="on its host, run: `virsh autostart --disable NAME`",
         source="https://libvirt.org/formatdomain.html;"
         " https://github.com/virt-manager/virt-manager/blob/main/man/virt-install.rst",
         unverified="booting from domain.xml (checked only with libvirt's schema and parser)",
+        addressing=Addressing.BY_SCRIPTED_MAC,
         makes_data_disk=True,
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,

@@ -17,7 +17,14 @@ from imagegen.media.encodings import Encoding
 from imagegen.specification.model import Spec
 from imagegen.targets import generic
 from imagegen.targets.needs import Need
-from imagegen.targets.target import KeysDisk, NetworkCoverage, Payload, PayloadOptions, Target
+from imagegen.targets.target import (
+    Addressing,
+    KeysDisk,
+    NetworkCoverage,
+    Payload,
+    PayloadOptions,
+    Target,
+)
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:
@@ -66,6 +73,8 @@ TARGETS = (
         " `multipass transfer members/NAME/multipass/netplan.yaml NAME:netplan.yaml`"
         " `multipass exec NAME -- sudo install -m 600 netplan.yaml /etc/netplan/60-etcd.yaml`"
         " `multipass exec NAME -- sudo netplan apply`",
+        addressing=Addressing.BY_PLATFORM,
+        default_user=lambda _: "ubuntu",
         source="https://documentation.ubuntu.com/multipass/latest/reference/command-line-interface/launch/;"
         " https://canonical.com/multipass/docs/latest/how-to-guides/manage-instances/configure-static-ips/",
         unverified="booting with Multipass, which parses user-data and rewrites it with its own"

@@ -22,6 +22,7 @@ from imagegen.media.encodings import Encoding, encode_document
 from imagegen.specification.nics import list_addresses_by_nic
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import (
+    Addressing,
     Exposure,
     KeysDisk,
     NetworkCoverage,
@@ -125,6 +126,7 @@ TARGETS = (
         " `members/NAME/openstack/create-server[[ --block-device"
         " source_type=blank,destination_type=volume,volume_size=<disk_gib>,boot_index=-1]]`."
         " OpenStack uses the server's UUID as the instance-id",
+        addressing=Addressing.BY_PLATFORM,
         source="https://docs.openstack.org/nova/latest/user/metadata.html",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,

@@ -21,6 +21,7 @@ from imagegen.documents.output_names import SEED
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.needs import SIZE_VARIABLES, Need, fill_in_size
 from imagegen.targets.target import (
+    Addressing,
     KeysDisk,
     Payload,
     PayloadOptions,
@@ -170,6 +171,7 @@ TARGETS = (
         provides=Need.SIZE,
         source="https://www.qemu.org/docs/master/system/invocation.html;"
         " https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
+        addressing=Addressing.BY_SCRIPTED_MAC,
         makes_data_disk=True,
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,

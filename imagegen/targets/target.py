@@ -15,12 +15,19 @@ from functools import cache
 
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.values import frozen
-from imagegen.cluster.hardware import MachineSize, size_machine
+from imagegen.cluster.cluster import Cluster, Member
+from imagegen.cluster.hardware import (
+    MachineSize,
+    assign_mac_addresses,
+    list_mac_addresses,
+    size_machine,
+)
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.suggestions import find_nearest
+from imagegen.targets.logins import fill_in_user
 from imagegen.targets.needs import Need, fill_in_size
 
 #: The targets that each module of this package defines, so that a build imports only its own.
@@ -71,6 +78,17 @@ class KeysDisk(Enum):
     #: The platform can make a disk from a file, but imagegen does not have steps for that.
     NO_STEPS = auto()
     IMPOSSIBLE = auto()
+
+
+class Addressing(Enum):
+    """How a machine that uses DHCP gets its member's address."""
+
+    #: The target's steps pass the address to the platform.
+    BY_PLATFORM = auto()
+    #: The operator reserves it, for a MAC address that the target's script sets.
+    BY_SCRIPTED_MAC = auto()
+    #: The operator reserves it. The MAC address is known in advance only if the spec has it.
+    BY_MAC = auto()
 
 
 class Proof(StrEnum):
@@ -142,6 +160,7 @@ class Target:
     In instructions and removals, commands are between backticks. NAME, ADDRESS and MAC stand for
     each member's, _N for its number, NAMES for all names, and CLUSTER for the cluster's name. Text
     between [[ and ]] applies only to a spec with a data disk. `fill_in_size` has the sizes.
+    An option with the value <ssh_user> is left out unless the platform must create that user.
     """
 
     name: str
@@ -157,6 +176,9 @@ class Target:
     unverified: str = ""
     #: What the platform, the files and the instructions provide. The steps ask for the rest.
     provides: Need = Need.NONE
+    addressing: Addressing = Addressing.BY_MAC
+    #: Returns the user who gets the SSH keys, if the platform's images rename the distribution's.
+    default_user: Callable[[Spec], str | None] = lambda _: None
     #: How to keep a replaced machine from starting with its host, if there is a command.
     retirement: str = ""
     #: Whether members get a seed that imagegen builds, with the spec's label and bundled files.
@@ -209,6 +231,7 @@ class Target:
         """Return the instructions for a spec, or for one with the default settings."""
         has_data_disk = spec is not None and spec.data_disk is not None
         text = _FOR_DATA_DISK.sub(r"\1" if has_data_disk else "", self.instructions)
+        text = fill_in_user(text, spec)
         return fill_in_size(text, size_machine(spec) if spec else MachineSize())
 
     def to_json(self) -> dict[str, object]:
@@ -244,6 +267,13 @@ def load_target(name: str) -> Target:
     [module] = (module for module, names in MODULES.items() if name in names)
     targets: Iterable[Target] = importlib.import_module(f"{__package__}.{module}").TARGETS
     return next(target for target in targets if target.name == name)
+
+
+def find_mac_address(cluster: Cluster, member: Member, targets: Iterable[Target]) -> str | None:
+    """Return the MAC address of a member's first NIC, if the spec or one of the targets sets it."""
+    if any(target.addressing is Addressing.BY_SCRIPTED_MAC for target in targets):
+        return assign_mac_addresses(cluster, member)[0]
+    return list_mac_addresses(cluster, member)[0]
 
 
 def choose_secrets_by_target(

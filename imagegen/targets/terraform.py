@@ -38,8 +38,17 @@ from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import KEYS_DISC, TERRAFORM
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.target import Exposure, Payload, PayloadOptions, Proof, SizeLimit, Target
+from imagegen.targets.target import (
+    Addressing,
+    Exposure,
+    Payload,
+    PayloadOptions,
+    Proof,
+    SizeLimit,
+    Target,
+)
 
+TARGET_NAME = "terraform"
 #: The module's folder in the cluster's directory, and the ending of each member's file in it.
 MODULE, ENDING = TERRAFORM, ".tf.json"
 _COUNTED = "user_data_base64 before base64"
@@ -55,7 +64,7 @@ resource "terraform_data" "instance_id" {
 # In the machine's resource, and in each resource that holds its seed:
 lifecycle {
   # List every argument that you set from the module, and the machine's image, size and host.
-  # hcloud_server: [user_data, image, server_type, location, placement_group_id]
+  # hcloud_server: [user_data, image, server_type, location, placement_group_id, ssh_keys]
   # openstack_compute_instance_v2: [user_data, image_id, flavor_id, scheduler_hints]
   # proxmox_virtual_environment_vm: [initialization, node_name, cpu, memory, disk]
   #   Also set reboot_after_update = false in that resource.
@@ -132,12 +141,13 @@ add module "etcd" {{ source = "OUT/CLUSTER/terraform" }}, and create the machine
 
 TARGETS = (
     Target(
-        name="terraform",
+        name=TARGET_NAME,
         output="terraform/, a module with an output for each member",
         encoding="plain, and gzip+base64",
         has_unknown_limit=True,
         readers=Exposure.GUEST,
         instructions=_INSTRUCTIONS,
+        addressing=Addressing.BY_PLATFORM,
         source="https://developer.hashicorp.com/terraform/language/syntax/json",
         unverified="deploying to a real platform (only the module was tested, with Terraform and"
         " OpenTofu)",

@@ -20,6 +20,11 @@ source "proxmox-clone" "etcd" {
   scsi_controller      = "virtio-scsi-single"
   qemu_agent           = true
 
+  # The base template may have `vga: serial0`, with which Debian 13's GRUB does not start the kernel.
+  vga {
+    type = "std"
+  }
+
   network_adapters {
     model  = "virtio"
     bridge = var.bridge

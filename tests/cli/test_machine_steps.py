@@ -129,3 +129,31 @@ def test_the_steps_name_every_file_with_private_keys_of_members(target, tmp_path
     own = [name.replace("c-1", "NAME") for name in with_keys if "c-1" in name]
     assert own
     assert [name for name in own if name not in removal] == []
+
+
+def test_google_gets_ssds(tmp_path):
+    disk = f"data_disk: {{device: {load_target('gce').data_disk_device}}}\n"
+    create = list_commands(build(tmp_path, "gce", more=disk).out)[1]
+    assert re.search(r"--boot-disk-type \S*pd-ssd.* --create-disk \S*type=\S*pd-ssd", create)
+
+
+@pytest.mark.parametrize(
+    ("target", "script"), [("libvirt", "virt-install.sh"), ("proxmox", "create.sh")]
+)
+def test_the_reservation_has_the_mac_address_of_the_script(target, script, tmp_path):
+    table, _, steps = build(tmp_path, target).out.partition("Next:")
+    [mac] = re.findall(r"reserve 10.0.0.2 for (\S+)", steps.partition(script)[0])
+    assert mac in table
+    assert f"macs=({mac})" in (tmp_path / "out/c/members/c-2" / target / script).read_text()
+
+
+@pytest.mark.parametrize(
+    ("target", "network", "count"),
+    [
+        *((target, "{dhcp: true}", 3) for target in ("hyper-v", "nocloud-iso", "vsphere")),
+        ("ec2", "{dhcp: true}", 0),
+        ("libvirt", "{prefix: 24}", 0),
+    ],
+)
+def test_only_the_operators_dhcp_server_needs_reservations(target, network, count, tmp_path):
+    assert build(tmp_path, target, more=f"network: {network}").out.count(" reserve ") == count

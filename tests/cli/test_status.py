@@ -153,3 +153,10 @@ def test_a_denied_status_is_not_an_unhealthy_cluster(capsys: pytest.CaptureFixtu
     output = capsys.readouterr().out
     assert "made: unknown; " in output
     assert "not healthy" not in output
+
+
+def test_the_rows_of_a_moved_member_show_both_addresses(simulated):
+    simulated.write_spec(simulated.path.read_text().replace("192.0.2.12", "192.0.2.22"))
+    output = simulated.imagegen("status", "cluster.yaml", status=1)
+    assert "b at 192.0.2.12 " in output
+    assert "b at 192.0.2.22 " in output

@@ -18,6 +18,7 @@ from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.ssh import SimulatedHost
 from tests.helpers.command import edit, tree
+from tests.helpers.git import git
 from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import install_section
 from tests.live.builders import SPEC
@@ -85,12 +86,6 @@ def test_the_crl_of_an_older_version_is_published_with_a_name(simulated):
     published = next((simulated.folder / "www").rglob("client-crl.der")).read_bytes()
     assert b"urn:imagegen:made:client-crl" in published
     assert x509.load_der_x509_crl(published).get_revoked_certificate_by_serial_number(7)
-
-
-def git(folder, *arguments: str) -> str:
-    settings = ("-c", "user.name=A", "-c", "user.email=a@example.org")
-    command = (require_program("git"), "-C", folder, *settings, *arguments)
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
 def test_looking_changes_nothing_that_git_tracks(simulated, tmp_path):

@@ -121,7 +121,8 @@ def test_dhcp_uses_the_family_of_the_address(addresses, version, meant):
     if version == 1:
         assert config["config"][0]["subnets"] == [{"type": meant}]
     else:
-        assert config["ethernets"]["eth0"] == {meant: True, "match": {"name": "e*"}}
+        identifier = {"dhcp-identifier": "mac"} if meant == "dhcp4" else {}
+        assert config["ethernets"]["eth0"] == {meant: True, "match": {"name": "e*"}} | identifier
 
 
 def test_a_static_address_without_a_mac_is_for_the_only_nic():
@@ -147,6 +148,7 @@ def test_interfaces_have_unique_valid_names():
     """Choose unused names for interfaces, and short ones for VLANs."""
     text = """
 cluster: c
+network: {dhcp: true, version: 1}
 members:
   - name: a
     address: 10.0.0.11

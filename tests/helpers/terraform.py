@@ -64,9 +64,16 @@ class Terraform:
 
     def apply(self, *options: str) -> dict[str, str]:
         """Apply the configuration, and return the planned action for each changed resource."""
+        return self._list_actions("apply", "-auto-approve", *options)
+
+    def plan(self) -> dict[str, str]:
+        """Return the planned action for each resource that would change."""
+        return self._list_actions("plan")
+
+    def _list_actions(self, *command: str) -> dict[str, str]:
         if not (self.folder / ".terraform").exists():
             self.run("init")
-        output = self.run("apply", "-auto-approve", "-json", *options)
+        output = self.run(*command, "-json")
         messages = map(json.loads, output.splitlines())
         changes = (message["change"] for message in messages if message["type"] == "planned_change")
         return {change["resource"]["addr"]: change["action"] for change in changes}

@@ -17,11 +17,13 @@ from pathlib import Path
 
 from imagegen.lab.debian_image import find_mirror
 from tests.harness.virtual.architecture import AMD64, ARCHITECTURES
+from tests.harness.virtual.cloud_image import add_agent, build_cloud_image
 from tests.harness.virtual.cluster import VirtualCluster
 from tests.harness.virtual.host import PACKAGES, BootError, install_packages
 from tests.harness.virtual.image import RELEASES, build_image, get_cache_directory
 from tests.harness.virtual.machine import GuestCrashedError
 from tests.harness.virtual.network import Network, WebServer
+from tests.harness.virtual.scripted import script_first_member
 from tests.harness.virtual.testbed import Testbed, example
 
 from . import drill
@@ -44,7 +46,10 @@ def main() -> int:
     architecture = ARCHITECTURES[arguments.architecture]
     install_packages((*PACKAGES, *architecture.host_packages))
     release = replace(RELEASES[arguments.release], architecture=architecture)
-    image = build_image(release, find_mirror(), get_cache_directory())
+    if arguments.cloud_image:
+        image = add_agent(build_cloud_image(release, find_mirror(), get_cache_directory()))
+    else:
+        image = build_image(release, find_mirror(), get_cache_directory())
     report = Report(release=release.name, order=arguments.seed)
     begun = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="imagegen-boot-") as folder:
@@ -77,6 +82,11 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--release", choices=sorted(RELEASES), default="trixie")
     parser.add_argument("--architecture", choices=sorted(ARCHITECTURES), default=AMD64.name)
+    parser.add_argument(
+        "--cloud-image",
+        action="store_true",
+        help="boot through GRUB, and start the first member with the script of target qemu",
+    )
     parser.add_argument("--members", type=int, default=5, help="of the drills' cluster")
     parser.add_argument("--seed", type=int, default=random.randrange(10_000), help="of the order")
     parser.add_argument("--stagger", type=float, default=5, help="seconds between power-ons")
@@ -96,7 +106,12 @@ def try_all(testbed: Testbed, arguments: argparse.Namespace, report: Report) -> 
     if drills or "form" in names:
         # With the distribution's name, as an operator would set it. Other boots do not set it.
         spec = example(arguments.members, distribution=testbed.image.release.distribution)
-        with testbed.cluster(testbed.build("cluster", spec)) as cluster:
+        if arguments.cloud_image:
+            spec["targets"] = ["nocloud-iso", "qemu"]
+        cluster = testbed.cluster(testbed.build("cluster", spec))
+        if arguments.cloud_image:
+            script_first_member(cluster)
+        with cluster:
             is_healthy = attempt("form", lambda: form(cluster, arguments, report), report, testbed)
             for name in drills:
                 # After a failure, further results for this cluster would be meaningless.

@@ -14,7 +14,12 @@ from pathlib import Path
 
 from imagegen.lab.debian_image import find_mirror
 from imagegen.media.nocloud import build_seed
-from tests.harness.virtual.cloud_image import add_packages, build_cloud_image, run_on_disk
+from tests.harness.virtual.cloud_image import (
+    add_agent,
+    add_packages,
+    build_cloud_image,
+    run_on_disk,
+)
 from tests.harness.virtual.host import BootError, TimedOutError, install_packages, run, wait_for
 from tests.harness.virtual.image import Image, get_cache_directory
 from tests.harness.virtual.machine import CRASH
@@ -133,7 +138,7 @@ def _require_packer() -> str:
 
 
 def _build_base_image(testbed: Testbed) -> Image:
-    return build_cloud_image(testbed.image.release, find_mirror(), get_cache_directory())
+    return add_agent(build_cloud_image(testbed.image.release, find_mirror(), get_cache_directory()))
 
 
 def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
@@ -151,7 +156,6 @@ def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
         "image_name": "golden",
         "base_image": str(base.disk),
         "base_image_checksum": "none",
-        "disk_size": "4G",
         "accelerator": architecture.accelerator,
         "qemuargs": [["-cpu", architecture.cpu], ["-serial", f"file:{console}"]],
     }

@@ -225,39 +225,30 @@ def test_a_damaged_file_counts_as_changed(folder):
     assert "new instance_id" not in err
 
 
-def test_a_raised_generation_is_reported_and_can_be_restored(folder, terraform):
-    """Other targets keep the machine and its data in this case."""
-    terraform.apply()
-    edit(folder / "cluster.yaml", "name: demo-2,", "name: demo-2, generation: 2,")
-    assert "new instance_id for demo-2. " in build(folder).err
-    edit(folder / "cluster.yaml", " generation: 2,", "")
-    build(folder)
-    assert terraform.apply() == {}
-
-
 def test_machines_stay_after_a_restore_with_the_command_of_the_page(folder, terraform):
     """A restore in place gives the seeds new instance IDs, as a raised generation does."""
     terraform.apply()
     edit(folder / "cluster.yaml", "name: demo-2,", "name: demo-2, generation: 2,")
-    build(folder)
+    warning = build(folder, "--replace-machines").err
     [command] = re.findall(r"`terraform (state .*?)`", (ROOT / "docs/restore.md").read_text())
+    assert command in warning
     terraform.run(*command.split())
     assert apply_to_machines(terraform) == {}
 
 
-def test_a_member_that_is_built_for_another_target_is_reported(folder):
+def test_a_member_that_is_built_for_another_target_needs_consent(folder):
     edit(folder / "cluster.yaml", "targets: [terraform]", "targets: [nocloud-iso]")
-    err = build(folder, "--member", "demo-1").err
+    refused = Run("build", "cluster.yaml", "--force", "--member", "demo-1", cwd=folder)
+    assert "error[terraform-replaces]" in refused.err
+    err = build(folder, "--member", "demo-1", "--replace-machines").err
     assert not (folder / "out/demo/terraform/demo-1.tf.json").exists()
     assert "omits members from the module: demo-1. " in err
 
 
-def test_a_replacement_without_the_earlier_output_is_reported(folder):
-    """In a fresh checkout, `member replace` writes a module with only one member."""
-    [warning] = replace_lost_member(folder, "demo-2", lose_output=True)
-    assert "from the module: demo-1, demo-3. " in warning.what
-    assert "warning" not in build(folder, "--target", "terraform").err
-    assert len(list(folder.glob("out/demo/terraform/*"))) == len(NAMES)
+def test_a_replacement_without_the_earlier_output_replaces_one_machine(folder, terraform):
+    terraform.apply()
+    replace_lost_member(folder, "demo-2", lose_output=True)
+    assert apply_to_machines(terraform) == {"demo-2": "replace"}
 
 
 def test_a_removed_member_is_reported(folder):

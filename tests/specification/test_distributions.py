@@ -36,3 +36,16 @@ def test_only_distributions_that_work_are_offered(mistake):
     for name in offered:
         parse_spec(f"{PLAIN}distribution: {name}\ninstall: {{mode: preinstalled}}\n", source="c")
         assert "Python" not in str(find_problems(f"{PLAIN}distribution: {name}\n"))
+
+
+@pytest.mark.parametrize("name", ["amazon-linux-2023", "oraclelinux-9", "centos-9", "alpine-3"])
+def test_another_system_is_not_taken_for_a_misspelling(name):
+    [problem] = find_problems(f"{PLAIN}distribution: {name}\n")
+    assert "is not a supported system" in problem
+    assert "did you mean" not in problem
+
+
+@pytest.mark.parametrize(("name", "meant"), [("debain-13", "debian-13"), ("rocky9", "rocky-9")])
+def test_a_misspelling_is_corrected(name, meant):
+    [problem] = find_problems(f"{PLAIN}distribution: {name}\n")
+    assert f"did you mean {meant}?" in problem

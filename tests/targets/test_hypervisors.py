@@ -618,8 +618,9 @@ def test_domain_xml_is_valid(example, secrets, tmp_path):
     endings = [".qcow2", ".data.qcow2"] if example == "hardened" else [".qcow2"]
     endings += [".seed.iso", ".keys.iso"] if secrets == "split" else [".seed.iso"]
     list_disks = domain.findall("devices/disk")
-    sources = [disk.find("source").attrib["volume"] for disk in list_disks]
-    assert sources == [prefix + ending for ending in endings]
+    sources = [disk.find("source").attrib["file"] for disk in list_disks]
+    assert sources == [f"/var/lib/libvirt/images/{prefix}{ending}" for ending in endings]
+    assert_both_consoles(domain)
     assert [disk.find("readonly") is not None for disk in list_disks] == [
         ending.endswith(".iso") for ending in endings
     ]
@@ -655,6 +656,13 @@ def test_virt_install_accepts_the_options(secrets, tmp_path):
     assert files == [f"/pool/vault-etcd.vault-etcd-1.{ending}" for ending in endings]
     sources = [source.attrib for source in domain.iterfind("devices/interface/source")]
     assert sources == [{"network": "lan"}, {"bridge": "br1"}]
+    assert_both_consoles(domain)
+
+
+def assert_both_consoles(domain: ET.Element) -> None:
+    """Debian 13's GRUB needs a video device, and first boot reports on the serial port."""
+    assert domain.find("devices/video/model").attrib["type"] == "vga"
+    assert domain.find("devices/console").attrib["type"] == "pty"
 
 
 # Proxmox VE
@@ -772,6 +780,7 @@ def test_devices_of_a_proxmox_machine(secrets, tmp_path):
     assert settings["--net1"] == "virtio=52:54:00:30:00:11,bridge=vmbr1,tag=7"
     assert settings["--virtio1"] == "local-lvm:32,serial=etcd-data"
     assert settings["--scsi1"] == "local-lvm:cloudinit"
+    assert (settings["--vga"], settings["--serial0"]) == ("std", "socket")
     placed = list((tmp_path / "snippets").iterdir())
     if secrets == "split":
         storage, _, name = settings["--scsi2"].partition(":iso/")

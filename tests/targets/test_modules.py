@@ -6,7 +6,7 @@ from importlib import import_module
 from imagegen import targets
 from imagegen.targets.target import MODULES
 
-COMMON = {"capabilities", "limits", "needs", "target"}
+COMMON = {"capabilities", "limits", "logins", "needs", "target"}
 
 
 def test_the_table_has_every_target():

@@ -1,5 +1,6 @@
 # AWS, with the provider hashicorp/aws.
 # Use this in place of terraform_data.machine in ../main.tf.
+# In the spec, set ssh.user to admin for Debian's AMIs, or to ubuntu for Ubuntu's.
 
 terraform {
   required_providers {

@@ -1,5 +1,6 @@
 # Hetzner Cloud, with the provider hetznercloud/hcloud.
 # Use this in place of terraform_data.machine in ../main.tf.
+# In the spec, set ssh.user to root, which is the default user of Hetzner's images.
 
 terraform {
   required_providers {
@@ -12,6 +13,11 @@ terraform {
 
 variable "image" {
   description = "Name of an image, such as debian-13."
+  type        = string
+}
+
+variable "ssh_key" {
+  description = "Name of your SSH key. Without one, root must change a password at the first login."
   type        = string
 }
 
@@ -35,6 +41,7 @@ resource "hcloud_server" "machine" {
   for_each  = module.etcd
   name      = each.value.name
   image     = var.image
+  ssh_keys  = [var.ssh_key]
   user_data = each.value.user_data_base64 # cloud-init decodes it on this platform
 
   server_type = "cx23" # needs at least each.value.cores, memory_mib and disk_gib
@@ -50,7 +57,7 @@ resource "hcloud_server" "machine" {
 
   lifecycle {
     # A new server_type would restart all members at once: imagegen docs terraform resize
-    ignore_changes       = [user_data, image, server_type, location, placement_group_id]
+    ignore_changes       = [user_data, image, server_type, location, placement_group_id, ssh_keys]
     replace_triggered_by = [terraform_data.instance_id[each.key].id]
   }
 }

@@ -135,6 +135,9 @@ resource "libvirt_domain" "machine" {
       source = { bridge = { bridge = var.bridge } }
     }]
     consoles = [{ target = { type = "serial", port = 0 } }]
+
+    # Without a video device, the GRUB of Debian 13's image does not start the kernel.
+    videos = [{ model = { type = "vga", vram = 16384, heads = 1, primary = "yes" } }]
   }
 
   # The provider stops all domains at once to update them: imagegen docs terraform resize

@@ -131,6 +131,7 @@ resource "proxmox_virtual_environment_vm" "machine" {
   }
 
   # Without a serial port, Debian 12 and Ubuntu can panic when they enlarge their file system.
+  # Keep the default display too: with vga type serial0, Debian 13's GRUB does not start the kernel.
   serial_device {}
 
   network_device {

@@ -30,9 +30,9 @@ from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
 
 STOP_FIRST = (
-    "Stop etcd on the old members first. Keep their disks: they may have writes that the new"
-    " cluster lacks. To leave the old cluster running, for example while you test in a lab, build"
-    " with --offline"
+    "If this spec is for a second cluster, change its `cluster`. Otherwise stop etcd on the old"
+    " members first. Keep their disks: they may have writes that the new cluster lacks. To leave"
+    " the old cluster running, for example while you test in a lab, build with --offline"
 )
 
 
@@ -46,8 +46,9 @@ def check_old_cluster_stopped(
 ) -> list[Problem]:
     """Raise an error if an old member still answers. Return notes on members that do not answer.
 
-    No request is sent without evidence that the cluster may have run: ``has_run``, an event in the
-    store, or a missing store. ``announce`` gets the URLs before they are asked.
+    The members are always asked, because a store does not show whether its cluster has run: a git
+    clone lacks what `imagegen status` has seen. ``announce`` gets the URLs first. ``has_run`` means
+    that the old disks have data, whatever the store has recorded.
 
     A member is recognised at either port by a certificate from one of the store's CAs, or by one
     with its address or name: the store of the old cluster may be lost. A member that lost its data
@@ -55,8 +56,6 @@ def check_old_cluster_stopped(
     """
     store = Store(pki, spec.cluster)
     stored = store.load()
-    if stored and not (has_run or stored.record.has_run):
-        return []
     roots = [
         certificate
         for authority in (stored.pki.authorities if stored else ())
@@ -110,7 +109,7 @@ def check_old_cluster_stopped(
                 f" old cluster. {NO_ROUTE_HINT}",
             )
         )
-    if (stored or has_run) and unreachable:
+    if unreachable and (has_run or (stored and stored.record.has_run)):
         notes.append(_warn_of_old_disks(unreachable))
     return notes
 

@@ -16,7 +16,8 @@ _SUDO_PASSWORD = ("a password is required", "interactive authentication is requi
 
 _CHANGE_USER = (
     "To log in as another user than {user}, set ssh.user in the spec. A cloud image gives the"
-    " spec's keys to its default user, such as debian on Debian, and ubuntu on Ubuntu"
+    " spec's keys to its default user, such as debian on Debian, and ubuntu on Ubuntu. Some clouds"
+    " have another user, such as root: see `imagegen docs platforms the-ssh-user`"
 )
 _TYPE_PASSWORD = (
     "Run this command on a terminal, where it asks for the password, or allow {user} to run sudo"  # noqa: S105

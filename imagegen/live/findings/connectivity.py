@@ -141,7 +141,10 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
                 " on an address that its machine does not have."
             )
         if cause is Cause.UNREACHABLE:
-            hint = f"If the machine is running, {_suggest_firewall(probe)} {hint}"
+            hint = (
+                f"If the machine is running, {_suggest_firewall(probe)} Its address may also have"
+                f" changed, as after a lost DHCP lease: check its console. {hint}"
+            )
             if not (context.view.own_probes or context.known.cluster.spec.ssh.jump_host):
                 hint = f"{NO_ROUTE_HINT} {hint}"
         elif cause is Cause.CLOSED and is_connected is None:

@@ -60,14 +60,20 @@ def is_seed_detachable(config: FirstBootConfig) -> bool:
 
 def wait_for_addresses(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until an interface has each advertised address, because etcd binds to them."""
-    while missing := [address for address in config["addresses"] if not can_bind(address)]:
-        present = " ".join(run_program("ip", "-brief", "address")[1].split())
-        hint = "check the MACs in network-config; on a cloud VM, assign the missing private IP"
+    while reason := describe_missing_addresses(config):
+        hint = "check the MACs in network-config, the DHCP reservation, or the cloud's private IP"
         if len(socket.if_nameindex()) == 1:  # only the loopback interface
             hint = "the NIC or its driver is missing: use virtio or vmxnet3"
-        reason = f"no interface has {', '.join(missing)}; found: {present}"
         progress.report("waiting", reason, hint)
         time.sleep(ASK_EVERY)
+
+
+def describe_missing_addresses(config: FirstBootConfig) -> str:
+    """Describe the expected and the present addresses; empty if this machine has all it needs."""
+    if missing := [address for address in config["addresses"] if not can_bind(address)]:
+        present = " ".join(run_program("ip", "-brief", "address")[1].split())
+        return f"no interface has {', '.join(missing)}; found: {present}"
+    return ""
 
 
 def can_bind(address: str) -> bool:

@@ -13,6 +13,7 @@ from imagegen.on_member.common.system import restart_program
 from imagegen.on_member.firstboot.alone import bootstrap_alone
 from imagegen.on_member.firstboot.consent import ask_others
 from imagegen.on_member.firstboot.disk_space import describe_small_disk
+from imagegen.on_member.firstboot.machine import describe_missing_addresses
 from imagegen.on_member.firstboot.twins import find_twin
 
 
@@ -30,7 +31,8 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
                 f"stop that clone and run: systemctl start {config['service']}",
             )
         check_owner(config, progress)
-        if warning := describe_small_disk(config):  # etcd may be restarting because it is full
+        # etcd may be restarting because it cannot listen, or because its disk is full.
+        if warning := describe_missing_addresses(config) or describe_small_disk(config):
             progress.say("starting", warning)
         return
     if is_refused(config, progress):

@@ -123,15 +123,15 @@ def test_another_server_at_the_address_is_ignored(built, tmp_path_factory):
     assert "note: a, b: " in run.err
 
 
-def test_a_cluster_that_never_ran_is_not_contacted(tmp_path):
-    """Its members could have other owners. Without a store, the addresses are named first."""
+def test_a_cluster_that_was_never_seen_running_is_asked_too(tmp_path):
     spec = SPEC.replace("127.99.7.", "127.99.8.")
     (tmp_path / "c.yaml").write_text(spec)
     assert "127.99.8.1:2380" in Run(*NEW_CLUSTER, cwd=tmp_path).err
     with serving(tmp_path / "pki/c/members/a/peer", "127.99.8.1", 2380):
-        run = Run(*NEW_CLUSTER, cwd=tmp_path)
+        assert "error[old-cluster-running]" in Run(*NEW_CLUSTER, cwd=tmp_path).err
+    run = Run(*NEW_CLUSTER, cwd=tmp_path)
     assert run.status == 0, run.err
-    assert "checking whether" not in run.err
+    assert "snapshot" not in run.err
 
 
 def test_new_cluster_without_an_old_one(tmp_path):

@@ -1,12 +1,24 @@
 #!/bin/sh
 # Configures what only the cloud image has; mmdebstrap calls it as `cloud.sh ROOT`, after debian.sh.
 #
-# METADATA_HOST is the suite's address on the LAN, KERNEL_ARGUMENTS are for GRUB's menu.
+# DEVICE and EFI_DEVICE are the partitions, METADATA_HOST is the suite's address on the LAN, and
+# KERNEL_ARGUMENTS speed up emulation. List each difference from Debian's image in docs/tested.md.
 set -eu
 root=$1
 
-# Without this setting, cloud-init detects the platform among all of its data sources.
-sed -i '/^datasource_list:/d' "$root/etc/cloud/cloud.cfg.d/01_debian_cloud.cfg"
+# Undo the shortcuts that debian.sh takes for the lab's own image.
+sed -i '/^datasource_list:/d; /locale/d' "$root/etc/cloud/cloud.cfg.d/01_debian_cloud.cfg"
+chroot "$root" update-locale LANG=C.UTF-8
+rm "$root/etc/.updated" "$root/var/.updated" "$root/etc/initramfs-tools/conf.d/guest"
+sed -i '/^virtio_/d' "$root/etc/initramfs-tools/modules"
+chroot "$root" update-initramfs -u
+
+# Without KVM, udev can take longer than the 90 seconds that systemd waits for a device.
+cat >"$root/etc/fstab" <<FSTAB
+$DEVICE / ext4 rw,discard,errors=remount-ro,x-systemd.growfs 0 1
+$EFI_DEVICE /boot/efi vfat defaults,umask=077,x-systemd.device-timeout=600 0 2
+FSTAB
+mkdir -p "$root/boot/efi"
 
 # Guests must not contact the address of a real metadata service. cloud-init has settings for only
 # some of these addresses, so they are replaced in its source.
@@ -16,41 +28,10 @@ grep -rlE --include='*.py' "$addresses" "$root/usr/lib/python3/dist-packages/clo
     xargs sed -i -E "s/$addresses/$METADATA_HOST/g"
 chroot "$root" py3compile --package cloud-init
 
-# A substitute for open-vm-tools, which need VMware's hypervisor. cloud-init calls it only if the
-# firmware reports a VMware machine. The values come from QEMU's firmware configuration.
-cat >"$root/usr/bin/vmware-rpctool" <<'SCRIPT'
-#!/bin/sh
-set -f
-set -- $*
-changed=/var/lib/guestinfo
-if [ "$1" = info-set ]; then
-    key=$2
-    shift 2
-    mkdir -p $changed && printf %s "$*" >"$changed/$key"
-    exit
-fi
-modprobe qemu_fw_cfg
-cat "$changed/$2" 2>/dev/null || cat "/sys/firmware/qemu_fw_cfg/by_name/opt/$2/raw" 2>/dev/null ||
-    { printf 'No value found' >&2; exit 1; }
-SCRIPT
-chmod 0755 "$root/usr/bin/vmware-rpctool"
-
-# Without KVM, first boot would spend a minute on AppArmor's own profiles, most of which are for
-# desktop programs, and on the index of manual pages. The profiles of other packages remain.
-dpkg --root "$root" --listfiles apparmor | grep -x '/etc/apparmor.d/[^/]*' |
-    while read -r path; do [ -d "$root$path" ] || rm -f "$root$path"; done
-rm -f "$root/var/lib/man-db/auto-update"
-
-# cloud-init looks for seeds before udev runs, so the initrd needs the drivers for CD drives.
-sed -i 's/^MODULES=.*/MODULES=most/' "$root/etc/initramfs-tools/conf.d/guest"
-chroot "$root" update-initramfs -u
-
+# The terminal, the consoles and the time-out are those of the package grub-cloud-amd64.
 mkdir -p "$root/etc/default/grub.d"
-cat >"$root/etc/default/grub.d/90_guest.cfg" <<CFG
-GRUB_CMDLINE_LINUX="$KERNEL_ARGUMENTS"
-GRUB_CMDLINE_LINUX_DEFAULT=
+cat >"$root/etc/default/grub.d/10_cloud.cfg" <<CFG
 GRUB_DISABLE_LINUX_UUID=true
 GRUB_DISABLE_LINUX_PARTUUID=false
-GRUB_TERMINAL=console
-GRUB_TIMEOUT=0
+GRUB_CMDLINE_LINUX="\$GRUB_CMDLINE_LINUX $KERNEL_ARGUMENTS"
 CFG

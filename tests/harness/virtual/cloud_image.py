@@ -1,7 +1,7 @@
 """Create disks like Debian's genericcloud images, which start through their own bootloader.
 
 They have the partitions, console arguments and packages of the official images, GRUB for BIOS and
-UEFI, and cloud-init's default list of data sources. cloud.sh explains the differences.
+UEFI, and cloud-init's default list of data sources. docs/tested.md lists the differences.
 """
 
 import shlex
@@ -15,7 +15,6 @@ from imagegen.lab.debian_image import DebianMirror
 from imagegen.lab.virtualization import KERNEL_ARGUMENTS
 from tests.harness.virtual.host import install_packages, run
 from tests.harness.virtual.image import (
-    INSTALLABLE,
     SCRIPTS,
     Image,
     Release,
@@ -26,7 +25,8 @@ from tests.harness.virtual.image import (
 from tests.harness.virtual.network import HOST
 
 #: The dependencies of debian-cloud-images-packages, without those of the images for Azure, EC2 and
-#: Google Compute Engine, and without the kernel for real hardware.
+#: Google Compute Engine, and without the kernel for real hardware. The last three are also in
+#: the official images.
 PACKAGES = (
     *("apparmor", "apt-listchanges", "apt-utils", "bash-completion", "bind9-host"),
     *("cloud-guest-utils", "cloud-initramfs-growroot", "curl", "ethtool", "grub-cloud-amd64"),
@@ -34,30 +34,39 @@ PACKAGES = (
     *("linux-image-cloud-amd64", "man-db", "manpages", "nano", "netbase", "netplan.io"),
     *("pciutils", "psmisc", "reportbug", "screen", "socat", "systemd-resolved", "tcpdump"),
     *("traceroute", "unattended-upgrades", "uuid-runtime", "vim", "vim-tiny", "whiptail"),
-    "xz-utils",
+    *("xz-utils", "grub-efi-amd64-signed", "locales", "shim-signed"),
 )
 PACKAGES_SINCE_DEBIAN_13 = (
     *("dosfstools", "libnss-myhostname", "linux-sysctl-defaults", "polkitd", "ssh-import-id"),
     "zstd",
 )
 #: Packages that the package source has in addition to etcd, for :func:`add_packages`.
-OPTIONAL = ("restic", "rsyslog", "ssl-cert")
+OPTIONAL = ("qemu-guest-agent", "restic", "rsyslog", "ssl-cert")
 
 #: Where the root partition starts, in bytes.
 ROOT_OFFSET = 128 << 20
 _DISK_SIZE, _ROOT_SIZE = "3G", "2940M"
 _ROOT_UUID = "8f0b6c1e-3f5d-4a57-9d0a-6c1d2e7b4a01"
+_EFI_UUID = "8f0b6c1e-3f5d-4a57-9d0a-6c1d2e7b4a15"
 #: As in the official images, the root partition has number 1 but is last, so that it can grow.
 _PARTITIONS = f"""\
 label: gpt
 14: start=1MiB, size=3MiB, type=21686148-6449-6E6F-744E-656564454649
-15: start=4MiB, size=124MiB, type=uefi
+15: start=4MiB, size=124MiB, type=uefi, uuid={_EFI_UUID}
 1: start={ROOT_OFFSET // 512}, size={_ROOT_SIZE}, type=linux, uuid={_ROOT_UUID}
 """
+#: For UEFI, grub-install needs a mounted FAT partition, so the signed loaders are copied.
 _INSTALL_GRUB = """
     grub-install --target=i386-pc "$DISK"
     cp -r /usr/lib/grub/x86_64-efi /boot/grub/
-    grub-mkimage -O x86_64-efi -p '(,gpt1)/boot/grub' -o /mnt/BOOTX64.EFI part_gpt ext2
+    mkdir -p /mnt/EFI/BOOT /mnt/EFI/debian
+    cp /usr/lib/shim/shimx64.efi.signed /mnt/EFI/BOOT/BOOTX64.EFI
+    cp /usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed /mnt/EFI/BOOT/grubx64.efi
+    {
+        echo "search.fs_uuid $(grub-probe --target=fs_uuid /boot) root"
+        echo 'set prefix=($root)/boot/grub'
+        echo 'configfile $prefix/grub.cfg'
+    } >/mnt/EFI/debian/grub.cfg
     update-grub
 """
 _ON_DISK = Path(__file__).with_name("on_disk.sh")
@@ -69,14 +78,14 @@ def build_cloud_image(release: Release, mirror: DebianMirror, cache: Path) -> Im
     system = SystemRecipe(
         release=release,
         sources=release.list_sources(mirror),
-        packages=(*lab.PACKAGES, *PACKAGES, *newer, *release.components, "qemu-guest-agent"),
+        packages=(*lab.PACKAGES, *PACKAGES, *newer, *release.components),
         scripts=(*SCRIPTS, Path(__file__).with_name("cloud.sh"), *release.scripts),
         settings={
             "INSTALLABLE": " ".join((*release.installable, *OPTIONAL)),
             "DATASOURCES": "",
             "DEVICE": f"PARTUUID={_ROOT_UUID}",
-            "KERNEL_ARGUMENTS": "console=tty0 console=ttyS0,115200"
-            f" {KERNEL_ARGUMENTS} tsc=reliable",
+            "EFI_DEVICE": f"PARTUUID={_EFI_UUID}",
+            "KERNEL_ARGUMENTS": f"{KERNEL_ARGUMENTS} tsc=reliable",
             "METADATA_HOST": HOST,
         },
     )
@@ -92,8 +101,7 @@ def build_cloud_image(release: Release, mirror: DebianMirror, cache: Path) -> Im
         # mtools fills the EFI partition, because the kernel of this machine may lack FAT.
         partition = ("-i", f"{image.disk}@@4M")
         run("mformat", *partition, "-T", str((124 << 20) // 512), "-h", "64", "-s", "32", "::")
-        run("mmd", *partition, "::EFI", "::EFI/BOOT")
-        run("mcopy", *partition, str(image.packages / "BOOTX64.EFI"), "::EFI/BOOT/")
+        run("mcopy", "-s", *partition, str(image.packages / "EFI"), "::")
 
     recipe = (system.describe(), _PARTITIONS, _INSTALL_GRUB)
     path = get_cached(cache, f"cloud-{release.name}", recipe, create)
@@ -105,16 +113,15 @@ def add_packages(image: Image, packages: Sequence[str]) -> Image:
     return _change_copy(image, "+".join(packages), _format_installation(image, packages))
 
 
-def make_quick(image: Image) -> Image:
-    """Return a cached copy of a cloud image whose members become healthy sooner.
+def add_agent(image: Image) -> Image:
+    """Return a cached copy of a cloud image with the agent through which tests look inside."""
+    return add_packages(image, ("qemu-guest-agent",))
 
-    etcd is installed but disabled. Services that only delay a short test do not start.
-    """
-    script = f"""{_format_installation(image, INSTALLABLE)}
-        systemctl disable etcd.service
-        systemctl mask apparmor.service e2scrub_reap.service unattended-upgrades.service
-    """
-    return _change_copy(image, "quick", script)
+
+def add_file(image: Image, path: str, text: str, mode: int = 0o644) -> Image:
+    """Return a cached copy of a cloud image with a file that a platform's own image has."""
+    script = f"printf %s {shlex.quote(text)} >{path} && chmod {mode:o} {path}"
+    return _change_copy(image, Path(path).name, script)
 
 
 def _format_installation(image: Image, packages: Sequence[str]) -> str:

@@ -15,14 +15,15 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, Self
 
+from imagegen.cluster.hardware import MachineSize
 from imagegen.lab import machine as lab
 from tests.harness.virtual.host import BootError, T, TimedOutError, run, wait_for
 from tests.harness.virtual.image import Image
 from tests.harness.virtual.network import Network
 from tests.helpers.quotations import not_prose
 
-#: MiB for each machine.
-MEMORY = 512
+#: MiB for each machine, as the manual advises for a trial.
+MEMORY = 1024
 CRASH = re.compile(not_prose(r"Kernel panic|Oops:|Out of memory: Killed process"))
 #: QEMU's options for the guest agent, whose socket is in the machine's folder.
 AGENT_OPTIONS = (
@@ -224,7 +225,8 @@ class Machine(lab.VirtualMachine):
     @property
     def configuration(self) -> dict[str, Any]:
         """Use the devices that are attached now, and create a new disk from the image."""
-        return {"qemu": self.qemu, "disks": {"disk": self.image.disk}}
+        disk_gib = MachineSize().disk_gib if self.image.has_bootloader else 0
+        return {"qemu": self.qemu, "disks": {"disk": self.image.disk}, "disk_gib": disk_gib}
 
     @contextmanager
     def other_disk(self, of: Self | None = None) -> Iterator[None]:
@@ -362,7 +364,7 @@ class Machine(lab.VirtualMachine):
         command = [
             *(f"qemu-system-{kind.machine}", "-name", self.name, "-m", str(MEMORY)),
             *("-machine", f"{kind.board},accel={kind.accelerator}", "-cpu", kind.cpu),
-            *lab.list_hardware_options(self._cards),
+            *lab.list_hardware_options(self._cards, kind.name),
             *AGENT_OPTIONS,
         ]
         if not self.image.has_bootloader:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from imagegen.lab.debian_image import find_mirror
 from tests.harness.virtual.architecture import AMD64
-from tests.harness.virtual.cloud_image import build_cloud_image, make_quick
+from tests.harness.virtual.cloud_image import add_agent, build_cloud_image
 from tests.harness.virtual.host import PACKAGES, install_packages
 from tests.harness.virtual.image import RELEASES, Image, get_cache_directory
 from tests.harness.virtual.machine import GuestCrashedError
@@ -21,7 +21,7 @@ from tests.harness.virtual.testbed import Testbed
 
 from ..__main__ import attempt
 from ..report import Report
-from . import clouds, hetzner, hypervisors, libvirt
+from . import clouds, hetzner, hypervisors, lab, libvirt
 
 #: Targets that form a cluster of the given size, and those that start one member.
 CLUSTERS: Mapping[str, Callable[[Testbed, int], str]] = {
@@ -32,6 +32,7 @@ CLUSTERS: Mapping[str, Callable[[Testbed, int], str]] = {
 SINGLE_MEMBERS: Mapping[str, Callable[[Testbed], str]] = {
     "config-drive": hypervisors.boot_config_drive,
     "gce": clouds.boot_gce,
+    "lab": lab.boot_lab,
     "libvirt-steps": libvirt.follow_printed_steps,
     "openstack": clouds.boot_openstack,
     "proxmox": hypervisors.boot_proxmox,
@@ -39,8 +40,8 @@ SINGLE_MEMBERS: Mapping[str, Callable[[Testbed], str]] = {
     "vsphere": hypervisors.boot_vsphere,
 }
 TARGETS = sorted({*CLUSTERS, *SINGLE_MEMBERS})
-#: These targets get the unchanged image, so that their members install etcd at first boot.
-INSTALLING = ("libvirt", "libvirt-steps")
+#: These tests reach their members only as a user does, so they get the unchanged image.
+WITHOUT_AGENT = ("lab", "libvirt", "libvirt-steps")
 
 
 def main() -> int:
@@ -55,7 +56,10 @@ def main() -> int:
     begun = time.monotonic()
     for target in arguments.targets:
         boot(
-            target, image if target in INSTALLING else make_quick(image), arguments.members, report
+            target,
+            image if target in WITHOUT_AGENT else add_agent(image),
+            arguments.members,
+            report,
         )
     report.seconds = round(time.monotonic() - begun, 1)
     print(report.as_table())

@@ -5,6 +5,7 @@ With `renewal`, its programs do not fit into Hetzner's user-data, and arrive ove
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import shutil
@@ -14,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from imagegen.documents import guest
+from tests.harness.virtual.cloud_image import add_file
 from tests.harness.virtual.cluster import CLOUD_INIT_DONE, FIRST_BOOT, VirtualCluster
 from tests.harness.virtual.host import run
 from tests.harness.virtual.network import HOST, end
@@ -31,10 +33,14 @@ from .clouds import (
 )
 from .lifecycle import check_data_source, make_cloud_spec
 
+#: Hetzner's images give the SSH keys to root, and do not have the distribution's user.
+_IMAGE_SETTINGS = "disable_root: false\nsystem_info: {default_user: {name: root}}\n"
+
 
 def boot_hetzner(testbed: Testbed, members: int) -> str:
     """Form a cluster, make a backup, and replace a member. The spec repeats vendor-data."""
-    folder = testbed.work / "hetzner"
+    image = add_file(testbed.image, "/etc/cloud/cloud.cfg.d/90-hetznercloud.cfg", _IMAGE_SETTINGS)
+    testbed, folder = replace(testbed, image=image), testbed.work / "hetzner"
     spec = make_cloud_spec(
         members,
         distribution=testbed.image.release.distribution,
@@ -50,6 +56,8 @@ def boot_hetzner(testbed: Testbed, members: int) -> str:
     with testbed.cluster(testbed.build("hetzner", spec)) as cluster:
         shutil.rmtree(cluster.output)  # so that the build prints its steps again
         steps = cluster.imagegen("build", "spec.yaml")
+        [user] = re.findall(r"Set ssh.user to (\S+)", steps)
+        (folder / "spec.yaml").write_text(json.dumps(spec | {"ssh": {"user": user}}))
         with serve_addresses(testbed, cluster), _serve_repository(testbed, folder):
             _form(testbed, cluster, steps)
             cluster.imagegen("backup", "now", "spec.yaml", "--ssh")

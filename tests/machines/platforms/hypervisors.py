@@ -2,12 +2,11 @@
 
 import shutil
 from dataclasses import replace
-from datetime import datetime
 from pathlib import Path
 
+from tests.harness.virtual.cloud_image import add_file
 from tests.harness.virtual.host import run
-from tests.harness.virtual.machine import AGENT_OPTIONS, MEMORY, Machine
-from tests.harness.virtual.network import Network
+from tests.harness.virtual.scripted import script_first_member
 from tests.harness.virtual.testbed import Testbed, example
 
 from .lifecycle import boot_twice, build_for
@@ -62,7 +61,9 @@ def _create_proxmox_iso(snippets: Path, iso: Path) -> Path:
 
 def boot_vsphere(testbed: Testbed) -> str:
     """Start from guestinfo values, which the image's vmware-rpctool reads from QEMU."""
-    with build_for(testbed, "vsphere", example(1)) as cluster:
+    tool = Path(__file__).with_name("vmware_rpctool.sh").read_text()
+    image = add_file(testbed.image, "/usr/bin/vmware-rpctool", tool, mode=0o755)
+    with build_for(replace(testbed, image=image), "vsphere", example(1)) as cluster:
         (member,) = cluster.members
         folder = cluster.output / "members" / member.name / "vsphere"
         values = {
@@ -85,8 +86,7 @@ def boot_qemu(testbed: Testbed) -> str:
     cluster = build_for(testbed, "qemu", example(1), "--secrets", "split")
     (member,) = cluster.members
     folder = cluster.output / "members" / member.name
-    machine = ScriptedMachine(member.machine, testbed.network, folder / "qemu/run.sh")
-    cluster.members = [replace(member, machine=machine)]
+    script_first_member(cluster)
     with cluster:
         return boot_twice(
             cluster,
@@ -94,28 +94,3 @@ def boot_qemu(testbed: Testbed) -> str:
             keeps_data_source=True,
             remove_keys=lambda _: (folder / "keys.iso").unlink(),
         )
-
-
-class ScriptedMachine(Machine):
-    """A machine whose disks and devices come from the script of target qemu."""
-
-    def __init__(self, template: Machine, network: Network, script: Path) -> None:
-        super().__init__(template.folder / template.name, template.image, network, mac=template.mac)
-        self._network, self._script = network, script
-
-    def _start(self, at: datetime | None) -> None:
-        assert at is None, "the script cannot set the clock"
-        (port,) = self._cards
-        settings = (
-            *(f"IMAGE={self.image.disk}", "DISKS=disks", "DISK_SIZE=8G"),
-            f"NET_0=tap,ifname={port},script=no,downscript=no",
-            *(f"MEMORY={MEMORY}", "CPUS=1", f"ACCEL={self.image.release.architecture.accelerator}"),
-        )
-        console = self.folder / "console.log"
-        console.unlink(missing_ok=True)
-        self._network.spawn(
-            *("env", f"--chdir={self.folder}", *settings, str(self._script)),
-            *("-qmp", "unix:monitor.sock,server=on,wait=off", *AGENT_OPTIONS),
-            log=console,
-        )
-        self.wait(lambda: self.process, "starts", 60)

@@ -20,7 +20,6 @@ from tests.docs.pages import list_shell_lines
 from tests.harness.virtual.cluster import FIRST_BOOT, LATER_BOOT
 from tests.harness.virtual.host import BootError, install_packages, run, wait_for
 from tests.harness.virtual.image import Image
-from tests.harness.virtual.machine import MEMORY
 from tests.harness.virtual.network import end
 from tests.harness.virtual.testbed import Testbed
 
@@ -28,11 +27,6 @@ from ..drill import require
 
 _USER = "imagegen-operator"
 _URI = "qemu:///system"
-#: The guest's bootloader is not signed.
-_UEFI_AND_SCREEN = (
-    "--boot firmware=efi,firmware.feature0.name=secure-boot,firmware.feature0.enabled=no"
-    " --video vga"
-)
 
 
 @dataclass(frozen=True)
@@ -74,13 +68,13 @@ class Host:
 
     def log_in(self, *commands: str, timeout: float = 300) -> str:
         """Run commands in one new shell of the user, until one fails, and return their output."""
-        path = f"{self.work}/bin:{self.work}/venv/bin:/usr/bin:/bin"
+        path = f"{self.work}/venv/bin:/usr/bin:/bin"
         settings = (f"HOME={self.work}/home", f"USER={_USER}", f"PATH={path}", "LANG=C.UTF-8")
         return run(
             *("nsenter", f"--target={self.process}", "--mount", "--net", "--pid"),
             *("setpriv", f"--reuid={_USER}", f"--regid={_USER}", "--init-groups"),
             *("env", "--ignore-environment", f"--chdir={self.work}/home", *settings),
-            *(f"MEMORY={MEMORY}", "CPUS=1", "bash", "-ec", "\n".join(commands)),
+            *("bash", "-ec", "\n".join(commands)),
             timeout=timeout,
         )
 
@@ -129,7 +123,7 @@ def follow_printed_steps(testbed: Testbed) -> str:
         host.log_in(*page.preparation, "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519")
         host.log_in(*exports, *preparation)
         output = host.log_in("imagegen build cluster.yaml --target libvirt")
-        output = output.replace("/virt-install.sh", f"/virt-install.sh {_UEFI_AND_SCREEN}")
+        output = output.replace("/virt-install.sh", "/virt-install.sh --boot uefi")
         printed = re.findall(r"(?m)^ {7}(\S.*)", output)
         host.log_in("set -v", *exports, *printed, timeout=FIRST_BOOT)
         require(".iso" not in host.virsh("vol-list", "default"), "the pool still has private keys")
@@ -168,12 +162,6 @@ def _prepare_home(work: Path, image: Image, steps: Walkthrough) -> None:
     run("/usr/bin/python3", "-m", "venv", "--without-pip", str(work / "venv"))
     pip = (sys.executable, "-m", "pip", "--python", str(work / "venv/bin/python"))
     run(*pip, "install", "--quiet", "--no-compile", str(ROOT), timeout=900)
-    (work / "bin").mkdir()
-    if image.release.architecture.accelerator != "kvm":
-        # The default CPU has an instruction that QEMU does not emulate correctly.
-        wrapper = work / "bin/virt-install"
-        wrapper.write_text('#!/bin/sh\nexec /usr/bin/virt-install --cpu Westmere,-cx16 "$@"\n')
-        wrapper.chmod(0o755)
 
 
 @contextmanager

@@ -29,6 +29,7 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
         **{"member": "a", "member_id": f"{OWN:x}", "earlier_ids": [f"{EARLIER:x}"]},
         **{"others": [{"name": "b", "member_id": f"{OTHER:x}"}], "service": "etcd.service"},
         **dict.fromkeys(("data_disk", "wal_dir", "snapshot")),
+        "addresses": ["127.0.0.1"],
     }
 
 
@@ -64,6 +65,14 @@ def test_a_copy_of_a_running_machine_does_not_start(config, monkeypatch):
     monkeypatch.setattr(start_check, "find_twin", lambda _: "192.0.2.11")
     with pytest.raises(StrangeDataError, match="another machine"):
         check(config)
+
+
+def test_a_member_with_data_reports_that_its_address_is_gone(config):
+    write_data(config, "wal/0.wal", encode_wal(OWN, CLUSTER))
+    for name in ("console", "finished"):
+        Path(config[name]).touch()
+    check(config | {"addresses": ["203.0.113.77"]})
+    assert "no interface has 203.0.113.77; found: " in Path(config["console"]).read_text()
 
 
 def test_a_member_that_had_data_does_not_start_empty(config):

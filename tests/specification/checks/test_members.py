@@ -167,3 +167,9 @@ def test_host_names_without_the_intended_effect_are_reported(name, is_reported):
     text = add_to_members("dns_names: [lb]") + f"hosts: [{{address: 10.0.0.9, names: [{name}]}}]\n"
     problems = find_problems(text)
     assert [problem.split(": ")[2] for problem in problems] == ["hosts[0].names[0]"] * is_reported
+
+
+@pytest.mark.parametrize("setting", ["address: m1.e.test", "address: dhcp", "dns_names: [a.test]"])
+def test_a_member_without_an_ip_address_is_told_the_limit(setting):
+    problems = find_problems(f"cluster: c\nmembers: [{{name: a, {setting}}}]\n")
+    assert any("imagegen docs network fixed-addresses" in problem for problem in problems)

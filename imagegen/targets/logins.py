@@ -1,0 +1,37 @@
+"""Match the user that imagegen logs in as with the user that a platform creates."""
+
+from __future__ import annotations
+
+import re
+from shlex import quote
+
+from imagegen.specification.cloud_config.accounts import list_user_names
+from imagegen.specification.model import Spec
+
+_USER_OPTION = re.compile(r"( \S+) <ssh_user>")
+
+
+def creates_ssh_user(spec: Spec) -> bool:
+    """Tell whether the seed itself creates `ssh.user`, on any platform."""
+    names = {*(user.name for user in spec.users), *list_user_names(spec.extra_user_data)}
+    return spec.ssh.user in names
+
+
+def fill_in_user(text: str, spec: Spec | None) -> str:
+    """Complete the option that names the platform's user, or remove it if it is not needed."""
+    if spec is None or not spec.ssh.user or spec.ssh.user == "root" or creates_ssh_user(spec):
+        return _USER_OPTION.sub("", text)
+    return text.replace("<ssh_user>", quote(spec.ssh.user))
+
+
+def suggest_ssh_user(spec: Spec, default_user: str | None) -> str:
+    """Return how to log in as a platform's default user; empty if the spec does not need that."""
+    if default_user in (None, spec.ssh.user) or creates_ssh_user(spec):
+        return ""
+    suggestion = (
+        f"Set ssh.user to {default_user} in the spec, because this platform's images give the SSH"
+        " keys to that user."
+    )
+    if spec.ssh.user:
+        suggestion += f" Keep {spec.ssh.user} only if your own image has that user."
+    return suggestion

@@ -1,0 +1,23 @@
+"""Keep a spec and its store in git, as a team does."""
+
+import subprocess
+from pathlib import Path
+
+from tests.conftest import require_program
+
+
+def git(folder, *arguments: str) -> str:
+    settings = ("-c", "user.name=A", "-c", "user.email=a@example.org")
+    command = (require_program("git"), "-C", folder, *settings, *arguments)
+    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+
+
+def commit_and_clone(folder: Path, clone: Path) -> Path:
+    """Follow "A team with git" in the manual, and return a colleague's checkout."""
+    (folder / ".gitignore").write_text("out/\n")
+    git(folder, "init")
+    git(folder, "add", "--all")
+    git(folder, "commit", "--message=Add the cluster")
+    git(folder, "clone", ".", str(clone))
+    subprocess.run(("chmod", "-R", "go=", clone / "pki"), check=True)
+    return clone
