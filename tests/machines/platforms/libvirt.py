@@ -5,9 +5,11 @@ suite replaces the download.
 """
 
 import json
+import os
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -181,12 +183,18 @@ def _open_host(work: Path, image: Image) -> Iterator[Host]:
 
     def alive() -> None:
         if unshare.poll() is not None:
-            raise BootError(f"the host for libvirt has ended:\n{log.read_text()}")
+            raise BootError("the host for libvirt has ended")
 
     try:
         socket = work / "host/run/libvirt/libvirt-sock"
         wait_for(socket.exists, what="libvirtd starts", timeout=120, alive=alive)
-        yield Host(int(run("pgrep", "--parent", str(unshare.pid))), work)
+        host = Host(int(run("pgrep", "--parent", str(unshare.pid))), work)
+        yield host
+        # unshare ends after all processes of the host, and so after their locks on the disks.
+        os.kill(host.process, signal.SIGKILL)
+        unshare.wait(timeout=300)
+    except BootError as error:
+        raise BootError(f"{error}\nThe log of the host:\n{log.read_text()[-4000:]}") from error
     finally:
         end(unshare)
 
