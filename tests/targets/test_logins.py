@@ -1,4 +1,4 @@
-"""With the spec of `init`, the printed steps log in as a user whom the platform creates."""
+"""With the spec of `init`, the printed steps log in as a user that the platform creates."""
 
 from __future__ import annotations
 
