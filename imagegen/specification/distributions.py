@@ -82,7 +82,7 @@ MAY_BE = tuple(sorted(map(Version.parse, {*DISTRIBUTIONS.values(), EXAMPLE_RELEA
 
 
 def explain_other_system(name: str) -> str:
-    """Return that a system is not supported, unless its name resembles that of one that is."""
+    """Return the hint for an unsupported system; empty if the name resembles a supported one."""
     systems = {_strip_to_system(known) for known in (*SUPPORTED, *CODENAMES, "redhat")} - {""}
     system = _strip_to_system(name)
     if not system or system.startswith(tuple(systems)):
