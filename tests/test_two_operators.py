@@ -20,11 +20,17 @@ from imagegen.day2.rollout.ssh import LOST
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
 from imagegen.pki.pem import parse_certificates
+from imagegen.store.stamps import read_stamps
+from imagegen.store.store import Store
+from tests.documents.rendered import files_in
+from tests.harness.simulation.calendar import Calendar
 from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.etcd import ROLES, parse_leaf
+from tests.harness.simulation.operator import add_backups
 from tests.harness.simulation.scripts import run_script
 from tests.harness.simulation.ssh import SimulatedHost
-from tests.helpers.command import tree
+from tests.helpers.command import Run, tree
 from tests.helpers.kinds import list_kinds
 
 STEPS = 16
@@ -33,8 +39,13 @@ OLD = {"old-store", "unknown-cluster"}
 CHANGES = (
     *("apply SPEC",) * 4,
     *("certs revoke SPEC --serial NUMBER",) * 2,
+    "certs revoke SPEC --client app",
     *("certs renew SPEC", "certs renew SPEC --new-keys", "certs renew SPEC --new-keys --member b"),
 )
+
+
+def list_certificates(operator: SimulatedCluster) -> set[x509.Certificate]:
+    return {item for _, _, item in Store(operator.pki, "made").list_issued_certificates()}
 
 
 class Witness:
@@ -47,9 +58,13 @@ class Witness:
         #: The keys and CAs that each member has now, and those that it has given up.
         self.present: dict[str, set[object]] = defaultdict(set)
         self.retired: dict[str, set[object]] = defaultdict(set)
+        self.passwords: list[bytes] = []
         self.check()
 
     def check(self) -> None:
+        password = self.etcd.users.passwords["web"]
+        assert password not in self.passwords[:-1], "a replaced password works again"
+        self.passwords = [*dict.fromkeys((*self.passwords, password))]
         assert self.etcd.cluster_id == self.cluster_id, "the cluster's writes were discarded"
         for server in self.etcd.servers:
             name, crl = server.name, server.locate("/etc/etcd/client-crl.der")
@@ -70,7 +85,14 @@ class Witness:
 class Team:
     """Two operators, with all copies and scripts that they have left behind."""
 
-    def __init__(self, cluster: SimulatedCluster, folder: Path, chance: random.Random) -> None:
+    def __init__(
+        self, cluster: SimulatedCluster, folder: Path, chance: random.Random, calendar: Calendar
+    ) -> None:
+        self.calendar = calendar
+        #: The stamps and certificates that any copy of the store has saved.
+        self.stamps: set[str] = set()
+        self.certificates: set[x509.Certificate] = set()
+        self.remember(cluster)
         self.folder, self.chance, self.numbers = folder, chance, count(10_000)
         self.witness = Witness(cluster)
         self.operators = [cluster.share_with(folder / name) for name in ("ann", "bob")]
@@ -90,12 +112,32 @@ class Team:
             self.replace_member: 1,
             self.rotate_ca: 1,
             self.restore: 1,
+            self.let_expire: 1,
+            self.boot_from_render: 1,
+            self.change_password: 2,
+            self.lose_newest_copy: 2,
         }
         [step] = self.chance.choices([*steps], [*steps.values()])
         print(operator.folder.name, step.__name__)
         step(operator)
+        self.remember(operator)
+        self.check_everything_is_saved(operator)
         self.witness.check()
         self.copies.append(operator.share_with(self.folder / f"copy-{next(self.numbers)}"))
+
+    def remember(self, operator: SimulatedCluster) -> None:
+        self.stamps |= {stamp.id for stamp in read_stamps(operator.pki / "made").stamps}
+        self.certificates |= list_certificates(operator)
+
+    def check_everything_is_saved(self, operator: SimulatedCluster) -> None:
+        """Check that members have only stamps and certificates that some copy has signed."""
+        for server in operator.etcd.servers:
+            assert server.locate(guest.STAMP).read_text().split()[0] in self.stamps
+            assert {*map(server.read_certificate, ROLES)} <= self.certificates
+            assert (
+                parse_leaf(server.locate(guest.BACKUP_CERTIFICATE).read_bytes())
+                in self.certificates
+            )
 
     def choose_change(self, operator: SimulatedCluster) -> str:
         command, number = self.chance.choice(CHANGES), next(self.numbers)
@@ -104,12 +146,13 @@ class Team:
         return command.replace("NUMBER", str(number))
 
     def set_value(self, operator: SimulatedCluster, value: int) -> None:
-        text = re.sub(r"etcd: .*\n", "", operator.path.read_text())
+        text = re.sub(r"(?m)^etcd: .*\n", "", operator.path.read_text())
         operator.path.write_text(f"{text}etcd: {{settings: {{{SETTING}: {value}}}}}\n")
 
     def run(self, operator: SimulatedCluster, command: str, typed: str | None = None) -> set[str]:
         """Run a command, and return the kinds of its errors."""
         done = operator.try_imagegen(*command.replace("SPEC", "cluster.yaml").split(), typed=typed)
+        self.remember(operator)
         print(" ", command, done.returncode, *re.findall("(?m)^error.*", done.stderr))
         self.witness.check()
         return {"failed", *list_kinds(done.stderr, about="error")} if done.returncode else set()
@@ -202,6 +245,43 @@ class Team:
         operator.etcd.pass_time(30)
         assert self.run_until_accepted(operator, "member replace SPEC b --ssh")
 
+    def let_expire(self, operator: SimulatedCluster) -> None:
+        """Forget the cluster until all leaves have expired. The fourth time, so have the CAs."""
+        self.calendar.skip(days=1100)
+        for name in operator.names:
+            operator[name].restart()
+        assert self.run_until_accepted(operator, "certs renew SPEC --ssh --yes")
+
+    def boot_from_render(self, operator: SimulatedCluster) -> None:
+        """Check the user-data that a machine would get after an edit of the spec."""
+        self.set_value(operator, next(self.numbers))
+        done = Run("render", "cluster.yaml", "--member", "a", cwd=operator.folder)
+        if not done.status:
+            files = files_in(done.out)
+            assert files[guest.STAMP]["content"].strip() in self.stamps
+            backup = files[guest.BACKUP_CERTIFICATE]["content"]
+            assert parse_leaf(backup.encode()) in self.certificates
+
+    def change_password(self, operator: SimulatedCluster) -> None:
+        self.run(operator, "auth apply SPEC --ssh")
+        self.run_until_accepted(operator, "auth rotate SPEC web --ssh")
+
+    def lose_newest_copy(self, operator: SimulatedCluster) -> None:
+        """Renew with an old copy, catch up, and follow the steps. No revoked key may work then."""
+        self.use_old_copy(operator)
+        self.run(operator, "certs renew SPEC")
+        if not self.catch_up(operator):
+            return
+        self.run(operator, "build SPEC --force")
+        for command in ("certs renew SPEC", "apply SPEC"):
+            assert not self.run(operator, f"{command} --ssh --yes")
+        self.publish(operator)
+        certificates = list_certificates(operator)
+        serials = set().union(*self.witness.revoked.values())
+        keys = [item.public_key() for item in certificates if item.serial_number in serials]
+        for certificate in (item for item in certificates if item.public_key() in keys):
+            assert not any(server.accepts(certificate, "") for server in operator.etcd.servers)
+
     def rotate_ca(self, operator: SimulatedCluster) -> None:
         self.run_until_accepted(operator, "certs rotate-ca SPEC --peer --ssh --yes")
 
@@ -217,8 +297,10 @@ class Team:
 
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("IMAGEGEN_TEAMS", "6"))))
-def test_nothing_goes_back(simulated, tmp_path, seed):
-    team = Team(simulated, tmp_path / "team", random.Random(seed))
+def test_nothing_goes_back(authenticated, calendar, tmp_path, seed):
+    add_backups(authenticated)
+    authenticated.imagegen("apply", "cluster.yaml", "--ssh", "--yes")
+    team = Team(authenticated, tmp_path / "team", random.Random(seed), calendar)
     for _ in range(STEPS):
         team.take_step()
     team.run_old_script(team.operators[0])

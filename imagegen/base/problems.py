@@ -148,3 +148,12 @@ def raise_errors(problems: Iterable[Problem]) -> None:
     collected = tuple(problems)
     if any(problem.severity is Severity.ERROR for problem in collected):
         raise ProblemsError(collected)
+
+
+def soften_errors(problems: Iterable[Problem]) -> Iterator[Problem]:
+    """Yield the problems, with a warning in place of each error."""
+    for problem in problems:
+        if problem.severity is Severity.ERROR:
+            yield replace(problem, severity=Severity.WARNING)
+        else:
+            yield problem

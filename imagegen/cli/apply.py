@@ -89,12 +89,11 @@ def _apply_over_ssh(
         create_warning(item.where, f"was not compared with the spec: {item.what}", item.hint)
         for item in survey.failures.values()
     )
+    _print_remaining(delivery)
     if rollout.options.dry_run:
-        _print_remaining(delivery)
         _print_dry_run(rollout.observer, delivery, change, restart=restart)
     elif delivery.members:
         rollout.execute(change, partial(_print_written, delivery), restart=restart)
-        _print_remaining(delivery)
         print_rebuild()
 
 

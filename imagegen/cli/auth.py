@@ -5,16 +5,18 @@ from typing import Annotated
 
 import typer
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, soften_errors
 from imagegen.cli import parameters
-from imagegen.cli.access import reach_cluster
+from imagegen.cli.access import reach_cluster, reach_members
 from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
 from imagegen.day2.authentication import (
     AccessPlan,
     apply_authentication,
+    check_store,
     disable_authentication,
     plan_authentication,
+    report_unknown_passwords,
     rotate_password,
 )
 
@@ -33,7 +35,9 @@ def plan(
     with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
         made = plan_authentication(loaded.spec, pki, now=options.now, who=who)
     _print_plan(made)
-    if made.changes:
+    if made.unknown_passwords:
+        print_problems(soften_errors(report_unknown_passwords(made)))
+    elif made.changes:
         print_message("To make these changes, run: imagegen auth apply SPEC")
 
 
@@ -52,6 +56,12 @@ def apply(
             " data.",
         ),
     ] = False,
+    reset_passwords: Annotated[
+        bool,
+        typer.Option(
+            "--reset-passwords", help="Also overwrite passwords that this store has never had."
+        ),
+    ] = False,
 ) -> None:
     """Create the spec's users and permissions, then enable authentication.
 
@@ -66,7 +76,7 @@ def apply(
         if not (yes or made.is_enabled):
             _confirm_loss_of_access(made)
 
-    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
         apply_authentication(
             loaded.spec,
             pki,
@@ -74,6 +84,7 @@ def apply(
             who=who,
             announce=announce,
             say=lambda text: print_message(f"done: {text}", flush=True),
+            reset_passwords=reset_passwords,
         )
 
 
@@ -88,9 +99,10 @@ def disable(
 
     Users and their permissions remain, so that `auth apply` can enable it again.
     """
-    loaded, _ = load_spec_and_options(spec, None)
+    loaded, options = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)
-    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        check_store(loaded.spec, pki, options.now, who)
         was_enabled = disable_authentication(loaded.spec, pki, who=who)
     print_message(
         "disabled authentication" if was_enabled else "authentication is already disabled"
@@ -117,7 +129,7 @@ def rotate(
         spec, now=now, output=output, pki=pki, templates=templates
     )
     caller = choose_caller(user, password_file)
-    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
         written = rotate_password(loaded, options, name, who=who)
     for path in written:
         print_message(f"wrote {path}")

@@ -2,26 +2,23 @@
 
 import re
 import sys
-from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
-from urllib.parse import urlsplit
 
 import typer
 
-from imagegen.base.problems import ImagegenError, Problem, create_warning, raise_errors
+from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.cli import parameters
-from imagegen.cli.access import reach_cluster
 from imagegen.cli.build_report import print_build_report, select_content_changes
 from imagegen.cli.git import NOT_IGNORED, would_git_add
 from imagegen.cli.hints import complete_problems, select_spec
 from imagegen.cli.inputs import OUT, PKI, parse_now, read_passphrase
 from imagegen.cli.machine_steps import Build
 from imagegen.cli.next_steps import format_next_steps
+from imagegen.cli.old_cluster import check_old_clusters_stopped, check_survivors
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.progress import show_progress
-from imagegen.day2.data.old_cluster_check import check_old_cluster_stopped
 from imagegen.inputs.load import LoadedSpec, load_specs
 from imagegen.inputs.options import Options, Start
 from imagegen.inputs.remembered import Remembered
@@ -169,9 +166,11 @@ def build(
     )
     loaded = load_specs(specs, options, jobs=jobs)
     if new_cluster and not offline:
-        _check_old_clusters_stopped(loaded, options, has_run=from_snapshot is not None, ssh=ssh)
+        check_old_clusters_stopped(loaded, options, has_run=from_snapshot is not None, ssh=ssh)
     if from_snapshot or bump_revision:
         options = replace(options, start=_read_start(loaded, options, from_snapshot, bump_revision))
+    if from_snapshot:
+        check_survivors(loaded[0].spec, pki, from_snapshot, offline=offline, ssh=ssh)
     _warn_if_not_ignored(options.output, options.pki)
     results, failures = _build_and_report(loaded, options, jobs, quiet=quiet, verbose=verbose)
     if results and not quiet:
@@ -232,32 +231,6 @@ def _print_failures(failures: list[FailedBuild], clusters: int) -> None:
         print_problems(complete_problems(failed.error.problems, failed.path))
     if clusters > 1:
         print_message(f"{len(failures)} of {clusters} clusters not built", file=sys.stderr)
-
-
-def _check_old_clusters_stopped(
-    loaded: list[LoadedSpec], options: Options, *, has_run: bool, ssh: bool
-) -> None:
-    """Raise an error if members of any of the old clusters still answer."""
-    problems: list[Problem] = []
-    for item in loaded:
-        select_spec(item.path)
-        try:
-            with reach_cluster(item.spec, options.pki, ssh=ssh) as who:
-                notes = check_old_cluster_stopped(
-                    item.spec, options.pki, who, has_run=has_run, announce=_announce_requests
-                )
-            print_problems(notes)
-        except ImagegenError as error:
-            problems += complete_problems(error.problems, item.path)
-    raise_errors(problems)
-
-
-def _announce_requests(urls: Iterable[str]) -> None:
-    hosts = ", ".join(dict.fromkeys(urlsplit(url).netloc for url in urls))
-    print_message(
-        f"checking whether an old cluster is still running at {hosts}; --offline skips this check",
-        file=sys.stderr,
-    )
 
 
 def _read_start(

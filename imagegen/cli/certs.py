@@ -194,11 +194,11 @@ def renew(
     with open_session(loaded, options) as session:
         plan, change = renewal.prepare_renewal(session, request, may_continue=ssh)
         _print_renewal(plan, pki)
-        if not (ssh and plan.members):
+        if not ssh:
             change.commit(session)
     if dry_run:
         print_message(DRY_RUN)
-    elif ssh and plan.members:
+    elif ssh:
         with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
             rollout.execute(change, partial(_print_saved_renewal, plan, pki))
         print_rebuild()
@@ -367,8 +367,8 @@ def _revoke_over_ssh(rollout: Rollout, request: RevocationRequest, directory: Pa
     _print_revocation(plan)
     rollout.execute(change, partial(_print_saved_revocation, plan, rollout.options.pki))
     restart = "imagegen apply SPEC --ssh --restart"
+    print_rebuild()  # first, because `apply` needs the replacement of a revoked backup.client
     print_message(f"Revocation does not affect open connections. To close them, run: {restart}")
-    print_rebuild()
 
 
 def _announce_revocation(plan: RevocationPlan, *, may_ask: bool) -> None:

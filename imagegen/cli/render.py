@@ -9,11 +9,11 @@ import typer
 from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, load_spec_and_options
-from imagegen.cli.output import print_notes, print_problems
+from imagegen.cli.output import print_problems
 from imagegen.documents.render import render_node
 from imagegen.inputs.options import resolve_document_secrets
 from imagegen.media.encodings import Encoding, encode_document
-from imagegen.output.prepare import prepare_without_signing
+from imagegen.output.prepare import read_for_members
 from imagegen.output.session import Session
 
 #: Matches a private key, even if the whole text is on one line.
@@ -59,9 +59,8 @@ def render(
     )
     raise_errors(loaded.seed_errors)
     session = Session(loaded, options)
-    prepared = prepare_without_signing(session)
+    prepared = read_for_members(session)
     print_problems(prepared.problems)
-    print_notes(prepared.notes)
     chosen = next(m for m in prepared.cluster.members if m.name == member)
     documents = render_node(
         prepared.cluster,

@@ -13,6 +13,8 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from cryptography import x509
+
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -33,17 +35,18 @@ from imagegen.live.client import PATIENCE, Caller, CallerFactory, MemberClient, 
 from imagegen.live.errors import DeniedError
 from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.old_store import refuse_old_store
 from imagegen.output.client_files import render_client_files
-from imagegen.output.prepare import prepare_without_signing
+from imagegen.output.prepare import read_saved
 from imagegen.output.seed_summary import summarize_client_files
 from imagegen.output.session import OutputFiles, open_session
 from imagegen.pki.issue import create_password
-from imagegen.pki.model import Pki, Role
+from imagegen.pki.model import Credential, Pki, Role
 from imagegen.pki.pem import get_common_name, parse_certificates
 from imagegen.pki.sign import is_ca_name_of
 from imagegen.specification.model import Spec
 from imagegen.store.record import ClientAdopted
-from imagegen.store.store import Store
+from imagegen.store.store import Store, parse_stored_certificate
 
 #: etcd's name for its superuser, and for the role that permits everything.
 ROOT = "root"
@@ -110,6 +113,8 @@ class AccessPlan(ResultWithProblems):
     removal_commands: tuple[str, ...] = ()
     #: Whether the plan would lock out clients from before `imagegen adopt` that the spec lacks.
     may_lock_out_old_clients: bool = False
+    #: Users with a password in etcd that this store has never had. The plan would overwrite it.
+    unknown_passwords: tuple[str, ...] = ()
 
 
 def plan_authentication(
@@ -138,6 +143,11 @@ def plan_authentication(
             if user.password and user.name in state.users
             if not (state.is_enabled and _accepts_password(etcd, user))
         ]
+        unknown_passwords = [
+            user.name
+            for user in changed
+            if state.is_enabled and not _has_earlier_password(etcd, user, store)
+        ]
     versions = {view.get_name(number): s.version for number, s in view.statuses.items()}
     problems = list(_check_versions(versions, is_enabled=state.is_enabled))
     problems += _check_operator(caller.user, users, state)
@@ -157,6 +167,7 @@ def plan_authentication(
             for arguments in _list_removals(unknown_users, state)
         ),
         may_lock_out_old_clients=not state.is_enabled and _trusts_adopted_ca(expected),
+        unknown_passwords=tuple(unknown_passwords),
         problems=tuple(problems),
     )
 
@@ -290,6 +301,33 @@ def _accepts_password(etcd: MemberClient, user: EtcdUser) -> bool:
         return False
 
 
+def _has_earlier_password(etcd: MemberClient, user: EtcdUser, store: Store) -> bool:
+    """Tell whether etcd lacks a rotation, as after an interruption or a restore."""
+    earlier = store.list_passwords(user.name) - {user.password}
+    return any(_accepts_password(etcd, replace(user, password=word)) for word in earlier)
+
+
+def report_unknown_passwords(plan: AccessPlan) -> Iterator[Problem]:
+    """Yield an error for each password that a plan may overwrite only with consent."""
+    for name in plan.unknown_passwords:
+        yield Problem(
+            where=f"user {name}",
+            what="has a password in etcd that this store has never had. Another copy of the store"
+            " may have replaced it",
+            hint="Use the newest copy of the store. If that copy is lost, set a new password with"
+            " `imagegen auth rotate`. To set this store's password, run `imagegen auth apply SPEC"
+            " --reset-passwords`",
+            kind="unknown-password",
+        )
+
+
+def check_store(spec: Spec, pki: Path, now: datetime, who: CallerFactory) -> None:
+    """Refuse an old copy of the store, which could give back a permission or a password."""
+    expected = ExpectedCluster.load(spec, pki)
+    caller = replace(who(expected.store_path), timeout=PATIENCE)
+    refuse_old_store(expected, expected.stamps, wait_for_agreement(expected, caller), caller, now)
+
+
 def _check_versions(versions: Mapping[str, str], *, is_enabled: bool) -> Iterator[Problem]:
     """Report members whose etcd version has known authentication bypasses."""
     for name, version in sorted(versions.items()):
@@ -326,6 +364,11 @@ def _find_locked_out(
         if role is not Role.CLIENT or not is_valid:
             continue
         revoke = f"imagegen certs revoke SPEC --serial {serial:x}"
+        if owner in clients and _shares_key(certificate, pki.clients.get(owner)):
+            revoke += (
+                ". That also revokes its key, so first give the client a new one: imagegen certs"
+                f" renew SPEC --client {owner} --new-keys"
+            )
         if owner in clients and clients[owner].has_password:
             if user:
                 yield create_warning(
@@ -347,6 +390,11 @@ def _find_locked_out(
             retire = "if the client no longer uses this certificate, revoke it: "
             hint = (retire if owner in clients else add) + revoke
             yield Problem(where=f"client {owner}", what=message, hint=hint)
+
+
+def _shares_key(certificate: x509.Certificate, credential: Credential | None) -> bool:
+    present = parse_stored_certificate(credential.certificate_pem) if credential else ()
+    return any(other.public_key() == certificate.public_key() for other in present)
 
 
 def _trusts_adopted_ca(expected: ExpectedCluster) -> bool:
@@ -392,12 +440,18 @@ def apply_authentication(
     who: CallerFactory = create_caller,
     announce: Callable[[AccessPlan], object],
     say: Callable[[str], object],
+    reset_passwords: bool = False,
 ) -> None:
     """Make all missing changes, and report each change to ``say``. Then check the result.
 
     If etcd rejects a change, earlier changes remain, and the next run continues after them.
+    ``reset_passwords`` also overwrites passwords that the store has never had.
     """
     plan = plan_authentication(spec, pki, now=now, who=who)
+    if plan.changes:
+        check_store(spec, pki, now, who)
+    if not reset_passwords:
+        raise_errors(report_unknown_passwords(plan))
     announce(plan)
     made = set[str]()
     while plan.changes:
@@ -444,8 +498,9 @@ def rotate_password(
             hint="add `password: true` to the client in the spec, then run `imagegen build SPEC` "
             "and `imagegen auth apply SPEC`",
         )
+    check_store(spec, options.pki, options.now, who)
     with open_session(loaded, options) as session, _connect(spec, options.pki, who) as etcd:
-        cluster, stored = prepare_without_signing(session).cluster, session.stored
+        cluster, stored = read_saved(session).cluster, session.stored
         if users[0] not in etcd.call(messages.USER_LIST, messages.EmptyMessage()).names:
             message = "etcd does not have this user yet"
             hint = "create it: imagegen auth apply SPEC"

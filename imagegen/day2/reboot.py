@@ -11,6 +11,7 @@ from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.cluster.adopted import find_adopted_among
 from imagegen.day2.member.executor import MembershipExecutor
 from imagegen.day2.rollout.health import check_health, list_errors
+from imagegen.day2.rollout.plan import Restarts
 from imagegen.day2.rollout.runner import HEALTH_TIMEOUT, Once, Rollout
 from imagegen.day2.rollout.ssh import LOST
 from imagegen.documents import guest
@@ -99,7 +100,8 @@ def reboot_members(
     )
     # A machine that is asked knows better than the record whether it needs another reboot.
     once = Once(name="reboot", read_mark=lambda name: rollout.hosts[name].boot_id)
-    rollout.deliver(task, names, change, once=None if if_required else once)
+    restarts: Restarts = {name: {} for name in names}
+    rollout.deliver(task, names, change, once=None if if_required else once, restarts=restarts)
     for name in rollout.connect(names) if rollout.options.dry_run and if_required else ():
         is_needed = rollout.hosts[name].run(NEEDS_REBOOT) == 0
         rollout.report(name, "would reboot" if is_needed else "does not need a reboot")

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
-from imagegen.base.problems import Problem, Severity
+from imagegen.base.problems import Problem, soften_errors
 from imagegen.day2.certs.handover import Handover
 from imagegen.day2.data.old_cluster_check import check_not_running
 from imagegen.live.access.direct import Dialer
@@ -18,7 +18,11 @@ from imagegen.live.former_members import find_former_members
 from imagegen.live.hash_check import HASHED_SIZE, hash_members
 from imagegen.live.link_check import check_links
 from imagegen.live.machine_check import check_machines
-from imagegen.live.old_store import find_newer_changes, note_unchecked_store
+from imagegen.live.old_store import (
+    collect_traces,
+    judge_store,
+    note_unchecked_store,
+)
 from imagegen.live.probe import LOOK_AGAIN, MemberProbe, probe_members
 from imagegen.live.report import StatusReport, create_report
 from imagegen.live.returned_members import list_return_events
@@ -121,9 +125,8 @@ def add_machines(report: StatusReport, who: CallerFactory) -> StatusReport:
     """Return the report with the members' free space, and with the changes that the store lacks."""
     known, caller = report.known, who(report.known.store_path)
     machines = check_machines(known.cluster, report.view, caller)
-    changes = find_newer_changes(
-        known, known.stamps, machines.stamps, report.view, caller, report.at
-    )
+    traces = collect_traces(known, machines, report.view, caller, report.at)
+    changes = judge_store(known, known.stamps, traces)
     if report.view.own_probes and known.cluster.members and not (changes or machines.stamps):
         changes.append(note_unchecked_store(known, caller))
     return replace(report, machines=machines, newer_changes=tuple(changes))
@@ -136,8 +139,5 @@ def add_clients(report: StatusReport, output: Path) -> StatusReport:
         spec=known.cluster.spec, store=known.history, pki=known.stored.pki, now=report.at
     )
     # The exit status is about the members, so even an expired certificate is only a warning.
-    clients = (
-        replace(item, severity=Severity.WARNING) if item.severity is Severity.ERROR else item
-        for item in handover.check_clients(output)
-    )
+    clients = soften_errors(handover.check_clients(output))
     return replace(report, clients=tuple(clients))

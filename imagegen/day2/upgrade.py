@@ -253,6 +253,7 @@ def _plan_change(
         stamps=stamps,
         scripts=OutputFiles(directory=plan.directory, artifacts=scripts),
         deliveries=dict.fromkeys(names, Delivery()),
+        restarts={name: {} for name in names},
         attachments=tuple(folder / file.file for file in session.spec.install.bundled_files),
     )
 

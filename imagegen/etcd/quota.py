@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-#: The variable that sets the quota, in bytes.
-QUOTA = "ETCD_QUOTA_BACKEND_BYTES"
-#: etcd's quota if the variable is missing or 0.
-DEFAULT_QUOTA = 2 * 1024**3
+from imagegen.on_member.common import hazards
+
+QUOTA, DEFAULT_QUOTA = hazards.QUOTA, hazards.DEFAULT_QUOTA
 NO_QUOTA = -1
 
 

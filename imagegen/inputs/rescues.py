@@ -21,24 +21,34 @@ ENDING = ".rescue.json"
 
 @frozen
 class Rescue:
-    """Where the WAL of a rescued member ended."""
+    """Where the WAL of a rescued member ended, and which changes had reached that member."""
 
     member: str
-    cluster_id: str
-    term: int
-    index: int
+    #: Empty if the WAL was not readable.
+    cluster_id: str = ""
+    term: int = 0
+    index: int = 0
     #: The size of the snapshot, to notice if another file has taken its name.
     size: int
+    #: The member's file with its stamp, and its CRLs in base64.
+    stamp: str = ""
+    crls: tuple[str, ...] = ()
 
 
-def record_rescue(file: Path, rescue: Rescue | None) -> None:
-    """Describe a rescued snapshot in a file beside it. None stands for an unknown WAL."""
+def record_rescue(file: Path, rescue: Rescue) -> None:
+    """Describe a rescued snapshot in a file beside it."""
     path = file.with_name(file.name + ENDING)
     with explain_os_errors(path, "cannot write"):
-        if rescue:
-            replace_file(path, format_json(rescue).encode())
-        else:
-            path.unlink(missing_ok=True)
+        replace_file(path, format_json(rescue).encode())
+
+
+def read_rescue(file: Path) -> Rescue | None:
+    """Return the description of a snapshot, if it was rescued."""
+    with suppress(OSError, ValueError, RecursionError):
+        rescue = parse_json(Rescue, file.with_name(file.name + ENDING).read_text(encoding="utf-8"))
+        if file.stat().st_size == rescue.size:
+            return rescue
+    return None
 
 
 def list_rescues(file: Path) -> dict[Path, Rescue]:
@@ -46,10 +56,8 @@ def list_rescues(file: Path) -> dict[Path, Rescue]:
     rescues = {}
     for path in sorted(file.parent.glob(f"*{ENDING}")):
         snapshot = path.with_name(path.name.removesuffix(ENDING) or ENDING)
-        with suppress(OSError, ValueError, RecursionError):
-            rescue = parse_json(Rescue, path.read_text(encoding="utf-8"))
-            if snapshot.stat().st_size == rescue.size:
-                rescues[snapshot] = rescue
+        if (rescue := read_rescue(snapshot)) and rescue.cluster_id:
+            rescues[snapshot] = rescue
     if file not in rescues:
         return {}
     same = [item for item in rescues.items() if item[1].cluster_id == rescues[file].cluster_id]

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import cached_property, reduce
 from pathlib import Path
 
@@ -21,7 +21,7 @@ from imagegen.pki import pem
 from imagegen.pki.certificate_checks import check_leaf
 from imagegen.pki.chain import is_issued_by
 from imagegen.pki.leaves import plan_client_leaves
-from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
+from imagegen.pki.model import BACKDATED, DEFAULT_CLIENT, Leaf, Role
 from imagegen.specification.model import Spec
 from imagegen.store.earlier import RenewedAuthority, list_renewed_authorities
 from imagegen.store.generation import name_member_pair
@@ -32,6 +32,9 @@ from imagegen.store.renamed import check_not_renamed
 from imagegen.store.stamps import StampHistory, read_stamps
 from imagegen.store.state_files import RECEIVED, read_state
 from imagegen.store.store import Store, StoreContents, parse_stored_certificate
+
+#: Members look for published files every 25 minutes at the latest, and install them within a day.
+FETCHED_WITHIN = timedelta(days=1, hours=1)
 
 
 @renamed(highest="highest_counters", lost="data_loss", store="store_path")
@@ -157,6 +160,26 @@ class ExpectedCluster:
         roots = pem.parse_certificates(self.stored.pki.get_authority_of(leaf.role).certificate_pem)
         problems = check_leaf(chain, leaf, key=None, roots=roots, now=at)
         return [problem.what for problem in problems if problem.severity is Severity.ERROR]
+
+    def find_fetch_deadline(self, installed: Chain, stored: Chain, at: datetime) -> datetime | None:
+        """Return a member's deadline to fetch a newer certificate, unless it has passed."""
+        renewal = self.cluster.spec.renewal
+        if not (renewal and renewal.url and installed and stored):
+            return None
+        present, new = installed[0], stored[0]
+        expiry = present.not_valid_after_utc
+        is_renewed = (present.not_valid_before_utc, expiry) < (
+            new.not_valid_before_utc,
+            new.not_valid_after_utc,
+        )
+        if not is_renewed or present.public_key() != new.public_key():
+            return None
+        if any(expiry == ca.earlier_expiry for ca in self.renewed_authorities):
+            return None  # the member needs the renewed CA first
+        signed = new.not_valid_before_utc + BACKDATED
+        # A member whose certificate expires soon waits at most a third of the remaining time.
+        deadline = signed + min(FETCHED_WITHIN, (expiry - signed) / 2)
+        return deadline if at < deadline else None
 
     def list_key_owners(self, chain: Chain) -> list[str]:
         """Return the members whose key in the store belongs to the first certificate of a chain."""

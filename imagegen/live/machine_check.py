@@ -1,4 +1,4 @@
-"""Read over SSH what a member's ports do not show: its stamp, and its free space.
+"""Read over SSH what a member's ports do not show: its stamp, free space and saved settings.
 
 This needs neither root nor a lock.
 """
@@ -15,6 +15,7 @@ from imagegen.documents import guest
 from imagegen.live.client import Caller
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import Cause, get_cause
+from imagegen.on_member.common.environment import parse_environment
 
 #: The lines are marked, because the user's shell may print others. A stamp that this user may not
 #: read must not look like a missing one.
@@ -23,6 +24,7 @@ folder=$(dirname "$1")
 [ -x "$folder" ] || [ ! -e "$folder" ] || exit 1
 [ ! -e "$1" ] || sed 's/^/imagegen-stamp /' "$1" || exit 1
 stat --file-system --format='imagegen-space %a %S' "$2" 2>/dev/null || :
+sed 's/^/imagegen-setting /' "$3" 2>/dev/null || :
 """
 
 
@@ -58,21 +60,25 @@ class MachineFacts:
     stamps: Mapping[str, MemberStamp] = field(default_factory=dict)
     #: Bytes that etcd's user can still write to the data directory.
     free_space: Mapping[str, int] = field(default_factory=dict)
+    #: The variables in /etc/default/etcd; none if the user may not read it.
+    settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, outputs: Mapping[str, str]) -> MachineFacts:
         """Read what :func:`compose_machine_check` has printed on each machine."""
-        stamps, free_space = {}, {}
+        stamps, free_space, settings = {}, {}, {}
         for name, output in outputs.items():
             stamps[name] = MemberStamp.parse("".join(re.findall(r"imagegen-stamp (.*\n)", output)))
             if space := re.search(r"imagegen-space (\d+) (\d+)", output):
                 free_space[name] = int(space[1]) * int(space[2])
-        return cls(stamps=stamps, free_space=free_space)
+            lines = re.findall(r"imagegen-setting (.*)", output)
+            settings[name] = parse_environment("\n".join(lines))
+        return cls(stamps=stamps, free_space=free_space, settings=settings)
 
 
 def compose_machine_check(cluster: Cluster) -> tuple[str, ...]:
     """Return the command to run on each member."""
-    return ("sh", "-c", _PROGRAM, "sh", guest.STAMP, cluster.data_directory)
+    return ("sh", "-c", _PROGRAM, "sh", guest.STAMP, cluster.data_directory, guest.ETCD_DEFAULTS)
 
 
 def check_machines(cluster: Cluster, view: ClusterState, caller: Caller) -> MachineFacts:

@@ -1,27 +1,34 @@
 """Find the evidence that another copy of the store has changed the cluster since this one.
 
 The members' stamps show every change, but only over SSH. Their ports show a restore, a renewal, and
-the revocation of a client.
+the revocation of a client. Each command collects the traces that it can see, and
+:func:`judge_store` decides for all of them.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import field, replace
 from datetime import datetime
 from functools import partial
 
-from imagegen.base.problems import Problem, create_note
+from cryptography import x509
+
+from imagegen.base.problems import Problem, create_note, raise_errors
+from imagegen.base.values import frozen
 from imagegen.live.client import Caller, create_caller
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import UnreachableError
 from imagegen.live.expected import ExpectedCluster
-from imagegen.live.machine_check import MemberStamp
+from imagegen.live.handshake import Chain
+from imagegen.live.machine_check import MachineFacts, MemberStamp, check_machines
 from imagegen.live.revocation_check import accepts_certificate
 from imagegen.pki.leaves import plan_client_leaves
-from imagegen.pki.model import DEFAULT_CLIENT, Role
+from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
+from imagegen.pki.pem import parse_certificates
+from imagegen.pki.revocations import read_signed_revocations
 from imagegen.store.former_members import list_cluster_ids
 from imagegen.store.stamps import StampHistory
 from imagegen.store.store import Store, parse_stored_certificate
@@ -40,18 +47,84 @@ def _report(expected: ExpectedCluster, evidence: str) -> Problem:
     return Problem(where=where, what=message, hint=USE_NEWEST_COPY, kind=KIND)
 
 
-def find_unknown_stamps(
-    expected: ExpectedCluster, history: StampHistory, stamps: Mapping[str, MemberStamp]
-) -> Iterator[Problem]:
-    """Yield a problem for each change on the members that the history lacks."""
+@frozen
+class Traces:
+    """What earlier changes have left on one member, as far as a command has seen it."""
+
+    stamp: MemberStamp = field(default_factory=MemberStamp)
+    #: The certificates of its client port and its peer port.
+    certificates: Mapping[Role, Chain] = field(default_factory=dict)
+    crls: Sequence[x509.CertificateRevocationList] = ()
+    #: The clients that it rejects, although their certificates are valid in the store.
+    rejected_clients: Sequence[str] = ()
+
+
+def judge_store(
+    expected: ExpectedCluster, history: StampHistory, traces: Mapping[str, Traces]
+) -> list[Problem]:
+    """Return the best evidence that the store lacks a change of these members, if there is any."""
+    evidence = (
+        list(_find_unknown_stamps(history, traces))
+        or list(_find_unknown_certificates(expected, history, traces))
+        or list(_find_unknown_revocations(expected, traces))
+    )
+    return [_report(expected, text) for text in evidence]
+
+
+def refuse_old_store(
+    expected: ExpectedCluster,
+    history: StampHistory,
+    view: ClusterState,
+    caller: Caller,
+    now: datetime,
+) -> MachineFacts:
+    """Raise an error if the store is older than the cluster. Return what SSH has shown."""
+    raise_errors(find_unknown_cluster(expected, view))
+    machines = check_machines(expected.cluster, view, caller)
+    traces = collect_traces(expected, machines, view, caller, now)
+    signs = judge_store(expected, history, traces)
+    if not machines.stamps:
+        manual = "Without SSH, see `imagegen docs store the-newest-copy-is-lost`"
+        signs = [replace(sign, hint=f"{sign.hint}. {manual}") for sign in signs]
+    raise_errors(signs)
+    return machines
+
+
+def collect_traces(
+    expected: ExpectedCluster,
+    machines: MachineFacts,
+    view: ClusterState,
+    caller: Caller,
+    now: datetime,
+) -> dict[str, Traces]:
+    """Return what the members' ports and stamps show. Machines of other clusters do not count."""
+    traces = {
+        probe.name: Traces(
+            stamp=machines.stamps.get(probe.name, MemberStamp()),
+            certificates={Role.SERVER: probe.certificates, Role.PEER: probe.peer.certificates},
+        )
+        for probe in view.probes
+        if probe.member and not view.is_foreign(probe)
+    }
+    spec = expected.cluster.spec
+    # Members that fetch their CRLs get them without a stamp.
+    fetches_crls = spec.renewal and spec.renewal.url
+    has_proof = any(member.stamp.id for member in traces.values()) and not fetches_crls
+    probe = next((probe for probe in view.own_probes if probe.member), None)
+    if probe and not has_proof and not any(map(spec.etcd.settings.get, _OWN_RULES)):
+        rejected = _list_rejected_clients(expected, probe.client_url, caller, now)
+        traces[probe.name] = replace(traces[probe.name], rejected_clients=rejected)
+    return traces
+
+
+def _find_unknown_stamps(history: StampHistory, traces: Mapping[str, Traces]) -> Iterator[str]:
     names = defaultdict(list)
-    for name, stamp in stamps.items():
-        if history.lacks(name, stamp.id):
-            names[stamp.id, stamp.command].append(name)
+    for name, member in traces.items():
+        if history.lacks(name, member.stamp.id):
+            names[member.stamp.id, member.stamp.command].append(name)
     for members in names.values():
-        change = stamps[members[0]].describe()
-        evidence = f"it lacks the last change of {', '.join(members)}, which came from {change}"
-        yield _report(expected, evidence)
+        change = traces[members[0]].stamp.describe()
+        yield f"it lacks the last change of {', '.join(members)}, which came from {change}"
 
 
 def find_unknown_cluster(expected: ExpectedCluster, view: ClusterState) -> Iterator[Problem]:
@@ -80,49 +153,56 @@ def list_known_serials(store: Store, history: StampHistory) -> set[int]:
     return issued | {*history.foreign_serials}
 
 
-def find_newer_certificates(expected: ExpectedCluster, view: ClusterState) -> Iterator[Problem]:
-    """Yield a problem if members present certificates that another copy of the store has signed."""
-    known = list_known_serials(expected.history, expected.stamps)
+def _find_unknown_certificates(
+    expected: ExpectedCluster, history: StampHistory, traces: Mapping[str, Traces]
+) -> Iterator[str]:
+    if expected.cluster.spec.pki.imports:  # others sign with an imported CA too
+        return
+    known = list_known_serials(expected.history, history)
     names = [
-        probe.name
-        for probe in view.probes
-        if probe.member
-        and any(
+        name
+        for name, member in traces.items()
+        if any(
             expected.is_signed_by_store(chain, role) and chain[0].serial_number not in known
-            for role, chain in (
-                (Role.SERVER, probe.certificates),
-                (Role.PEER, probe.peer.certificates),
-            )
+            for role, chain in member.certificates.items()
         )
     ]
-    if names and not expected.cluster.spec.pki.imports:  # others sign with an imported CA too
-        yield _report(expected, f"it lacks the certificates of {', '.join(names)}")
+    if names:
+        yield f"it lacks the certificates of {', '.join(names)}"
 
 
-def find_revoked_clients(
-    expected: ExpectedCluster, view: ClusterState, caller: Caller, now: datetime
-) -> Iterator[Problem]:
-    """Yield a problem if a member rejects a client whose certificate is valid in this store."""
-    probe = next((probe for probe in view.own_probes if probe.member), None)
-    if probe is None or any(map(expected.cluster.spec.etcd.settings.get, _OWN_RULES)):
-        return
+def _find_unknown_revocations(
+    expected: ExpectedCluster, traces: Mapping[str, Traces]
+) -> Iterator[str]:
+    for name, member in traces.items():
+        if list_unknown_serials(expected.stored.pki, member):
+            yield f"it lacks revocations that {name} has"
+        for client in member.rejected_clients:
+            yield f"{name} rejects client {client}, but this store has not revoked it"
+
+
+def list_unknown_serials(pki: Pki, member: Traces) -> list[int]:
+    """Return the serial numbers that another copy of the store has revoked on a member."""
+    cas = [ca for item in pki.authorities for ca in parse_certificates(item.certificate_pem)]
+    return sorted(read_signed_revocations(member.crls, cas).keys() - pki.revoked.keys())
+
+
+def _list_rejected_clients(
+    expected: ExpectedCluster, url: str, caller: Caller, now: datetime
+) -> list[str]:
+    """Return the clients that a member rejects, although they are valid in this store."""
     names = _list_valid_clients(expected, now)
 
     def is_rejected(name: str) -> bool:
         own = create_caller(expected.store_path, client=name)
         client = replace(caller, certificate=own.certificate, key=own.key, login=None)
         with suppress(UnreachableError):  # ask twice, because a lost connection looks the same
-            return not any(
-                accepts_certificate(client, probe.client_url, Role.SERVER) for _ in range(2)
-            )
+            return not any(accepts_certificate(client, url, Role.SERVER) for _ in range(2))
         return False
 
     tasks = [partial(is_rejected, name) for name in names]
     results = caller.clock.run_concurrently(tasks, within=5 * caller.timeout)
-    for name, result in zip(names, results, strict=True):
-        if result:
-            evidence = f"{probe.name} rejects client {name}, but this store has not revoked it"
-            yield _report(expected, evidence)
+    return [name for name, result in zip(names, results, strict=True) if result]
 
 
 def _list_valid_clients(expected: ExpectedCluster, now: datetime) -> list[str]:
@@ -139,25 +219,6 @@ def _list_valid_clients(expected: ExpectedCluster, now: datetime) -> list[str]:
             if is_current and has_same_ca and certificate.serial_number not in pki.revoked:
                 names.append(leaf.owner)
     return names
-
-
-def find_newer_changes(
-    expected: ExpectedCluster,
-    history: StampHistory,
-    stamps: Mapping[str, MemberStamp],
-    view: ClusterState,
-    caller: Caller,
-    now: datetime,
-) -> list[Problem]:
-    """Return the best evidence of changes that the store lacks."""
-    changes = list(find_unknown_stamps(expected, history, stamps))
-    changes = changes or list(find_newer_certificates(expected, view))
-    renewal = expected.cluster.spec.renewal
-    # Members that fetch their CRLs get them without a stamp.
-    has_proof = any(stamp.id for stamp in stamps.values()) and not (renewal and renewal.url)
-    if changes or has_proof:
-        return changes
-    return list(find_revoked_clients(expected, view, caller, now))
 
 
 def note_unchecked_store(expected: ExpectedCluster, caller: Caller) -> Problem:

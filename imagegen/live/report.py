@@ -33,6 +33,7 @@ from imagegen.live.findings import (
 from imagegen.live.findings.backups import BackupAges, find_backup_problems
 from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.findings.disks import find_full_disks
+from imagegen.live.findings.next_start import find_unsafe_settings
 from imagegen.live.findings.old_copy import explain_by_old_store
 from imagegen.live.handshake import Chain
 from imagegen.live.machine_check import MachineFacts
@@ -82,6 +83,7 @@ class StatusReport(FindingContext):
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
         findings = explain_by_old_store(self, self.newer_changes, findings)
         findings += find_full_disks(self.view, self.machines)
+        findings += find_unsafe_settings(self.view, self.machines)
         findings += self.open_members
         findings += [Finding.from_problem(item, kind="revocation-list") for item in self.lists]
         findings += [Finding.from_problem(item, kind="certificate-expiry") for item in self.clients]

@@ -112,17 +112,19 @@ class MemberPackager:
         return other.package(target, secrets).payload.counted_size
 
 
-def find_oversized_seeds(session: Session) -> Iterator[Problem]:
+def find_oversized_seeds(
+    session: Session, saved: PreparedCluster | None = None
+) -> Iterator[Problem]:
     """Yield an error for the first member whose seed exceeds a limit, without changing anything.
 
-    Such a member could not be replaced.
+    Such a member could not be replaced. Without ``saved``, this measures the next build.
     """
     with suppress(ImagegenError):  # the commands that need the store report why they cannot use it
         options = {m.name: session.choose_options(m.name) for m in session.spec.members}
         if not any(_has_limit(session.spec, own) for own in options.values()):
             return
         lenient = replace(session.options, for_running_cluster=True)
-        prepared = prepare_with_store(session, lenient, session.existing)
+        prepared = saved or prepare_with_store(session, lenient, session.existing)
         for member in prepared.cluster.members:
             packager = MemberPackager(prepared, member, options[member.name], session.templates)
             for target, secrets in packager.secrets_by_target.items():

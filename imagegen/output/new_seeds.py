@@ -62,7 +62,7 @@ def list_seeds(
         if earlier is None:
             received = Received.from_seed(member.name, delivery)
             seeds.append(NewSeed(member_id=member.member_id, received=received))
-        elif keeps_machines or (record.has_run and not boots_again):
+        elif keeps_machines or ((record.has_run or earlier.is_confirmed) and not boots_again):
             seeds.append(_describe_unused(member, earlier, delivery, last, built.seed))
         else:
             received = earlier.add(_as_change(earlier, delivery), Certainty.WRITTEN)

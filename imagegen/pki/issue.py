@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
@@ -39,6 +39,8 @@ from imagegen.pki.sign import Signer, create_authority
 from imagegen.pki.trust import is_same_ca, keep_trust, warn_of_trusted_issuers
 from imagegen.specification.model import PkiSpec
 
+SAVE_HINT = "run `imagegen build SPEC --force`, which creates and saves what is missing"
+
 
 @frozen
 class IssuedPki:
@@ -58,6 +60,7 @@ def issue_pki(
     reissue: bool = False,
     renewal: RenewedLeaves | None = None,
     passphrase: Passphrase = None,
+    revoked_keys: Sequence[object] = (),
 ) -> IssuedPki:
     """Return all credentials of the cluster: stored, imported or new ones.
 
@@ -65,11 +68,28 @@ def issue_pki(
     error; with ``reissue``, it is signed again for the same key. A stored CA is never replaced by a
     new one. Keys are replaced only after a change of ``pki.algorithm``, a revocation, or on request
     in ``renewal``. With ``renewal``, only the leaves in it are signed, and a mismatch is only a
-    warning.
+    warning. A public key in ``revoked_keys`` never gets another certificate.
     """
     now = now.replace(microsecond=0)  # dates in certificates have whole seconds
     imported = imported or ImportedPki()
-    return _Issuer(cluster, stored, imported, now, reissue, passphrase, renewal).run()
+    return _Issuer(cluster, stored, imported, now, reissue, passphrase, renewal, revoked_keys).run()
+
+
+def check_stored_pki(
+    cluster: Cluster, stored: Pki, imported: ImportedPki | None, now: datetime
+) -> list[Problem]:
+    """Return what :func:`issue_pki` would refuse or replace. This does not need a CA's key."""
+    issuer = _Issuer(cluster, stored, imported or ImportedPki(), now)
+    issuer.check_settings()
+    raise_errors(issuer.problems)
+    slots = issuer.check_slots(*issuer.prepare_authorities())
+    reported = {problem.where for problem in issuer.problems if problem.severity is Severity.ERROR}
+    for slot in (slot for slot in slots if str(slot.leaf) not in reported):
+        if not slot.stored or slot.imported not in (None, slot.stored):
+            issuer.report(str(slot.leaf), "is not in the store yet", SAVE_HINT)
+        elif slot.reasons:  # all other reasons are errors
+            issuer.report(str(slot.leaf), "is revoked", SAVE_HINT)
+    return issuer.problems
 
 
 @dataclass(slots=True)
@@ -94,9 +114,10 @@ class _Issuer:
     stored: Pki | None
     imported: ImportedPki
     now: datetime
-    reissue: bool
-    passphrase: Passphrase
-    renewal: RenewedLeaves | None
+    reissue: bool = False
+    passphrase: Passphrase = None
+    renewal: RenewedLeaves | None = None
+    revoked_keys: Sequence[object] = ()
     problems: list[Problem] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
@@ -113,15 +134,20 @@ class _Issuer:
         raise_errors(self.problems)
         ca, peer_ca = self.prepare_authorities()
         raise_errors(self.problems)  # an invalid CA would cause errors in all leaves
+        slots = self.check_slots(ca, peer_ca)
+        raise_errors(self.problems)
+        credentials = {(slot.leaf.role, slot.leaf.owner): self.fill(slot) for slot in slots}
+        return self.build_pki(ca, peer_ca, credentials)
+
+    def check_slots(self, ca: Signer, peer_ca: Signer) -> list[_Slot]:
+        """Return the required credentials, each with the reasons to replace it."""
         slots = list(self.create_slots(ca, peer_ca))
         for slot in slots:
             if slot.imported:
                 self.check_imported(slot, slot.imported)
             elif slot.stored:
                 self.check_stored(slot, slot.stored)
-        raise_errors(self.problems)
-        credentials = {(slot.leaf.role, slot.leaf.owner): self.fill(slot) for slot in slots}
-        return self.build_pki(ca, peer_ca, credentials)
+        return slots
 
     def report(self, where: str, what: str, hint: str, severity: Severity = Severity.ERROR) -> None:
         self.problems.append(Problem(where=where, what=what, hint=hint, severity=severity))
@@ -323,6 +349,9 @@ class _Issuer:
             return slot.imported
         if slot.stored and not slot.reasons:
             return slot.stored
+        if slot.key and slot.key.public_key() in self.revoked_keys:
+            slot.reasons.append("an earlier certificate for the previous key is revoked")
+            slot.key = None
         action = "reissued with the same key" if slot.key else "new key and certificate"
         action = action if slot.stored else "new"
         key = slot.key or pem.KEY_MAKERS[self.settings.algorithm]()

@@ -290,7 +290,13 @@ def update_crls(
     def sign(port: Role, name: str, entries: Mapping[int, datetime]) -> tuple[str, Credential]:
         authority = pki.get_authority_of(port)
         common_name = pki.peer_common_name if port is Role.PEER else None
-        probe = _create_probe(Signer(authority, passphrase), common_name or PROBE, now)
+        signer = Signer(authority, passphrase)
+        if signer.certificate.not_valid_after_utc <= now:
+            hint = "renew it first: imagegen certs renew SPEC"
+            raise ImagegenError(
+                "has expired, and cannot sign a CRL", where=authority.name, hint=hint
+            )
+        probe = _create_probe(signer, common_name or PROBE, now)
         entries = {**entries, _read_serial(probe): now}
         name = f"{cluster}:{name}"
         return sign_crl(authority, entries, name=name, now=now, passphrase=passphrase), probe

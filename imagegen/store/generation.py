@@ -164,7 +164,7 @@ def read_generation(directory: Path, cluster: str) -> tuple[ClusterRecord, Pki]:
         peer_probe=_read_probe(directory, PEER_PROBE),
         rotation=_read_rotation(directory),
         token_key=_read_optional(directory / TOKEN_KEY),
-        passwords=_read_passwords(directory / PASSWORDS),
+        passwords=read_passwords(directory / PASSWORDS),
     )
     return record, pki
 
@@ -224,7 +224,8 @@ def read_crl(path: Path) -> str | None:
     return text
 
 
-def _read_passwords(path: Path) -> dict[str, str]:
+def read_passwords(path: Path) -> dict[str, str]:
+    """Return the passwords in a generation's file, by user."""
     try:
         passwords = json.loads(read_pem_text(path)) if path.exists() else {}
     except ValueError:

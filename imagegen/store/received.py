@@ -99,6 +99,12 @@ class Received:
         programs = self.programs.add(delivery.programs, certainty)
         return replace(added, programs=programs, knows_settings=True)
 
+    @property
+    def is_confirmed(self) -> bool:
+        """Tell whether the member has answered a run over SSH, which shows that it has booted."""
+        items = (self.programs, *self.settings.values(), *self.files.values())
+        return any(item.confirmed for item in items)
+
     def list_removals(self, delivery: Delivery) -> tuple[str, ...]:
         """Return the settings and files that the member may have, and that a delivery removes."""
         present = {*self.settings, *self.files}

@@ -10,13 +10,17 @@ make the same change get the same stamp, as does a CI job that repeats one witho
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from imagegen.base.values import frozen
+from imagegen.pki.model import Role
+from imagegen.pki.pem import encode_certificates
+from imagegen.pki.revocations import OwnedCertificate
 from imagegen.store.received import compute_digest
 from imagegen.store.state_files import STAMPS, read_state
+from imagegen.store.store import parse_stored_certificate
 
 #: Hexadecimal digits in a stamp. User-data with a tight limit has little room for more.
 STAMP_LENGTH = 12
@@ -33,12 +37,38 @@ class Stamp:
 
 
 @frozen
+class ForeignCertificate:
+    """A certificate that another copy of the store has signed."""
+
+    role: Role
+    owner: str
+    pem: str
+
+
+@frozen
 class StampHistory:
     """The content of ``stamps.json``, the oldest change first."""
 
     stamps: tuple[Stamp, ...]
     #: The serial numbers of members' certificates that another copy of the store has signed.
     foreign_serials: tuple[int, ...] = ()
+    #: These certificates with their owners, unless imagegen 0.5.0 took them over.
+    foreign_certificates: tuple[ForeignCertificate, ...] = ()
+    caught_up: bool = False
+
+    @property
+    def may_lack_certificates(self) -> bool:
+        """Tell whether this store has caught up with a lost copy, also with imagegen 0.5.0."""
+        has_foreign_stamps = any("" in stamp.members.values() for stamp in self.stamps)
+        return self.caught_up or has_foreign_stamps or bool(self.foreign_serials)
+
+    def list_certificates(self) -> list[OwnedCertificate]:
+        """Return the certificates that were taken over from another copy."""
+        return [
+            (item.role, item.owner, certificate)
+            for item in self.foreign_certificates
+            for certificate in parse_stored_certificate(item.pem)
+        ]
 
     def list_ids(self, name: str) -> tuple[str, ...]:
         """Return the stamps that a member may have, the newest last."""
@@ -59,15 +89,25 @@ class StampHistory:
         stamp = Stamp(id=compute_digest(origin.encode())[:STAMP_LENGTH], members=changed)
         return replace(self, stamps=(*self.stamps, stamp))
 
-    def take_over(self, found: Mapping[str, str], serials: Iterable[int]) -> StampHistory:
+    def take_over(
+        self, found: Mapping[str, str], certificates: Sequence[OwnedCertificate]
+    ) -> StampHistory:
         """Return the history with the stamps that were found, by member, and these certificates."""
         new = (
             Stamp(id=stamp_id, members={name: ""})
             for name, stamp_id in found.items()
             if self.lacks(name, stamp_id)
         )
+        serials = (certificate.serial_number for _, _, certificate in certificates)
+        foreign = (
+            ForeignCertificate(role=role, owner=owner, pem=encode_certificates([certificate]))
+            for role, owner, certificate in certificates
+        )
         return StampHistory(
-            stamps=(*self.stamps, *new), foreign_serials=(*self.foreign_serials, *serials)
+            stamps=(*self.stamps, *new),
+            foreign_serials=(*self.foreign_serials, *serials),
+            foreign_certificates=(*self.foreign_certificates, *foreign),
+            caught_up=True,
         )
 
 

@@ -43,6 +43,7 @@ from imagegen.base.json_values import format_json
 from imagegen.base.ownership import copy_owner
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
+from imagegen.pki import revocations
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import KEY_ENDING, parse_certificates
 from imagegen.store import generation, links, state_files
@@ -256,6 +257,18 @@ class Store:
             for text, (role, owner) in owners.items()
             for certificate in parse_stored_certificate(text)
         ]
+
+    def list_revoked_keys(self, pki: Pki) -> list[object]:
+        """Return the public keys of the issued certificates that this PKI has revoked."""
+        if not (serials := pki.revoked):
+            return []
+        return revocations.list_revoked_keys(self.list_issued_certificates(), serials)
+
+    def list_passwords(self, user: str) -> set[str]:
+        """Return the passwords that an etcd user has in all generations."""
+        with explain_store_errors(self.path):
+            paths = [folder / generation.PASSWORDS for folder in self.list_generations().values()]
+            return {words[user] for words in map(generation.read_passwords, paths) if user in words}
 
     def read_file_history(self, name: str) -> set[str]:
         """Return the different contents that a file has in all generations."""

@@ -223,3 +223,8 @@ def test_cloud_init_repeats_its_work_after_a_power_cut(tmp_path, version, kept, 
 def test_timers_start_without_a_reboot() -> None:
     command = yaml.safe_load(extended("{}", "renewal: {}"))["runcmd"][-1]
     assert {"enable", "--now", "imagegen-renewal.timer"} <= set(command.split())
+
+
+def test_first_boot_continues_after_a_reboot() -> None:
+    commands = yaml.safe_load(documents("smallest").user_data)["runcmd"]
+    assert "systemctl enable --no-reload imagegen-firstboot.service" in commands

@@ -8,8 +8,9 @@ import pytest
 
 from imagegen.documents import guest
 from imagegen.documents.templates import export_templates
-from tests.documents.rendered import files_in
+from tests.documents.rendered import documents, files_in, files_of
 from tests.harness.loopback.members import Member, run_until, write
+from tests.harness.waiting import eventually
 from tests.helpers.command import Run, edit, spec_of
 from tests.helpers.quotations import not_prose
 
@@ -51,3 +52,25 @@ def test_an_older_member_starts_without_scripts(alone: Member):
     shutil.rmtree(alone.root / "usr/local/lib/imagegen")
     run_until(alone, "start")
     assert not_prose("systemctl start --no-block etcd.service") in alone.calls
+
+
+def test_returning_data_does_not_undo_an_upgrade(alone: Member):
+    write(alone.root / guest.INSTALL_SCRIPT.lstrip("/"), f"touch {alone.root}/installed")
+    for mark in (alone.finished, alone.gate):
+        write(mark, "")
+    alone.start_check(seconds=120)
+    assert alone.state == "refused"
+    write(alone.data / "member/wal/0.wal", "")
+    alone.run()
+    eventually(alone.gate.exists, seconds=120)
+    assert not (alone.root / "installed").exists()
+
+
+def test_the_package_does_not_replace_the_files_of_the_seed(alone: Member):
+    script = files_of(documents("smallest"))[guest.INSTALL_SCRIPT]["content"]
+    write(alone.root / guest.INSTALL_SCRIPT.lstrip("/"), script)
+    for program in ("apt-get", "apt-mark", "dpkg-query"):
+        alone.stand_in(program, "")
+    run_until(alone, "start")
+    [install] = (call for call in alone.calls if call.startswith("apt-get install"))
+    assert "Dpkg::Options::=--force-confold" in install.split()

@@ -59,11 +59,16 @@ class Run:
 
 
 @cache
-def _prepare_forks() -> None:
-    """Import all modules, and fill the caches of templates with a small build."""
+def import_all_modules() -> None:
     for module in pkgutil.walk_packages(imagegen.__path__, "imagegen."):
         if module.name not in _PROGRAMS:
             import_module(module.name)
+
+
+@cache
+def _prepare_forks() -> None:
+    """Import all modules, and fill the caches of templates with a small build."""
+    import_all_modules()
     # Python imports a codec at its first use, but another user may be unable to read root's Python.
     for encoding in ("ascii", "utf-8-sig"):
         codecs.lookup(encoding)
@@ -165,3 +170,7 @@ def all_commands() -> Iterator[str]:
                 yield " ".join((*words, name))
 
     return walk(COMMANDS)
+
+
+def append(path: Path, text: str) -> None:
+    path.write_text(path.read_text() + text)

@@ -36,8 +36,10 @@ def format_version(revision: int, key: str, version: int = 1) -> tuple[bytes, by
     return position, encode_fields({1: key.encode(), **({4: version} if version else {})})
 
 
-def make_database(history: Items, members: str = "abc", meta: Items = ()) -> bytes:
-    """Return a database whose history is in a branch with two leaves."""
+def make_database(
+    history: Items, members: str = "abc", meta: Items = (), *, size: int = 6 * PAGE_SIZE
+) -> bytes:
+    """Return a database whose history is in a branch with two leaves. Its header has this size."""
     names = [(name.encode(), json.dumps({"name": name}).encode()) for name in sorted(members)]
     halves = [half for half in (history[:1], history[1:]) if half]
     buckets = [
@@ -48,7 +50,7 @@ def make_database(history: Items, members: str = "abc", meta: Items = ()) -> byt
     children = b"".join(BRANCH.pack(4 + index) for index in range(len(halves)))
     pages = [
         *(
-            HEADER.pack(number, 4, 0, 0) + META.pack(MAGIC, PAGE_SIZE, 2, number)
+            HEADER.pack(number, 4, 0, 0) + META.pack(MAGIC, PAGE_SIZE, 2, size // PAGE_SIZE, number)
             for number in (0, 1)
         ),
         format_leaf(2, buckets),

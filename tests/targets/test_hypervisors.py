@@ -42,8 +42,6 @@ from tests.helpers.cloud_init import VERSIONS, run_in
 from tests.helpers.quotations import not_prose
 from tests.targets.packaging import build_example, documents, package
 
-pytestmark = pytest.mark.programs
-
 HYPERVISORS = ("qemu", "libvirt", "proxmox", "vsphere")
 RENDERED = ("icc-etcd", "smallest", "three-members-ipv6", "hardened")
 
@@ -127,6 +125,7 @@ def assert_same_documents(result: Mapping[str, Any], node: NodeDocuments) -> Non
 
 @pytest.mark.parametrize("target", HYPERVISORS)
 @pytest.mark.parametrize("example", ["icc-etcd", "hardened"])
+@pytest.mark.programs
 def test_only_embedded_keys_are_in_payloads(target, example):
     """The search covers plain and encoded text, and also finds embedded keys."""
     for secrets, expected in (("embed", True), ("split", False), ("external", False)):
@@ -138,6 +137,7 @@ def test_only_embedded_keys_are_in_payloads(target, example):
 @pytest.mark.parametrize("target", HYPERVISORS)
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 @pytest.mark.parametrize("example", ["smallest", "hardened"])
+@pytest.mark.programs
 def test_scripts_pass_shellcheck(target, example, secrets, tmp_path):
     """Shellcheck accepts every script of every target."""
     folder = write_member(tmp_path, target, documents(example, secrets))
@@ -157,6 +157,7 @@ def test_default_for_private_keys():
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(("example", "secrets"), READ)
 @pytest.mark.parametrize("target", ["qemu", "libvirt"])
+@pytest.mark.programs
 def test_cloud_init_reads_the_attached_seed(target, example, secrets, version, tmp_path):
     """NoCloud returns the rendered user-data, instance-id, host name and network."""
     node = documents(example, secrets)
@@ -219,6 +220,7 @@ STATIC = {"addresses": ["192.0.2.11/24"]}
         ({"version": 2, "bridges": {"a": STATIC}}, (MEMBER,)),
     ],
 )
+@pytest.mark.programs
 def test_interfaces_in_a_network_config(config, macs):
     """network_config selects interfaces by MAC address; with others, the member has no network."""
     text = (EXAMPLES / "smallest.yaml").read_text()
@@ -228,6 +230,7 @@ def test_interfaces_in_a_network_config(config, macs):
         assert list_mac_addresses(cluster, cluster.members[0]) == macs
 
 
+@pytest.mark.programs
 def test_interfaces_in_a_shared_network_config():
     """With all interfaces, each machine would have every member's address."""
     text = (EXAMPLES / "icc-etcd.yaml").read_text()
@@ -362,6 +365,7 @@ def list_disks(ask: Any) -> dict[str, tuple[str, bool]]:
 
 @pytest.mark.parametrize("secrets", ["embed", "split", "external"])
 @pytest.mark.parametrize("example", ["icc-etcd", "hardened"])
+@pytest.mark.programs
 def test_qemu_has_the_expected_devices(example, secrets, work, image):
     """Only with split keys is keys.iso attached. Seed and keys are read-only."""
     require_program("qemu-system-x86_64")
@@ -381,6 +385,7 @@ def test_qemu_has_the_expected_devices(example, secrets, work, image):
         assert cards == list(assign_mac_addresses(node.cluster, node.member))
 
 
+@pytest.mark.programs
 def test_a_restart_keeps_the_disks(work, image):
     """A restart needs neither the image nor keys.iso, and keeps the member's disks."""
     require_program("qemu-system-x86_64")
@@ -400,6 +405,7 @@ def test_a_restart_keeps_the_disks(work, image):
     assert image.read_bytes() == before
 
 
+@pytest.mark.programs
 def test_qemu_needs_an_image_and_keys(work, image):
     """Without an image or keys, the first start fails and leaves no disk."""
     folder = write_member(work / "out", "qemu", documents("icc-etcd", "split"))
@@ -419,6 +425,7 @@ def describe_networks(ask: Any) -> str:
     return str(ask("human-monitor-command", **{"command-line": "info network"}))
 
 
+@pytest.mark.programs
 def test_each_cluster_has_its_own_network(work, image):
     """Without NET_0, the members of a cluster use one multicast group."""
     require_program("qemu-system-x86_64")
@@ -498,6 +505,7 @@ def change_owner(directory: Path) -> None:
 @pytest.mark.full
 @pytest.mark.parametrize("secrets", ["embed", "split", "external"])
 @pytest.mark.parametrize("example", ["icc-etcd", "hardened"])
+@pytest.mark.programs
 def test_libvirt_starts_the_uploaded_member(example, secrets, libvirt, work, image):
     """libvirt accepts the volumes, and QEMU runs with the expected disks and interfaces."""
     require_program("virt-install")
@@ -544,6 +552,7 @@ def test_libvirt_starts_the_uploaded_member(example, secrets, libvirt, work, ima
         libvirt("virsh", "destroy", name)
 
 
+@pytest.mark.programs
 def test_the_page_about_libvirt(libvirt, work, image):
     """The commands on the page create three machines, and then detach and delete the seeds."""
     page = EXAMPLES / "libvirt"
@@ -577,6 +586,7 @@ def test_the_page_about_libvirt(libvirt, work, image):
             libvirt("virsh", "destroy", name)
 
 
+@pytest.mark.programs
 def test_a_second_upload_keeps_the_members_disks(libvirt, work, image):
     """Only the first upload needs an image. Without one, it fails and leaves no volume."""
     node = documents("hardened", "split")
@@ -600,6 +610,7 @@ def test_a_second_upload_keeps_the_members_disks(libvirt, work, image):
 
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 @pytest.mark.parametrize("example", RENDERED)
+@pytest.mark.programs
 def test_domain_xml_is_valid(example, secrets, tmp_path):
     """libvirt's schema and parser accept it, and it has the expected disks and interfaces."""
     node = documents(example, secrets)
@@ -629,6 +640,7 @@ def test_domain_xml_is_valid(example, secrets, tmp_path):
 
 
 @pytest.mark.parametrize("secrets", ["embed", "split"])
+@pytest.mark.programs
 def test_virt_install_accepts_the_options(secrets, tmp_path):
     """--print-xml shows the machine, on libvirt's test driver."""
     require_program("virt-install")
@@ -764,6 +776,7 @@ def build_proxmox_iso(settings: Mapping[str, str], work: Path) -> Path:
 
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(("example", "secrets"), READ)
+@pytest.mark.programs
 def test_cloud_init_reads_the_proxmox_iso(example, secrets, version, tmp_path):
     """The ISO is built from the snippets that the script installed."""
     node = documents(example, secrets)
@@ -974,6 +987,7 @@ def set_guestinfo(
 
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(("example", "secrets"), READ)
+@pytest.mark.programs
 def test_cloud_init_reads_guestinfo(example, secrets, version, tmp_path):
     """cloud-init reads the same documents at every boot, until embedded keys are deleted."""
     node = documents(example, secrets)
@@ -1012,6 +1026,7 @@ CHOWNS = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files 
 
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("renderer", ["netplan", "eni", pytest.param("networkd", marks=CHOWNS)])
+@pytest.mark.programs
 def test_renderers_configure_the_vsphere_network(renderer, version, tmp_path):
     """Every renderer configures the address and gateway in the metadata."""
     node = documents("icc-etcd")
@@ -1097,6 +1112,7 @@ def test_vapp_options_can_be_allowed(tmp_path):
 @pytest.mark.parametrize(
     ("distribution", "version"), [("debian-12", "22.4"), ("debian-13", "25.1")]
 )
+@pytest.mark.programs
 def test_vapp_options_are_refused_only_if_cloud_init_prefers_them(distribution, version, tmp_path):
     code = "from cloudinit.settings import CFG_BUILTIN; result = CFG_BUILTIN['datasource_list']"
     order = run_in(version, code)
@@ -1124,6 +1140,7 @@ def render_with_noise(count: int, target: str) -> tuple[NodeDocuments, Payload]:
     ("target", "fits", "over"),
     [("proxmox", 700 * 1024, 1024 * 1024), ("vsphere", 30 * 1024, 64 * 1024)],
 )
+@pytest.mark.programs
 def test_size_limits(target, fits, over):
     """Proxmox counts a snippet as it is, and vSphere an encoded guestinfo value."""
     node, payload = render_with_noise(fits, target)
@@ -1142,12 +1159,14 @@ def test_size_limits(target, fits, over):
 
 @pytest.mark.parametrize("target", HYPERVISORS)
 @pytest.mark.parametrize("example", RENDERED)
+@pytest.mark.programs
 def test_every_example_fits(target, example):
     """Every example fits with embedded keys."""
     node = documents(example)
     assert not list(check_size(load_target(target), node, package(target, node)))
 
 
+@pytest.mark.programs
 def test_the_label_of_the_key_iso(tmp_path):
     """keys.iso has the label that first boot looks for."""
     node = documents("icc-etcd", "split")

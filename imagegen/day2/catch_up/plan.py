@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field, replace
+from datetime import timedelta
 
 from imagegen.base.problems import (
     ImagegenError,
@@ -16,6 +17,7 @@ from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.catch_up import keys, trust
 from imagegen.day2.catch_up.ids import take_over_ids
+from imagegen.day2.certs.renew import RenewalRequest, renew_authorities
 from imagegen.day2.drift.comparison import compare_member, create_pair
 from imagegen.day2.drift.difference import Difference, DifferenceKind
 from imagegen.day2.drift.reports import MemberState, Survey
@@ -88,15 +90,20 @@ def plan_catch_up(session: Session, survey: Survey, probes: Sequence[MemberProbe
 
     imported, authorities = session.loaded.imported, list_all_authorities(store, stored.pki)
     pki = imported.add_keys(stored.pki) if imported else stored.pki
-    pki, steps = trust.take_over_rotation(cluster, pki, states, options)
-    pki, renewed = trust.take_over_renewed_authorities(cluster, pki, states, options)
-    pki, revoked = trust.take_over_revocations(cluster, pki, states, options, authorities)
-    taken += (*steps, *renewed, *revoked)
-
     known_serials = list_known_serials(store, session.stamps)
     leaves = list(dict.fromkeys(keys.find_foreign_leaves(cluster, states, known_serials)))
     found = {name: state.stamp.id for name, state in states.items()}
-    stamps = session.stamps.take_over(found, (leaf.chain[0].serial_number for leaf in leaves))
+    foreign = [(leaf.role, leaf.owner, leaf.chain[0]) for leaf in leaves]
+    stamps = session.stamps.take_over(found, foreign)
+    certificates = store.list_issued_certificates() + stamps.list_certificates()
+
+    # An expired CA cannot sign CRLs. Revocations come before a rotation, which signs for old keys.
+    pki, renewed = trust.take_over_renewed_authorities(cluster, pki, states, options)
+    pki, signed = renew_authorities(session.loaded, pki, RenewalRequest(), options, timedelta())
+    pki, revoked = trust.take_over_revocations(cluster, pki, states, options, authorities)
+    pki, siblings = trust.revoke_siblings(cluster, pki, states, options, certificates)
+    pki, steps = trust.take_over_rotation(cluster, pki, states, options)
+    taken += (*renewed, *revoked, *siblings, *steps)
     taken += (
         f"the stamp of {name}, from {state.stamp.describe()}"
         for name, state in states.items()
@@ -106,9 +113,9 @@ def plan_catch_up(session: Session, survey: Survey, probes: Sequence[MemberProbe
         f"the certificate of {leaf.owner} with serial {leaf.chain[0].serial_number:x}"
         for leaf in leaves
     )
-    signed: Sequence[str] = ()
     if taken:
-        pki, signed = _replace_keys(session, cluster, pki, states, leaves)
+        pki, replaced = _replace_keys(session, cluster, pki, states, leaves)
+        signed += replaced
     received = {
         member.member_id: _describe_received(session, cluster, member.name, states.get(member.name))
         for member in cluster.members

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 
@@ -17,6 +17,12 @@ from imagegen.inputs.options import Options
 from imagegen.pki.chain import format_ca_name, is_issued_by
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import encode_certificates, parse_certificates
+from imagegen.pki.revocations import (
+    ACCEPTED_PORTS,
+    OwnedCertificate,
+    list_siblings,
+    read_signed_revocations,
+)
 from imagegen.pki.sign import resign_crls, update_crls
 from imagegen.pki.trust import is_same_ca
 
@@ -106,22 +112,40 @@ def find_lost_authorities(
 
 
 def take_over_revocations(
-    cluster: Cluster, pki: Pki, states: States, options: Options, known: Iterable[x509.Certificate]
+    cluster: Cluster, pki: Pki, states: States, options: Options, known: Sequence[x509.Certificate]
 ) -> tuple[Pki, list[str]]:
     """Add the entries of each CRL that one of the ``known`` CAs has signed."""
-    keys = [ca.public_key() for ca in known]
     revoked: dict[Role, Mapping[int, datetime]] = {}
     lines = []
     for port, path in ((Role.SERVER, cluster.crl_path), (Role.PEER, cluster.peer_crl_path)):
         crls = (state.read_crl(path) for state in states.values())
-        found = {
-            entry.serial_number: entry.revocation_date_utc
-            for crl in crls
-            if crl is not None and any(crl.is_signature_valid(key) for key in keys)  # type: ignore[arg-type]  # a CA has a key that can sign
-            for entry in crl
-        }
+        found = read_signed_revocations(crls, known)
         if new := found.keys() - pki.get_revoked_at(port).keys():
             revoked[port] = {**found, **pki.get_revoked_at(port)}
             lines.append(f"{format_count(len(new), 'entry', 'entries')} of {path}")
     now, passphrase = options.now, options.passphrase
+    return update_crls(pki, revoked, cluster=cluster.name, now=now, passphrase=passphrase), lines
+
+
+def revoke_siblings(
+    cluster: Cluster, pki: Pki, states: States, options: Options, known: Sequence[OwnedCertificate]
+) -> tuple[Pki, list[str]]:
+    """Revoke the store's other certificates for revoked keys, unless a member depends on one."""
+    paths, now = cluster.credential_paths, options.now
+    in_use = [
+        certificate
+        for state in states.values()
+        for path in (paths.server, paths.peer)
+        for certificate in state.read_certificates(path)
+    ]
+    revoked: dict[Role, dict[int, datetime]] = {}
+    lines = []
+    for role, owner, certificate in list_siblings(known, pki.revoked):
+        if certificate in in_use:
+            continue
+        serial = certificate.serial_number
+        for port in ACCEPTED_PORTS[role]:
+            revoked.setdefault(port, dict(pki.get_revoked_at(port)))[serial] = now
+        lines.append(f"the revocation of a key of {owner}, which also revokes serial {serial:x}")
+    passphrase = options.passphrase
     return update_crls(pki, revoked, cluster=cluster.name, now=now, passphrase=passphrase), lines

@@ -19,15 +19,8 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.pki.chain import build_chain
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import get_extension, parse_certificates
+from imagegen.pki.revocations import ACCEPTED_PORTS, OwnedCertificate, list_siblings
 from imagegen.store.store import parse_stored_certificate
-
-#: The ports at which a certificate is accepted, by its role.
-ACCEPTED_PORTS = {
-    Role.CLIENT: frozenset({Role.SERVER}),
-    Role.SERVER: frozenset({Role.SERVER}),
-    Role.PEER: frozenset({Role.PEER}),
-    Role.MEMBER: frozenset({Role.SERVER, Role.PEER}),
-}
 
 
 @frozen
@@ -37,6 +30,7 @@ class RevocationRequest:
     ``clients`` selects all certificates that a client has ever had. ``members`` selects a member's
     certificates for keys that it no longer uses, or all of them if it has left the cluster.
     ``serials`` and ``certificates`` may also name certificates that were never in the store.
+    They also select all other certificates for the same key.
     """
 
     clients: tuple[str, ...] = ()
@@ -58,7 +52,7 @@ def select_certificates(
     request: RevocationRequest,
     cluster: Cluster,
     pki: Pki,
-    issued: Sequence[tuple[Role, str, x509.Certificate]],
+    issued: Sequence[OwnedCertificate],
     now: datetime,
 ) -> tuple[RevocationEntry, ...]:
     """Return the requested certificates. ``issued`` lists each role, owner and certificate."""
@@ -79,8 +73,10 @@ def select_certificates(
             _create_entry(f"serial {serial:x}", serial, roles.get(serial, Role.MEMBER))
             for serial in request.serials
         ),
-        *_select_from_files(request, pki, now),
+        *_select_from_files(request, pki, issued, now),
     ]
+    serials = {item.serial for item in results if isinstance(item, RevocationEntry)}
+    results += _select_siblings(issued, serials)
     entries = tuple(dict.fromkeys(item for item in results if isinstance(item, RevocationEntry)))
     problems = [item for item in results if isinstance(item, Problem)]
     problems += [
@@ -101,11 +97,18 @@ def _create_entry(label: str, serial: int, role: Role) -> RevocationEntry:
     return RevocationEntry(of=label, serial=serial, ports=ACCEPTED_PORTS[role])
 
 
+def _select_siblings(known: Sequence[OwnedCertificate], serials: set[int]) -> list[RevocationEntry]:
+    return [
+        _create_entry(f"another certificate of {owner} for that key", item.serial_number, role)
+        for role, owner, item in list_siblings(known, serials)
+    ]
+
+
 def _select_by_owner(
     request: RevocationRequest,
     cluster: Cluster,
     pki: Pki,
-    issued: Sequence[tuple[Role, str, x509.Certificate]],
+    issued: Sequence[OwnedCertificate],
     in_use: Sequence[tuple[x509.Certificate, str]],
 ) -> Iterator[RevocationEntry | Problem]:
     """Select a client's certificates, and a member's certificates for keys that it does not use."""
@@ -153,7 +156,7 @@ def _suggest_new_keys(cluster: Cluster, name: str) -> str:
 
 
 def _select_from_files(
-    request: RevocationRequest, pki: Pki, now: datetime
+    request: RevocationRequest, pki: Pki, issued: Sequence[OwnedCertificate], now: datetime
 ) -> Iterator[RevocationEntry | Problem]:
     trusted_by_port = {
         port: parse_certificates(authority.certificate_pem)
@@ -190,3 +193,5 @@ def _select_from_files(
             yield Problem(where=str(path), what=message, hint=hint)
         else:
             yield RevocationEntry(of=str(path), serial=certificate.serial_number, ports=ports)
+            known = (*issued, (Role.CLIENT, str(path), certificate))
+            yield from _select_siblings(known, {certificate.serial_number})

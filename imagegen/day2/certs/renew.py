@@ -160,8 +160,9 @@ def prepare_renewal(
         _list_updates(session, plan),
         _list_subjects(plan.pki, plan.members, request),
     )
+    rewrite = "imagegen certs renew SPEC --before 0"
     return plan, plan_scripts(
-        session, task, updates, plan.directory, pki=plan.pki, subjects=subjects
+        session, task, updates, plan.directory, pki=plan.pki, subjects=subjects, rewrite=rewrite
     )
 
 
@@ -219,7 +220,7 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
     threshold = SOON if request.before is None else timedelta(days=request.before)
     if interrupted:
         threshold = min(threshold, _get_margin(timedelta(days=loaded.spec.pki.ca_days)))
-    pki, authorities = _renew_authorities(loaded, stored, request, options, threshold)
+    pki, authorities = renew_authorities(loaded, stored, request, options, threshold)
     issued = issue_pki(
         cluster,
         stored=pki,
@@ -227,6 +228,7 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
         now=now,
         renewal=RenewedLeaves(leaves=due_leaves, new_keys=request.new_keys),
         passphrase=options.passphrase,
+        revoked_keys=session.store.list_revoked_keys(pki),
     )
     pki, token_lines, token_warnings = _renew_token_key(cluster, issued.pki, request, names)
     if request.publish:
@@ -273,7 +275,7 @@ def _name_crls(session: Session, pki: Pki) -> Pki:
     return replace(named, ca=pki.ca, peer_ca=pki.peer_ca)
 
 
-def _renew_authorities(
+def renew_authorities(
     loaded: LoadedSpec, pki: Pki, request: RenewalRequest, options: Options, threshold: timedelta
 ) -> tuple[Pki, list[str]]:
     """Renew each CA that expires within ``threshold``. Return the PKI and a line for each."""

@@ -135,8 +135,10 @@ def prepare_revocation(
         for member in plan.cluster.members
     ]
     serials = [f"{entry.serial:x}" for entry in plan.entries]
+    # A client's name would also select the certificate that has replaced the revoked one.
+    rewrite = " ".join(("imagegen certs revoke SPEC", *repeat_option("--serial", serials)))
     return plan, plan_scripts(
-        session, task, updates, plan.directory, pki=plan.pki, subjects=serials
+        session, task, updates, plan.directory, pki=plan.pki, subjects=serials, rewrite=rewrite
     )
 
 
@@ -178,7 +180,7 @@ def _make_plan(
         for setting in CRL_SETTINGS.values()
         if spec.etcd.settings.get(setting)
     )
-    certificates = session.store.list_issued_certificates()
+    certificates = session.store.list_issued_certificates() + session.stamps.list_certificates()
     entries = select_certificates(request, cluster, pki, certificates, options.now)
     newer = [entry for entry in entries if interrupted and _is_newer(entry, interrupted, pki)]
     entries = tuple(entry for entry in entries if entry not in newer)
@@ -211,6 +213,7 @@ def _make_plan(
             *session.problems,
             *unconfirmed,
             *map(_warn_of_newer_certificate, newer),
+            *_warn_of_lost_certificates(session, request),
             *_find_ignored_crl(spec),
             *(_list_shared_secrets(spec) if request.members else ()),
             *warn_of_missing_crl(cluster),
@@ -232,6 +235,18 @@ def _warn_of_newer_certificate(entry: RevocationEntry) -> Problem:
         f"To revoke it too, run `imagegen certs revoke SPEC --serial {entry.serial:x} --ssh`",
         kind="newer-certificate",
     )
+
+
+def _warn_of_lost_certificates(session: Session, request: RevocationRequest) -> Iterator[Problem]:
+    if session.stamps.may_lack_certificates and (names := (*request.clients, *request.members)):
+        yield create_warning(
+            ", ".join(names),
+            "may have other certificates that stay valid, because this store has caught up with a"
+            " lost copy and does not have all that the copy signed",
+            "Revoke each such certificate with --certificate FILE. If you do not have the files,"
+            " replace the CA: see `imagegen docs store the-newest-copy-is-lost`",
+            kind="incomplete-revocation",
+        )
 
 
 def _replace_own_certificate(

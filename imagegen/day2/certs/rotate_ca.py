@@ -298,7 +298,14 @@ def _reissue_leaves(cluster: Cluster, pki: Pki, name: str, now: datetime, option
         (leaf.role, leaf.owner) for leaf in leaves if pki.get_authority_of(leaf.role).name == name
     )
     renewal = RenewedLeaves(leaves=affected_leaves)
-    issued = issue_pki(cluster, stored=pki, now=now, renewal=renewal, passphrase=options.passphrase)
+    issued = issue_pki(
+        cluster,
+        stored=pki,
+        now=now,
+        renewal=renewal,
+        passphrase=options.passphrase,
+        revoked_keys=Store(options.pki, cluster.name).list_revoked_keys(pki),
+    )
     raise_errors(find_certificate_faults(cluster, pki, issued.pki, now))
     return issued.pki
 

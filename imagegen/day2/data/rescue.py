@@ -6,9 +6,11 @@ it also works if the store is lost or already belongs to a new cluster.
 
 from __future__ import annotations
 
+import base64
 import shlex
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import field, replace
 from pathlib import Path, PurePosixPath
 
@@ -19,8 +21,12 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.day2.rollout.plan import ScriptFolder
 from imagegen.day2.rollout.script_result import run_for_result
 from imagegen.day2.rollout.ssh import SshHosts
+from imagegen.documents import guest
 from imagegen.documents.contents import MachineSources
-from imagegen.documents.launcher import compose_script_config, render_launcher
+from imagegen.documents.launcher import (
+    compose_change_config,
+    render_launcher,
+)
 from imagegen.documents.output_names import RESCUE, SCRIPT
 from imagegen.documents.templates import Templates
 from imagegen.inputs.rescues import Rescue, record_rescue
@@ -31,6 +37,7 @@ from imagegen.specification.model import Spec
 from imagegen.store.former_members import list_addresses, list_former_records
 from imagegen.store.identity import create_unbuilt_cluster
 from imagegen.store.record import ClusterRecord, MemberAdded
+from imagegen.store.stamps import read_stamps
 from imagegen.store.store import Store
 
 _USAGE = (
@@ -69,7 +76,9 @@ def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> Re
     [member, *_] = cluster.members
     member = replace(member, plan=replace(member.plan, name=name))
     sources = MachineSources(cluster=cluster, member=member, templates=Templates())
-    config = compose_script_config(cluster, member)
+    config = compose_change_config(cluster, member, "imagegen snapshot rescue")
+    with suppress(ImagegenError):  # a rescue also works with a damaged store
+        config["stamp"]["known"] = read_stamps(pki / spec.cluster).list_ids(name)
     text = render_launcher(sources, "rescue", config, purpose="Rescue of data", usage=_USAGE)
     script = Artifact(path=PurePosixPath(name, SCRIPT), data=text.encode(), mode=0o700)
     write_artifacts([script], output / spec.cluster, RESCUE, force=True)
@@ -111,6 +120,11 @@ def fetch_rescued_snapshot(
         pieces = report_pieces(host.read_file(path), say, time.monotonic)
         snapshot = write_snapshot(pieces, file, source=f"{name}:{path}")
         host.run(f"rm -- {shlex.quote(path)}")
-    position = result.get("position")
-    record_rescue(file, Rescue(member=name, size=snapshot.size, **position) if position else None)
+        stamp = b"".join(host.read_file(guest.STAMP)).decode(errors="replace")
+        crl_paths = (script.cluster.crl_path, script.cluster.peer_crl_path)
+        crls = [base64.b64encode(b"".join(host.read_file(crl))).decode() for crl in crl_paths]
+    rescue = Rescue(member=name, size=snapshot.size, stamp=stamp, crls=tuple(filter(None, crls)))
+    if position := result.get("position"):
+        rescue = replace(rescue, **position)
+    record_rescue(file, rescue)
     return snapshot

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from datetime import datetime
 from typing import Any
 
-from imagegen.base.problems import Problem, ResultWithProblems
+from imagegen.base.problems import Problem, ResultWithProblems, soften_errors
 from imagegen.base.values import frozen
 from imagegen.cluster.adopted import note_skipped_members
 from imagegen.day2.drift.credentials import compare_credentials
@@ -26,9 +27,12 @@ from imagegen.documents.member_files import (
     render_member_files,
 )
 from imagegen.documents.readback import parse_unit
+from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.disks import check_free_space
-from imagegen.output.prepare import prepare_without_signing
+from imagegen.live.old_store import judge_store
+from imagegen.output.prepare import read_saved
 from imagegen.output.session import Session
+from imagegen.pki.pem import parse_certificates
 from imagegen.store.received import Item, Received, compute_digest
 from imagegen.store.store import Store
 
@@ -66,25 +70,51 @@ class MemberComparison(ResultWithProblems):
 
 def compare_members(session: Session, survey: Survey) -> MemberComparison:
     """Compare each member that has reported. Nothing is written."""
-    prepared = prepare_without_signing(session)
+    prepared = read_saved(session)
+    cluster, history, now = prepared.cluster, session.known_stamps, session.options.now
+    expected = ExpectedCluster(
+        cluster=cluster, stored=session.stored, store_path=session.store.path
+    )
     differences: list[Difference] = []
+    hazards: list[Problem] = []
     for member in prepared.cluster.members:
         if (state := survey.states.get(member.name)) is None:
             continue
         sources = session.get_sources(member, prepared.pki)
         pair = create_pair(sources, state, session.get_received(member), session.store)
-        found = list(compare_member(pair))
-        if prepared.stamps.lacks(member.name, state.stamp.id):
-            what = f"has a change that this store lacks, from {state.stamp.describe()}"
-            found.insert(0, pair.differ(DifferenceKind.OLD_STORE, guest.STAMP, what, CATCH_UP))
-            found = [replace(item, remedy=CATCH_UP) for item in found]
+        found = list(compare_member(pair, _list_fetched_paths(pair, expected, now)))
+        if signs := judge_store(expected, history, {member.name: state.read_traces(cluster)}):
+            found = _blame_store(pair, signs[0], found)
+        repaired = (item.subject for item in found if item.remedy == APPLY)
+        changes = {name: pair.settings.get(name, "") for name in repaired}
+        hazards += state.find_hazards(member.name, changes)
         differences += found
     problems = (
-        *prepared.problems,
+        *soften_errors((*prepared.problems, *hazards)),
         *note_skipped_members(prepared.cluster),
         *_check_disks(survey.states),
     )
     return MemberComparison(differences=tuple(differences), survey=survey, problems=problems)
+
+
+def _list_fetched_paths(pair: MemberPair, expected: ExpectedCluster, now: datetime) -> list[str]:
+    """Return the renewed certificates that the member's timer still has time to fetch."""
+    paths = pair.sources.cluster.credential_paths
+    published = (paths.server, paths.peer, guest.BACKUP_CERTIFICATE)
+    return [
+        item.path
+        for item in render_member_files(pair.sources, lambda file: file.path in published)
+        if expected.find_fetch_deadline(
+            pair.state.read_certificates(item.path), parse_certificates(item.encoded), now
+        )
+    ]
+
+
+def _blame_store(pair: MemberPair, sign: Problem, found: list[Difference]) -> list[Difference]:
+    """Return the differences from an old store. Repairing them would revert a change."""
+    what = f"and the member's other files show that this store {sign.what}"
+    first = pair.differ(DifferenceKind.OLD_STORE, guest.STAMP, what, CATCH_UP)
+    return [first, *(replace(item, remedy=CATCH_UP) for item in found)]
 
 
 def _check_disks(states: Mapping[str, MemberState]) -> Iterator[Problem]:
@@ -104,18 +134,21 @@ def create_pair(
     )
 
 
-def compare_member(pair: MemberPair) -> Iterator[Difference]:
-    """Yield every difference in what can change after first boot."""
+def compare_member(pair: MemberPair, fetched: Container[str] = ()) -> Iterator[Difference]:
+    """Yield every difference in what can change after first boot.
+
+    The content of the ``fetched`` paths is left to the member's timer.
+    """
     files = render_member_files(
         pair.sources, lambda file: file.requires is not Requires.NEW_MACHINE
     )
     yield from compare_settings(pair)
     yield from compare_services(pair)
-    yield from compare_credentials(pair, files)
+    yield from compare_credentials(pair, [item for item in files if item.path not in fetched])
     for item in files:
         if item.path in _UNITS:
             yield from _compare_unit(pair, item)
-        elif item.file.kind in (FileKind.OTHER, FileKind.TOKEN_KEY):
+        elif item.file.kind in (FileKind.OTHER, FileKind.TOKEN_KEY) and item.path not in fetched:
             yield from _compare_file(pair, item)
         yield from _check_permissions(pair, item)
     yield from _find_unwanted_files(pair, files)

@@ -15,9 +15,11 @@ from imagegen.day2.drift.difference import (
     MemberPair,
 )
 from imagegen.documents import guest
+from imagegen.etcd.variables import REFUSED, SETTINGS
 from imagegen.etcd.versions import Version
 from imagegen.on_member.common.contract import ProcessReport
 from imagegen.output.changes import FIRST_START, IDENTITY
+from imagegen.store.received import Item
 
 _CORRECT_UNIT = (
     "remove it from etcd's unit, if `systemctl cat etcd` on the member shows it. Then run:"
@@ -38,6 +40,8 @@ def compare_settings(pair: MemberPair) -> Iterator[Difference]:
         kind, remedy = _judge_setting(pair, name)
         if (value := saved.get(name, "")) != wanted:
             what = f"is {_show(value)} in {guest.ETCD_DEFAULTS}, but {_show(wanted)} in the spec"
+            if remedy in (APPLY, REMOVE_UNKNOWN) and _may_keep(pair, name, value):
+                what += ". To keep the member's value, change the spec instead"
             yield pair.differ(kind, name, what, remedy)
         elif (value := running.get(name, "")) != wanted and "BOOTSTRAP_DEFRAG" not in name:
             # `imagegen reboot --defrag` sets that variable for one start.
@@ -56,6 +60,12 @@ def _judge_setting(pair: MemberPair, name: str) -> tuple[DifferenceKind, str]:
     if name in pair.settings or name in pair.received.settings:
         return DifferenceKind.SETTING, APPLY
     return DifferenceKind.UNKNOWN_SETTING, REMOVE_UNKNOWN
+
+
+def _may_keep(pair: MemberPair, name: str, value: str) -> bool:
+    """Tell whether a value was set by hand, for a variable that a spec may set."""
+    delivered = pair.received.settings.get(name, Item()).possible_values
+    return bool(value) and value not in delivered and name in SETTINGS.keys() - REFUSED.keys()
 
 
 def _show(value: str) -> str:

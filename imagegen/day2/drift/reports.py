@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -19,14 +19,17 @@ from imagegen.day2.rollout.script_result import run_for_result
 from imagegen.day2.rollout.ssh import LockedError, SshHost, SshHosts
 from imagegen.documents import guest
 from imagegen.documents.contents import MachineSources
-from imagegen.documents.env_file import parse_env
 from imagegen.documents.launcher import compose_script_config, render_launcher
 from imagegen.documents.member_files import FileKind, Requires, list_member_files
 from imagegen.documents.output_names import SCRIPT
 from imagegen.documents.templates import Templates
 from imagegen.live.client import SystemClock
 from imagegen.live.machine_check import MemberStamp
+from imagegen.live.old_store import Traces
+from imagegen.on_member.common import hazards
 from imagegen.on_member.common.contract import MemberReport, ReportConfig
+from imagegen.on_member.common.environment import parse_environment
+from imagegen.pki.model import Role
 from imagegen.pki.pem import parse_certificates
 
 #: Seconds for a member to report. It reads about thirty small files.
@@ -63,14 +66,32 @@ class MemberState:
 
     @property
     def settings(self) -> dict[str, str]:
-        """Return the variables in /etc/default/etcd. A comment cannot continue there."""
-        lines = self.read(guest.ETCD_DEFAULTS).decode(errors="replace").splitlines()
-        return parse_env("\n".join(x for x in lines if not x.lstrip().startswith(("#", ";"))))
+        """Return the variables in /etc/default/etcd."""
+        return parse_environment(self.read(guest.ETCD_DEFAULTS).decode(errors="replace"))
 
     @property
     def stamp(self) -> MemberStamp:
         """Return the stamp of the last change."""
         return MemberStamp.parse(self.read(guest.STAMP).decode(errors="replace"))
+
+    def read_traces(self, cluster: Cluster) -> Traces:
+        """Return what shows whether a store has all changes of this member."""
+        paths = cluster.credential_paths
+        crls = map(self.read_crl, (cluster.crl_path, cluster.peer_crl_path))
+        return Traces(
+            stamp=self.stamp,
+            certificates={
+                Role.SERVER: self.read_certificates(paths.server),
+                Role.PEER: self.read_certificates(paths.peer),
+            },
+            crls=[crl for crl in crls if crl is not None],
+        )
+
+    def find_hazards(self, name: str, changes: Mapping[str, str]) -> Iterator[Problem]:
+        """Yield what makes a restart with these changes unsafe, as far as its file shows that."""
+        saved, size = self.settings, self.report["database_size"]
+        for finding, hint in hazards.find_hazards({**saved, **changes}, saved, size):
+            yield Problem(where=name, what=finding, hint=hint, kind=hazards.UNSAFE_SETTING)
 
 
 @frozen

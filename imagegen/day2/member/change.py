@@ -8,7 +8,7 @@ store, so an interrupted change can be completed by another run.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from functools import cached_property
@@ -47,11 +47,11 @@ from imagegen.live.clock_check import find_early_signing
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import DeniedError, RefusedError, UnreachableError
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.findings.next_start import find_unsafe_settings
 from imagegen.live.findings.trust import find_unknown_cas
 from imagegen.live.hash_check import hash_members
-from imagegen.live.machine_check import check_machines
 from imagegen.live.messages import ListedMember
-from imagegen.live.old_store import find_newer_changes, note_unchecked_store
+from imagegen.live.old_store import note_unchecked_store, refuse_old_store
 from imagegen.live.returned_members import find_returned_members
 from imagegen.output.artifacts import check_output_space
 from imagegen.output.build import BuiltCluster, check_choices, commit_build
@@ -307,20 +307,13 @@ def _make_plan(request: MemberRequest, session: Session) -> MembershipPlan:
 def _check_store(
     request: MemberRequest, session: Session, expected: ExpectedCluster, plan: MembershipPlan
 ) -> MembershipPlan:
-    """Refuse an old copy of the store. Return the plan, with a note if that is not known."""
+    """Refuse an old copy of the store. Return the plan with notes on what the machines showed."""
     if not plan.steps or not expected.cluster.members:
         return plan
-    caller, history = request.executor.caller, session.stamps
-    with suppress(ImagegenError):  # the spec differs from the record if a member moves or leaves
-        # An earlier job may have applied this spec without saving the store.
-        history = session.plan_stamps(session.cluster, session.stored.pki)
-    machines = check_machines(expected.cluster, plan.view, caller)
-    foreign = {probe.name for probe in plan.view.probes if plan.view.is_foreign(probe)}
-    stamps = {name: stamp for name, stamp in machines.stamps.items() if name not in foreign}
-    now = request.options.now
-    raise_errors(find_newer_changes(expected, history, stamps, plan.view, caller, now))
-    if stamps:
-        return plan
+    caller, now = request.executor.caller, request.options.now
+    machines = refuse_old_store(expected, session.known_stamps, plan.view, caller, now)
+    if machines.stamps:
+        return replace(plan, notes=tuple(find_unsafe_settings(plan.view, machines)))
     return replace(plan, notes=(note_unchecked_store(expected, caller),))
 
 

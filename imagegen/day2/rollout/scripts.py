@@ -45,22 +45,27 @@ def plan_scripts(
     *,
     pki: Pki | None = None,
     subjects: Sequence[str] = (),
+    rewrite: str = "",
 ) -> ChangePlan:
     """Render a folder for each update, and return the plan that saves them with this PKI.
 
     The plan deletes outdated secrets in these folders. Folders of other members do not change.
+    ``rewrite`` is the command that only writes these scripts again, if the task would do more.
     """
     artifacts: list[Artifact] = []
-    deliveries, removals = {}, {}
+    deliveries, removals, restarts = {}, {}, {}
     stamps = session.stamps
     if updates:
         stamps = session.plan_stamps(session.cluster, updates[0].sources.pki)
     cluster = add_stamps(session.cluster, stamps)
     for update in updates:
         member, files = update.sources.member, update.render_files()
-        artifacts += _render_folder(
-            update, files, compose_change_config(cluster, member, task.summary)
-        )
+        change = compose_change_config(cluster, member, task.summary)
+        if rewrite:
+            change["stamp"]["rewrite"] = rewrite
+        artifacts += _render_folder(update, files, change)
+        if update.may_restart(files):
+            restarts[member.name] = update.format_lines()
         deliveries[member.name] = delivery = update.describe_delivery(files)
         recorded = session.get_received(member).list_removals(delivery)
         removals[member.name] = recorded if update.removals is None else update.removals
@@ -75,6 +80,7 @@ def plan_scripts(
         scripts=OutputFiles(directory=directory, artifacts=artifacts, obsolete=secrets - written),
         deliveries=deliveries,
         removals=removals,
+        restarts=restarts,
     )
 
 
@@ -134,6 +140,7 @@ def _compose_config(
         "saved_settings": guest.KEPT_DEFAULTS,
         "tls": compose_tls_config(cluster),
         "http_url": cluster.own_http_url(member),
+        "peer_url": member.own_peer_url,
         "others": [
             {
                 "name": other.name,

@@ -23,13 +23,11 @@ from imagegen.live.handshake import Chain
 from imagegen.live.old_store import USE_NEWEST_COPY
 from imagegen.live.probe import MemberProbe
 from imagegen.pki.leaves import plan_member_leaves
-from imagegen.pki.model import BACKDATED, DEFAULT_CLIENT, Leaf, Role
+from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
 from imagegen.pki.pem import get_sans, name_certificate_file, parse_certificates
 from imagegen.store.generation import name_client_pair, name_member_pair
 from imagegen.store.store import parse_stored_certificate
 
-#: Members look for published files every 25 minutes at the latest, and install them within a day.
-FETCHED_WITHIN = timedelta(days=1, hours=1)
 #: The hint if only this member has a certificate of another CA.
 IDENTIFY_MACHINE = "Find out which machine has this address before you change anything on it."
 COMPARE_CLOCKS = (
@@ -172,7 +170,8 @@ def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> 
         for fault in find_faults(chain, port.leaf, context.at + skew):
             message = f"{fault}, according to the member's own clock"
             yield error(port.kind, port.where, message, "set the member's clock")
-    if not faults and (deadline := _find_fetch_deadline(context, port)):
+    deadline = context.known.find_fetch_deadline(port.presented, port.stored, context.at)
+    if deadline and not faults:
         message = (
             "has been renewed; the member will fetch the new certificate by"
             f" {deadline:%Y-%m-%d %H:%M} UTC"
@@ -188,27 +187,6 @@ def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> 
     if port.is_newer and not faults:
         remedy = USE_NEWEST_COPY
     yield from _compare_with_store(context, port, remedy)
-
-
-def _find_fetch_deadline(context: FindingContext, port: _Port) -> datetime | None:
-    """Return the member's deadline to fetch a newer certificate, unless it has passed."""
-    renewal = context.known.cluster.spec.renewal
-    if not (renewal and renewal.url and port.stored):
-        return None
-    present, new = port.presented[0], port.stored[0]
-    expiry = present.not_valid_after_utc
-    is_renewed = (present.not_valid_before_utc, expiry) < (
-        new.not_valid_before_utc,
-        new.not_valid_after_utc,
-    )
-    if not is_renewed or present.public_key() != new.public_key():
-        return None
-    if any(expiry == ca.earlier_expiry for ca in context.known.renewed_authorities):
-        return None  # the member needs the renewed CA first
-    signed = new.not_valid_before_utc + BACKDATED
-    # A member whose certificate expires soon waits at most a third of the remaining time.
-    deadline = signed + min(FETCHED_WITHIN, (expiry - signed) / 2)
-    return deadline if context.at < deadline else None
 
 
 def _suggest_remedy(context: FindingContext, port: _Port, *, is_confirmed: bool) -> str:

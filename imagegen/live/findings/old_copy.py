@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 
-from imagegen.base.problems import Problem, Severity
+from imagegen.base.problems import Problem, soften_errors
 from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.findings.restore import NO_QUORUM, OTHER_CLUSTER
 from imagegen.live.old_store import find_unknown_cluster
@@ -22,7 +21,5 @@ def explain_by_old_store(
     signs = list(find_unknown_cluster(context.known, context.view))
     if signs:
         findings = [item for item in findings if item.kind not in (*OTHER_CLUSTER, *NO_QUORUM)]
-    for change in newer_changes:
-        is_error = change.severity is Severity.ERROR
-        signs.append(replace(change, severity=Severity.WARNING) if is_error else change)
+    signs += soften_errors(newer_changes)
     return [*(Finding.from_problem(sign, kind=sign.kind) for sign in signs), *findings]

@@ -174,7 +174,7 @@ class RenewalConfig(TypedDict):
 
 
 class ScriptConfig(TypedDict):
-    """What every script needs to recognise its machine. `rescue` needs nothing else."""
+    """What every script needs to recognise its machine."""
 
     member: str
     #: The path of etcd's settings.
@@ -193,10 +193,12 @@ class StampEntry(TypedDict):
     known: Sequence[str]
     #: The command that has written the script.
     command: str
+    #: The command that writes the script again, if repeating the first one would do more.
+    rewrite: NotRequired[str]
 
 
 class ChangeConfig(ScriptConfig):
-    """What every script needs that changes its member."""
+    """What every script needs that changes its member. `rescue` only compares the stamp."""
 
     stamp: StampEntry
 
@@ -247,6 +249,7 @@ class ApplyConfig(SettingsConfig):
     pending: str
     tls: dict[str, str]
     http_url: str
+    peer_url: str
     #: The name, peer_url and http_url of each other member.
     others: list[dict[str, str]]
 
@@ -281,6 +284,14 @@ class ReportConfig(ScriptConfig, Storage):
     paths: list[str]
     public_paths: list[str]
     timers: Sequence[str]
+
+
+class PreflightConfig(ScriptConfig):
+    """The configuration of `preflight`."""
+
+    #: The lines that the run will change, and the size of the snapshot that it will restore, or 0.
+    lines: dict[str, str]
+    snapshot_size: int
 
 
 class FileReport(TypedDict):

@@ -16,7 +16,7 @@ from imagegen.on_member.common.protobuf import read_fields
 
 MAGIC = 0xED0CDAED
 HEADER = struct.Struct("<QHHI")  # ID, flags, number of elements, number of overflow pages
-META = struct.Struct("<I4xI4xQ24xQ")  # magic, page size, root page, number of the transaction
+META = struct.Struct("<I4xI4xQ16xQQ")  # magic, page size, root page, pages in use, transaction
 BRANCH = struct.Struct("<8xQ")  # the page that begins with a key
 LEAF = struct.Struct("<4xIII")  # offset and length of a key, length of its value
 BUCKET = struct.Struct("<Q8x")  # root page, or 0 if the page follows inline
@@ -30,13 +30,18 @@ class Database:
 
     def __init__(self, file: BinaryIO) -> None:
         self._file, self._size = file, os.fstat(file.fileno()).st_size
-        magic, self._page_size, self._root, transaction = META.unpack(self._read(16, META.size))
+        magic, self._page_size, self._root, pages, transaction = META.unpack(
+            self._read(16, META.size)
+        )
         if magic != MAGIC or self._page_size < 512:
             raise ValueError("its header is invalid")
         # Transactions write the first two pages in turns.
-        magic, _, root, later = META.unpack(self._read(self._page_size + 16, META.size))
+        magic, _, root, later_pages, later = META.unpack(
+            self._read(self._page_size + 16, META.size)
+        )
         if magic == MAGIC and later > transaction:
-            self._root = root
+            self._root, pages = root, later_pages
+        self.size: int = pages * self._page_size
 
     def list_items(self, bucket: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys and values of a bucket in their order; none if it does not exist."""

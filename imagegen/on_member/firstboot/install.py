@@ -8,6 +8,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
 from imagegen.on_member.common.contract import FirstBootConfig
+from imagegen.on_member.common.data import has_data
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import locate
 from imagegen.on_member.common.progress import Progress, retry
@@ -53,8 +54,10 @@ def install(config: FirstBootConfig, progress: Progress) -> None:
     options, script = config["install"], locate(config, "usr/local/lib/imagegen/install-etcd.sh")
     if options.get("files"):
         find_pinned_file(config)  # fails on another architecture, before anything is downloaded
+    # First boot runs again when lost data returns. The script would then undo an upgrade.
+    has_run = has_data(config) and "start-check" in progress.spent_before
     # A member from imagegen 0.4.0 or earlier has no scripts. It got this program when etcd ran.
-    if script.exists():
+    if script.exists() and not has_run:
         progress.report("installing", " ".join(options["packages"]) or "etcd")
         retry(lambda: try_install_script(script, config, progress), progress)
     if not shutil.which("etcd"):

@@ -31,7 +31,12 @@ from imagegen.on_member.scripts.new_files import (
     check_new_files,
     stage_credentials,
 )
-from imagegen.on_member.scripts.questions import check_health, check_served_certificate, wait_until
+from imagegen.on_member.scripts.questions import (
+    check_health,
+    check_served_certificate,
+    has_any_quorum,
+    wait_until,
+)
 from imagegen.on_member.scripts.restart import Restart
 from imagegen.on_member.scripts.script import announce, run_script
 from imagegen.on_member.scripts.settings import (
@@ -57,7 +62,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         staged = stage_credentials(files, Path(scratch))
         # The script connects to the members with its new files, even before they are installed.
         tls = {use: staged.get(path, path) for use, path in config["tls"].items()}
-        restart = Restart(config, tls, [file.path for file in files if file.kind == "ca"])
+        restart = Restart(config, tls, files)
         may_restart = always_restart or config["restarts"]
 
         check_named_files(config)
@@ -68,7 +73,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         )
         must_restart = always_restart or has_new_settings or any(map(needs_restart, files))
         if must_restart or (may_restart and restart.is_due):
-            restart.check_others()
+            restart.check()
 
         leave_stamp(config)
         if must_restart:
@@ -80,14 +85,11 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         if settings:
             change_settings(config, settings)
         report_unknown_settings(config)
-        if may_restart and restart.is_due and not restart.run():
+        is_back = not (may_restart and restart.is_due) or restart.run()
+        if not (is_back and check_result(config, files, tls, needs_health=may_restart)):
+            waiting = "is waiting for the other members: run their scripts now, then rerun this one"
+            announce(config, f"etcd {waiting}", kind="waiting-for-members")
             return {"state": "waiting"}
-
-        wait_until_served(config, files, tls)
-        if may_restart and (
-            trouble := wait_until(partial(check_health, tls, config["http_url"]), 20)
-        ):
-            raise FailedError(f"etcd is unhealthy: {trouble}", "check its log")
     if inactive := list_inactive_settings(config):
         message = f"warning: etcd does not use the new {', '.join(inactive)}"
         announce(config, f"{message}; to see why, run: systemctl cat etcd", kind="inactive-setting")
@@ -154,6 +156,27 @@ def find_owner(config: ApplyConfig, file: NewFile) -> tuple[int, int]:
     return status.st_uid, status.st_gid
 
 
+def check_result(
+    config: ApplyConfig, files: Sequence[NewFile], tls: dict[str, str], *, needs_health: bool
+) -> bool:
+    """Check that etcd works with the new files. Return False if the others need theirs first.
+
+    An etcd that has started without a quorum does not answer on its client port.
+    """
+    try:
+        wait_until_served(config, files, tls)
+        check = partial(check_health, tls, config["http_url"])
+        if needs_health and (trouble := wait_until(check, 20)):
+            raise FailedError(f"etcd is unhealthy: {trouble}", "check its log")
+    except FailedError:
+        others = [other["peer_url"] for other in config["others"]]
+        is_renewal = any(file.kind == "certificate" for file in files)
+        if is_renewal and others and not has_any_quorum(tls, (config["peer_url"], *others)):
+            return False
+        raise
+    return True
+
+
 def wait_until_served(config: ApplyConfig, files: Iterable[NewFile], tls: dict[str, str]) -> None:
     """Wait until etcd presents each new certificate."""
     for file in files:
@@ -161,7 +184,8 @@ def wait_until_served(config: ApplyConfig, files: Iterable[NewFile], tls: dict[s
         for role, url in file.entry.get("urls", {}).items():
             check = partial(check_served_certificate, tls, role, url, certificate)
             if trouble := wait_until(check, 30):
-                raise FailedError(f"{url} does not use {file.path}: {trouble}")
+                hint = "run: imagegen status SPEC"
+                raise FailedError(f"{url} does not use {file.path}: {trouble}", hint)
             announce(config, f"{url} uses {file.path}, serial={read_field(certificate, '-serial')}")
 
 

@@ -38,6 +38,29 @@ def check_quorum(tls: dict[str, str], peer_url: str) -> str:
     return str(version["etcdcluster"])
 
 
+def has_any_quorum(tls: dict[str, str], peer_urls: Iterable[str]) -> bool:
+    """Tell whether one of these members confirms a quorum."""
+    for peer_url in peer_urls:
+        with suppress(NotYetError):
+            check_quorum(tls, peer_url)
+            return True
+    return False
+
+
+def check_membership(tls: dict[str, str], peer_url: str, others: int) -> None:
+    """Raise FailedError if this member has dropped the others. Alone, it still has a quorum."""
+    if not others:
+        return
+    with closing(connect(peer_url, create_client_tls(tls, "peer"))) as connection:
+        members, _ = get(connection, "/members")
+    if len(members) == 1:
+        raise FailedError(
+            "etcd no longer lists the other members, and runs as a cluster of its own",
+            "stop etcd on this member, and keep its data. Then run: imagegen status SPEC",
+            kind="left-cluster",
+        )
+
+
 def check_served_certificate(tls: dict[str, str], role: str, url: str, certificate: bytes) -> None:
     """Check that the server at a URL presents this certificate."""
     with closing(connect(url, create_client_tls(tls, role))) as connection:

@@ -9,6 +9,7 @@ import pwd
 import re
 import shutil
 import sys
+from collections.abc import Container
 from contextlib import suppress
 from datetime import datetime, timezone
 from pathlib import Path
@@ -25,8 +26,13 @@ from imagegen.on_member.common.data import list_wal_files, read_wal_owner
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.system import get_etcd_version, show_unit
 from imagegen.on_member.scripts.new_files import identify_program
+from imagegen.on_member.scripts.next_start import measure_database
 from imagegen.on_member.scripts.script import run_script
-from imagegen.on_member.scripts.settings import read_etcd_environment
+from imagegen.on_member.scripts.settings import (
+    read_etcd_environment,
+    read_etcd_process,
+    read_variables,
+)
 
 
 def report_state(config: ReportConfig, _folder: Path, _option: bool) -> ScriptResult:
@@ -35,18 +41,17 @@ def report_state(config: ReportConfig, _folder: Path, _option: bool) -> ScriptRe
     timers = config["timers"]
     units = {name: show_unit(name, "ActiveState", "UnitFileState") for name in ("etcd", *timers)}
     data = Path(config["data_dir"])
-    database = data / "member/snap/db"
     report: MemberReport = {
         "files": {
             path: describe_file(Path(path), is_public=path in config["public_paths"])
             for path in config["paths"]
             if Path(path).is_file()
         },
-        "etcd": describe_etcd(),
+        "etcd": describe_etcd(read_variables(Path(config["settings"]))),
         "enabled_units": [name for name in units if units[name]["UnitFileState"] == "enabled"],
         "active_timers": [name for name in timers if units[name]["ActiveState"] == "active"],
         "ids": read_ids(config),
-        "database_size": database.stat().st_size if database.exists() else 0,
+        "database_size": measure_database(data),
         "free_space": shutil.disk_usage(data).free if data.exists() else None,
     }
     return {"state": "done", "report": report}
@@ -71,9 +76,9 @@ def describe_file(path: Path, *, is_public: bool) -> FileReport:
     }
 
 
-def describe_etcd() -> ProcessReport | None:
+def describe_etcd(saved: Container[str]) -> ProcessReport | None:
     """Describe the running etcd, whose program and settings may no longer be on the disk."""
-    environment = dict(entry.partition("=")[::2] for entry in read_etcd_environment())
+    environment = read_etcd_environment()
     if not environment:
         return None
     unit = show_unit("etcd", "MainPID", "ExecMainStartTimestamp")
@@ -85,8 +90,12 @@ def describe_etcd() -> ProcessReport | None:
         started = start.replace(tzinfo=timezone.utc).timestamp()
     return {
         "version": version,
-        "settings": {name: text for name, text in environment.items() if name.startswith("ETCD_")},
-        "arguments": (process / "cmdline").read_text(errors="replace").split("\0")[1:-1],
+        "settings": {
+            name: text
+            for name, text in environment.items()
+            if name.startswith("ETCD_") or name in saved
+        },
+        "arguments": read_etcd_process("cmdline")[1:],
         "started": started,
     }
 

@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from imagegen.on_member.common.contract import LogPosition, ScriptConfig, ScriptResult
+from imagegen.on_member.common.contract import ChangeConfig, LogPosition, ScriptConfig, ScriptResult
 from imagegen.on_member.common.data import read_wal_owner
 from imagegen.on_member.common.database import Contents
 from imagegen.on_member.common.errors import FailedError
@@ -32,14 +32,15 @@ from imagegen.on_member.scripts.rescue_wal import (
 )
 from imagegen.on_member.scripts.script import announce, run_script
 from imagegen.on_member.scripts.settings import read_variables
+from imagegen.on_member.scripts.stamp import describe_newer_change
 
 DATABASE = "member/snap/db"
 COPY_ATTEMPTS = 3
 
 
-def rescue(config: ScriptConfig, _folder: Path, before_restore: bool) -> ScriptResult:
+def rescue(config: ChangeConfig, _folder: Path, before_restore: bool) -> ScriptResult:
     """Write a snapshot to TMPDIR or /var/tmp, and print its path and what it contains."""
-    settings = dict(line.split("=", 1) for line in read_variables(Path(config["settings"])))
+    settings = read_variables(Path(config["settings"]))
     data_dir, wal_dir = find_folders(settings, before_restore=before_restore)
     files, owner = list_data_files(data_dir, wal_dir), Path(settings["ETCD_DATA_DIR"]).stat()
     parent = Path(os.environ.get("TMPDIR") or "/var/tmp")  # noqa: S108 - /tmp may be in memory
@@ -59,6 +60,9 @@ def rescue(config: ScriptConfig, _folder: Path, before_restore: bool) -> ScriptR
             position, database = None, data_dir / DATABASE
         contents = read_contents(database)
         snapshot = write_snapshot_file(database, parent, config["member"])
+    if config["stamp"]["known"] and (change := describe_newer_change(config)):
+        advice = "before you build a new cluster, run: imagegen store catch-up SPEC --ssh"
+        announce(config, f"warning: the store lacks a change ({change}); {advice}", "old-store")
     announce(config, f"keys: {'not known' if contents.keys is None else contents.keys}")
     if position:
         announce(config, f"last entry: term {position['term']}, index {position['index']}")

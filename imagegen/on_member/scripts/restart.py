@@ -18,8 +18,14 @@ from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.openssl import parse_date, read_field
 from imagegen.on_member.common.system import show_unit
 from imagegen.on_member.scripts.journal import explain_exit
-from imagegen.on_member.scripts.new_files import OLDER_STORE
-from imagegen.on_member.scripts.questions import check_health, check_quorum, wait_until
+from imagegen.on_member.scripts.new_files import OLDER_STORE, NewFile
+from imagegen.on_member.scripts.next_start import check_next_start
+from imagegen.on_member.scripts.questions import (
+    check_health,
+    check_membership,
+    check_quorum,
+    wait_until,
+)
 from imagegen.on_member.scripts.restart_safety import find_unsafe_alarm
 from imagegen.on_member.scripts.script import announce, is_forced
 
@@ -30,17 +36,21 @@ RESTART_TIMEOUT, EXPIRED_TIMEOUT = 180, 20
 class Restart:
     """The restart of this member's etcd. A file records that it is due, in case of an interruption.
 
-    An expired CA has expired on all members. They reject each other's connections, so a script
-    cannot check them, and etcd becomes healthy only when a majority has the new files.
+    A CA or the peer certificates expire on all members together. They then reject each other's
+    connections, so a script cannot check them, and etcd becomes healthy only when a majority has
+    the new files.
     """
 
-    def __init__(self, config: ApplyConfig, tls: dict[str, str], cas: Sequence[Path]) -> None:
-        self.config, self.tls, self.has_cas = config, tls, bool(cas)
+    def __init__(self, config: ApplyConfig, tls: dict[str, str], files: Sequence[NewFile]) -> None:
+        self.config, self.tls = config, tls
+        self.has_cas = any(file.kind == "ca" for file in files)
         self.pending, self.saved = Path(config["pending"]), Path(config["saved_settings"])
-        expiries = [parse_date(read_field(read_file(ca), "-enddate")) for ca in cas]
-        was_expired = self.has_cas and bool(read_file(self.pending))
-        self.is_ca_expired = was_expired or any(expiry < time.time() for expiry in expiries)
-        default = f"systemctl {'--no-block ' * self.is_ca_expired}restart etcd"
+        peer = Path(config["tls"]["peer_cert"])
+        renewed = [file.path for file in files if file.kind == "ca" or file.path == peer]
+        expiries = [parse_date(read_field(read_file(path), "-enddate")) for path in renewed]
+        was_expired = bool(renewed and read_file(self.pending))
+        self.is_expired = was_expired or any(0 < expiry < time.time() for expiry in expiries)
+        default = f"systemctl {'--no-block ' * self.is_expired}restart etcd"
         self.command = os.environ.get("IMAGEGEN_RESTART") or default
 
     @property
@@ -50,7 +60,7 @@ class Restart:
 
     def request(self) -> None:
         """Record that etcd needs a restart. Call this before the change that needs it."""
-        write_file(self.pending, "1" * self.is_ca_expired)
+        write_file(self.pending, "1" * self.is_expired)
 
     def forget(self) -> None:
         """Delete the record, and the saved settings."""
@@ -59,9 +69,10 @@ class Restart:
         with suppress(OSError):  # it is empty on members without the first-boot program
             self.pending.parent.rmdir()
 
-    def check_others(self) -> None:
-        """Check that the cluster tolerates a restart of this member."""
-        if is_forced() or self.is_ca_expired:
+    def check(self) -> None:
+        """Check that etcd's next settings are safe, and that the cluster tolerates the restart."""
+        check_next_start(self.config, self.config["lines"])
+        if is_forced() or self.is_expired:
             return
         own_tls = create_client_tls(self.tls, "client")
         if problem := find_unsafe_alarm(self.config["http_url"], own_tls):
@@ -88,7 +99,7 @@ class Restart:
 
     def run(self) -> bool:
         """Restart etcd, and wait until it is healthy. Return False if it needs the others first."""
-        self.check_others()
+        self.check()
         announce(self.config, f"restarting etcd: {self.command}", kind="restarting")
         if not self._run_command():
             reason = "its log is not available"
@@ -96,17 +107,16 @@ class Restart:
                 reason = explain_exit(show_unit("etcd", "InvocationID")["InvocationID"])
             self._restore_settings()
             raise FailedError(f"etcd did not start with the new files: {reason}")
-        seconds = EXPIRED_TIMEOUT if self.is_ca_expired else RESTART_TIMEOUT
+        seconds = EXPIRED_TIMEOUT if self.is_expired else RESTART_TIMEOUT
         trouble = wait_until(partial(check_health, self.tls, self.config["http_url"]), seconds)
-        if trouble and not self.is_ca_expired:
+        if trouble and not self.is_expired:
             raise FailedError(f"etcd is unhealthy: {trouble}", "check its log and rerun the script")
         self.forget()
-        waiting = "is waiting for the other members: run their scripts now, then rerun this one"
         if trouble:
-            announce(self.config, f"etcd {waiting}", kind="waiting-for-members")
-        else:
-            announce(self.config, "etcd is healthy", kind="healthy")
-        return not trouble
+            return False
+        check_membership(self.tls, self.config["peer_url"], len(self.config["others"]))
+        announce(self.config, "etcd is healthy", kind="healthy")
+        return True
 
     def _run_command(self) -> bool:
         return subprocess.run(("sh", "-c", self.command), check=False).returncode == 0

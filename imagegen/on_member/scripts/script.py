@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import signal
 import sys
 from collections.abc import Callable
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from imagegen.on_member.common.contract import ScriptConfig, ScriptResult
+from imagegen.on_member.common.environment import parse_environment
 from imagegen.on_member.common.errors import FailedError, NotYetError
 
 #: The file descriptor on which the launcher passes the configuration (launcher.sh.j2).
@@ -64,10 +64,11 @@ def check_machine(config: ScriptConfig) -> None:
             kind="wrong-machine",
         )
     settings = Path(config["settings"])
-    if not re.search(rf"^ETCD_NAME=[\"']?{member}[\"']?$", settings.read_text(), re.MULTILINE):
+    text = settings.read_text(errors="replace")
+    if parse_environment(text).get("ETCD_NAME") != member:
         raise FailedError(f"ETCD_NAME in {settings} is not {member}", kind="wrong-machine")
     # In an adopted cluster, the machine of an old member can have the same names.
-    if config.get("token", "") not in settings.read_text():
+    if config.get("token", "") not in text:
         raise FailedError(
             f"this is an old member's machine: {settings} has a different cluster token",
             "run this script on the new machine",

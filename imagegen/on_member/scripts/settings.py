@@ -2,27 +2,38 @@
 
 from __future__ import annotations
 
-import re
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from imagegen.on_member.common.contract import ApplyConfig, SettingsConfig
+from imagegen.on_member.common.environment import edit_environment, parse_environment
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.system import show_unit
 from imagegen.on_member.scripts.script import announce
 
-VARIABLE = re.compile(r"^(ETCD_[A-Z0-9_]*)=(.*)$", re.MULTILINE)
-QUOTES = re.compile(r"""^['"]|['"]$""")
-
 
 def list_changed_settings(config: SettingsConfig) -> dict[str, str]:
     """Return the new line of each variable that has to change. An empty line removes it."""
-    lines = Path(config["settings"]).read_text().splitlines()
+    return select_changes(read_variables(Path(config["settings"])), config["lines"])
+
+
+def select_changes(variables: Mapping[str, str], lines: Mapping[str, str]) -> dict[str, str]:
+    """Return the lines that give their variable another value. etcd ignores an empty one."""
     return {
-        name: new
-        for name, new in config["lines"].items()
-        if "\n".join(line for line in lines if line.startswith(f"{name}=")) != new
+        name: line
+        for name, line in lines.items()
+        if variables.get(name, "") != parse_environment(line).get(name, "")
     }
+
+
+def compose_settings(path: Path, lines: Mapping[str, str]) -> str:
+    """Return the content that a file would have with these lines."""
+    text = edit_environment(path.read_text(errors="replace"), lines)
+    if select_changes(parse_environment(text), lines):
+        raise FailedError(f"{path} has a quote that is not closed", "correct it on the member")
+    return text
 
 
 def check_named_files(config: ApplyConfig) -> None:
@@ -35,12 +46,11 @@ def check_named_files(config: ApplyConfig) -> None:
 def change_settings(config: SettingsConfig, changes: dict[str, str]) -> None:
     """Set and remove variables with one rename. Save the old settings first."""
     path, saved = Path(config["settings"]), Path(config["saved_settings"])
-    old, status = path.read_text(), path.stat()
+    old, status = path.read_bytes(), path.stat()
     access = status.st_mode & 0o777, (status.st_uid, status.st_gid)
     if not saved.exists():
         write_file(saved, old, *access)
-    kept = [line for line in old.splitlines() if line.partition("=")[0] not in changes]
-    write_file(path, "\n".join((*kept, *filter(None, changes.values()), "")), *access)
+    write_file(path, compose_settings(path, changes), *access)
     for name, line in changes.items():
         announce(config, f"set {line} in {path}" if line else f"removed {name} from {path}")
 
@@ -53,44 +63,48 @@ def drop_outdated_copy(config: ApplyConfig) -> None:
     saved = Path(config["saved_settings"])
     if not saved.exists():
         return
-    environment = read_etcd_environment()
-    old, new = read_variables(saved), read_variables(Path(config["settings"]))
+    environment = read_etcd_environment().items()
+    old, new = read_variables(saved).items(), read_variables(Path(config["settings"])).items()
     if environment and new - old <= environment and not (old - new) & environment:
         saved.unlink()
 
 
-def read_etcd_environment() -> set[str]:
-    """Return each NAME=VALUE of the running etcd; none if it is stopped, or cannot be found."""
-    try:
+def read_etcd_environment() -> dict[str, str]:
+    """Return the variables of the running etcd; none if it is stopped, or cannot be found."""
+    return dict(entry.partition("=")[::2] for entry in read_etcd_process("environ"))
+
+
+def read_etcd_process(name: str) -> list[str]:
+    """Return the entries of a file in /proc for the running etcd, if there is one."""
+    with suppress(FailedError, KeyError, OSError):
         unit = show_unit("etcd", "ActiveState", "MainPID")
-        text = Path("/proc", unit["MainPID"], "environ").read_text(errors="replace")
-    except (FailedError, KeyError, OSError):
-        return set()
-    return set(text.split("\0")) if unit["ActiveState"] == "active" else set()
+        if unit["ActiveState"] == "active":
+            text = Path("/proc", unit["MainPID"], name).read_text(errors="replace")
+            return [entry for entry in text.split("\0") if entry]
+    return []
 
 
 def list_inactive_settings(config: ApplyConfig) -> list[str]:
     """Return the settings that the running etcd has with another value, whatever the file has."""
     if not config["environment"]:
         return []
-    running = dict(entry.partition("=")[::2] for entry in read_etcd_environment())
+    running = read_etcd_environment()
     if "ETCD_NAME" not in running:
         return []
     wanted = dict(entry.partition("=")[::2] for entry in config["environment"])
     return [name for name, value in wanted.items() if running.get(name, "") != value]
 
 
-def read_variables(path: Path) -> set[str]:
+def read_variables(path: Path) -> dict[str, str]:
     """Return the variables in a file as they appear in the environment of a process."""
-    variables = VARIABLE.findall(path.read_text())
-    return {f"{name}={QUOTES.sub('', value)}" for name, value in variables}
+    return parse_environment(path.read_text(errors="replace"))
 
 
 def report_unknown_settings(config: ApplyConfig) -> None:
     """Warn about variables that the member has and the spec does not."""
     path, known = config["settings"], config["known_settings"]
-    for name, _ in VARIABLE.findall(Path(path).read_text()) if known else ():
-        if name in known:
+    for name in read_variables(Path(path)) if known else ():
+        if name in known or not name.startswith("ETCD_"):
             continue
         if name.endswith("_CRL_FILE"):
             advice = (

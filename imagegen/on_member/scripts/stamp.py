@@ -28,9 +28,12 @@ def describe_newer_change(config: ChangeConfig) -> str:
 def check_stamp(config: ChangeConfig) -> None:
     """Refuse a member that has a change which this script could revert."""
     if change := describe_newer_change(config):
+        step = "write the script again"
+        if command := config["stamp"].get("rewrite"):
+            step = f"to get a new script, run `{command}`"
         raise FailedError(
             f"this member has a newer change than this script: {change}",
-            "write the script again with the newest copy of the store. If that copy is lost, see"
+            f"{step} with the newest copy of the store. If that copy is lost, see"
             " `imagegen docs store the-newest-copy-is-lost`",
             kind="outdated-script",
         )

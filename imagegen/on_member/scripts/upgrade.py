@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import re
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -32,7 +31,10 @@ from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import link
 from imagegen.on_member.common.system import get_etcd_version, parse_version
 from imagegen.on_member.scripts.etcd_unit import EndedError, Etcd
+from imagegen.on_member.scripts.next_start import check_next_start
+from imagegen.on_member.scripts.questions import check_membership
 from imagegen.on_member.scripts.script import run_script, say
+from imagegen.on_member.scripts.settings import read_variables
 from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
 from imagegen.on_member.scripts.upgrade_checks import PATIENCE, check_conditions
 from imagegen.on_member.scripts.upgrade_files import (
@@ -48,6 +50,7 @@ from imagegen.on_member.scripts.upgrade_wal import prepare_wal, restore_snapshot
 
 def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
     """Switch this member to the requested release, or leave the current one in place."""
+    check_next_start(config, {})
     if not back:  # going back is what the operator asks for, and may be urgent
         check_stamp(config)
         leave_stamp(config)
@@ -84,6 +87,7 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
     finally:
         if etcd.has_snapshot_setting():
             restore_snapshot_interval(etcd)
+    check_membership(config["tls"], config["peer_url"], len(config["others"]))
     if not back:
         report_ignored_settings(config, release)
         leave_stamp(config, is_done=True)
@@ -95,7 +99,7 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
 
 def report_ignored_settings(config: UpgradeConfig, release: str) -> None:
     """List the settings that a release ignores, which etcd mentions only in its log."""
-    names = re.findall(r"^(ETCD_\w+)=", Path(config["settings"]).read_text(), re.MULTILINE)
+    names = read_variables(Path(config["settings"]))
     if ignored := [name for name in names if name in config["unknown"]]:
         say(
             f"warning: etcd {release} ignores {', '.join(ignored)} in {config['settings']}; "

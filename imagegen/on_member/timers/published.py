@@ -31,7 +31,8 @@ from imagegen.on_member.common.openssl import (
     read_names,
 )
 
-#: The path of a certificate or CRL, of its CA, and of a certificate's key.
+#: The path of a certificate or CRL, of its CA, and of a certificate's key. The certificate of a
+#: client also has its purposes.
 Files = dict[str, str]
 
 
@@ -77,9 +78,8 @@ def check_usable(new: bytes, present: Files, crls: Iterable[str]) -> None:
         raise RejectedError("key")
     if read_expiry(new) < time.time():
         raise RejectedError("expired")
-    if not all(
-        is_trusted(new, present["ca"], "-purpose", use) for use in ("sslserver", "sslclient")
-    ):
+    purposes = present.get("purposes", "sslserver sslclient").split()
+    if not all(is_trusted(new, present["ca"], "-purpose", purpose) for purpose in purposes):
         raise RejectedError("ca")
     if is_revoked(new, crls):
         raise RejectedError("revoked")

@@ -18,6 +18,9 @@ from imagegen.live.client import Caller, HttpResponse, SystemClock, create_calle
 from imagegen.live.errors import Cause, UnreachableError, classify_refusal
 from imagegen.live.handshake import Chain
 from imagegen.live.messages import (
+    AUTHENTICATE,
+    AuthenticateResponse,
+    Call,
     HashKvResponse,
     Header,
     ListedMember,
@@ -335,6 +338,15 @@ class SimulatedEtcd:
         self._get_state("snapshot")
         self._require_role("the root role")
         yield SNAPSHOT
+
+    def call(self, call: Call, request: Any) -> object:
+        self._get_quorum_state("auth")
+        users = self._cluster.users
+        if call != AUTHENTICATE:
+            return users.answer(call, request)
+        if users.passwords.get(request.name) != request.password:
+            self._refuse(3, "etcdserver: authentication failed, invalid user ID or password")
+        return AuthenticateResponse(token="token")
 
     # --- helpers --------------------------------------------------------------------------
 

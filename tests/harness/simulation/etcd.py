@@ -31,6 +31,7 @@ from imagegen.live.messages import (
     ListedMember,
 )
 from imagegen.pki.chain import is_issued_by
+from tests.harness.simulation.users import Users
 
 Result = TypeVar("Result")
 
@@ -239,6 +240,7 @@ class Simulated:
         self._number = 0x1000
         #: Users with the root role; None if authentication is disabled.
         self.roots: set[str] | None = None
+        self.users = Users()
         #: Bytes that each database uses.
         self.db_size = 16384
         #: Other clusters in the same network.

@@ -106,7 +106,9 @@ class SimulatedMachine:
         _, cluster_id = read_wal_owner(self.wal / "0.wal")
         server.foreign = cluster_id if cluster_id != self.etcd.cluster_id else 0
         if not server.has_valid_peer_certificate:
-            server.connected, server.is_rejected = False, True
+            server.connected, server.is_rejected, server.is_waiting = False, True, True
+        if server.settings.get("ETCD_FORCE_NEW_CLUSTER") == "true":
+            server.force_new_cluster(self.etcd.state)
         self.etcd.start(server.name)
         self.reconnect()
         self.etcd.pass_time(10)

@@ -57,7 +57,11 @@ class Connection:
         server = self._server
         if server and not server.running:
             raise ConnectionRefusedError(111, "Connection refused")
-        if not server or server.member_id in self._own.blocked:
+        if (
+            not server
+            or server.member_id in self._own.blocked
+            or (server.is_waiting and not self._role)
+        ):
             self._etcd.pass_time(self._timeout)
             raise TimeoutError
         served = server.read_certificate(self._role)
@@ -91,7 +95,8 @@ def answer(etcd: Simulated, server: Server, path: str) -> tuple[int, object]:
             versions = {"etcdserver": server.version, "etcdcluster": etcd.version}
             return 200, versions | {"storage": server.storage_version}
         case "/members", _, _:
-            members = server.state.members if server.state else ()
+            state = server.apart or server.state
+            members = state.members if state else ()
             return 200, [{"peerURLs": m.peer_urls, "clientURLs": m.client_urls} for m in members]
         case "/downgrade/enabled", _, _:
             return 404 if server.version.startswith("3.4") else 200 if has_quorum else 500, "false"

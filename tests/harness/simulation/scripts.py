@@ -26,7 +26,7 @@ from typing import Any
 
 import pytest
 
-from imagegen.on_member.scripts import apply, report, restore, script, upgrade
+from imagegen.on_member.scripts import apply, preflight, report, restore, script, upgrade
 from tests.harness.simulation.etcd import Killed, Server
 from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.member_network import Connection, TlsContext
@@ -35,6 +35,7 @@ from tests.harness.simulation.openssl import run_openssl
 #: Each command by the name of its function, with the argument that its script accepts.
 _COMMANDS = {
     "apply": (apply.apply, "restart"),
+    "check_restart": (preflight.check_restart, ""),
     "report_state": (report.report_state, ""),
     "restore_in_place": (restore.restore_in_place, ""),
     "upgrade": (upgrade.upgrade, "back"),

@@ -1,0 +1,55 @@
+"""Look at the old cluster before ``imagegen build --new-cluster`` replaces it."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from imagegen.base.problems import ImagegenError, Problem, raise_errors, soften_errors
+from imagegen.cli.access import reach_cluster, reach_members
+from imagegen.cli.hints import complete_problems, select_spec
+from imagegen.cli.output import print_message, print_problems
+from imagegen.day2.data.old_cluster_check import check_old_cluster_stopped
+from imagegen.day2.data.survivors import compare_with_survivors
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.live.client import create_caller
+from imagegen.specification.model import Spec
+
+
+def check_old_clusters_stopped(
+    loaded: list[LoadedSpec], options: Options, *, has_run: bool, ssh: bool
+) -> None:
+    """Raise an error if members of any of the old clusters still answer."""
+    problems: list[Problem] = []
+    for item in loaded:
+        select_spec(item.path)
+        try:
+            with reach_cluster(item.spec, options.pki, ssh=ssh) as who:
+                notes = check_old_cluster_stopped(
+                    item.spec, options.pki, who, has_run=has_run, announce=_announce_requests
+                )
+            print_problems(notes)
+        except ImagegenError as error:
+            problems += complete_problems(error.problems, item.path)
+    raise_errors(problems)
+
+
+def _announce_requests(urls: Iterable[str]) -> None:
+    hosts = ", ".join(dict.fromkeys(urlsplit(url).netloc for url in urls))
+    print_message(
+        f"checking whether an old cluster is still running at {hosts}; --offline skips this check",
+        file=sys.stderr,
+    )
+
+
+def check_survivors(spec: Spec, pki: Path, snapshot: Path, *, offline: bool, ssh: bool) -> None:
+    """Refuse a store that is older than the snapshot's cluster. With ``offline``, only warn."""
+    if offline:
+        print_problems(soften_errors(compare_with_survivors(spec, pki, snapshot, None)))
+        return
+    with reach_members(spec, pki, create_caller, ssh=ssh) as who:
+        signs = compare_with_survivors(spec, pki, snapshot, who)
+    raise_errors(signs)

@@ -1,0 +1,57 @@
+"""The rule for restarts and reboots: the settings with which etcd must not start again."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+
+UNSAFE_SETTING = "unsafe-setting"
+#: The variable that sets the quota in bytes, and etcd's quota if it is missing or 0.
+QUOTA, DEFAULT_QUOTA = "ETCD_QUOTA_BACKEND_BYTES", 2 * 1024**3
+_REMOVE = (
+    "Remove it on the member: from /etc/default/etcd, or from the file that `systemctl cat etcd`"
+    " shows"
+)
+
+
+def find_hazards(
+    settings: Mapping[str, str], present: Mapping[str, str], database_size: int
+) -> Iterator[tuple[str, str]]:
+    """Yield a finding and a hint for each harm that a start with these settings would cause.
+
+    ``present`` has the settings with which the member runs now.
+    """
+    if settings.get("ETCD_FORCE_NEW_CLUSTER", "").lower() in ("1", "t", "true"):
+        effect = (
+            "this member would form a cluster of its own, and acknowledged writes would be lost"
+        )
+        yield f"ETCD_FORCE_NEW_CLUSTER is set. After a restart, {effect}", _REMOVE
+    if settings.get("ETCD_CONFIG_FILE"):
+        effect = "etcd would ignore all other settings, so imagegen cannot check them"
+        yield f"ETCD_CONFIG_FILE is set. After a restart, {effect}", _REMOVE
+    for name in ("ETCD_DATA_DIR", "ETCD_WAL_DIR"):
+        old, new = present.get(name, "").rstrip("/"), settings.get(name, "").rstrip("/")
+        if new != old:
+            yield (
+                f"a restart would change {name} from {old or 'the default'} to"
+                f" {new or 'the default'}, so etcd would start without its newest data",
+                "Change it back on the member. To move the data, stop etcd first",
+            )
+    # A database that is already full may restart with the same quota, such as to defragment it.
+    quota = _read_limit(settings)
+    if quota <= database_size and quota < _read_limit(present):
+        yield (
+            f"a restart would lower the quota to {quota:,} bytes, but the database has"
+            f" {database_size:,} bytes. The cluster would reject all writes",
+            "Set a larger `etcd.quota` in the spec, and run `imagegen apply SPEC`. To shrink the"
+            " database instead, run `imagegen reclaim SPEC`",
+        )
+
+
+def _read_limit(settings: Mapping[str, str]) -> float:
+    """Return the quota. A negative value turns it off, and etcd itself rejects other text."""
+    with suppress(ValueError):
+        if (quota := int(settings.get(QUOTA) or "0", 0)) >= 0:
+            return quota or DEFAULT_QUOTA
+    return math.inf

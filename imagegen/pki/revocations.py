@@ -1,0 +1,51 @@
+"""The rule for revocations: they concern a key, although a CRL lists only serial numbers."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Sequence
+from datetime import datetime
+
+from cryptography import x509
+
+from imagegen.pki.model import Role
+
+#: A certificate, after its role and its owner.
+OwnedCertificate = tuple[Role, str, x509.Certificate]
+
+#: The ports at which a certificate is accepted, by its role.
+ACCEPTED_PORTS = {
+    Role.CLIENT: frozenset({Role.SERVER}),
+    Role.SERVER: frozenset({Role.SERVER}),
+    Role.PEER: frozenset({Role.PEER}),
+    Role.MEMBER: frozenset({Role.SERVER, Role.PEER}),
+}
+
+
+def list_revoked_keys(known: Iterable[OwnedCertificate], serials: Container[int]) -> list[object]:
+    """Return the public keys of the certificates with these serial numbers."""
+    return [item.public_key() for _, _, item in known if item.serial_number in serials]
+
+
+def list_siblings(
+    known: Sequence[OwnedCertificate], serials: Container[int]
+) -> list[OwnedCertificate]:
+    """Return the other certificates for the keys of the certificates with these serial numbers."""
+    keys = list_revoked_keys(known, serials)
+    return [
+        (role, owner, certificate)
+        for role, owner, certificate in known
+        if certificate.serial_number not in serials and certificate.public_key() in keys
+    ]
+
+
+def read_signed_revocations(
+    crls: Iterable[x509.CertificateRevocationList | None], cas: Iterable[x509.Certificate]
+) -> dict[int, datetime]:
+    """Return the serial numbers and dates in the CRLs that one of these CAs has signed."""
+    keys = [ca.public_key() for ca in cas]
+    return {
+        entry.serial_number: entry.revocation_date_utc
+        for crl in crls
+        if crl is not None and any(crl.is_signature_valid(key) for key in keys)  # type: ignore[arg-type]  # a CA has a key that can sign
+        for entry in crl
+    }

@@ -1,0 +1,84 @@
+"""`diff --ssh` and `apply --ssh` agree with each other, with systemd and with `status`."""
+
+from __future__ import annotations
+
+import json
+import shutil
+
+from imagegen.documents import guest
+from imagegen.on_member.timers.published import choose_certificate
+from tests.conftest import TEMPLATES, require_program
+from tests.harness.simulation.operator import (
+    APPLY,
+    BUILD,
+    DIFF,
+    RENEW,
+    SSH,
+    add_backups,
+)
+from tests.helpers.command import append, edit
+
+
+def test_a_variable_of_go_in_the_template_is_not_a_difference(simulated):
+    (simulated.folder / "own").mkdir()
+    shutil.copy(TEMPLATES / "etcd.env.j2", simulated.folder / "own")
+    append(simulated.folder / "own/etcd.env.j2", "GOMAXPROCS=2\n")
+    simulated.imagegen(*APPLY, *SSH, "--templates", "own")
+    simulated.imagegen(*DIFF)
+
+
+def test_a_repair_removes_every_spelling(simulated):
+    lines = " ETCD_MAX_WALS=7\nETCD_CLIENT_CERT_AUTH = false\nETCD_CORS=a,\\\nETCD_X=b\n"
+    append(simulated["b"].server.locate(guest.ETCD_DEFAULTS), lines)
+    simulated.imagegen(*APPLY, *SSH, "--remove-unknown")
+    simulated.imagegen(*DIFF)
+
+
+def test_quotes_do_not_cause_a_restart(simulated):
+    server = simulated["b"].server
+    edit(server.locate(guest.ETCD_DEFAULTS), "CERT_AUTH=true", 'CERT_AUTH="true"')
+    simulated.imagegen(*APPLY, *SSH)
+    assert not server.starts
+
+
+def test_cas_are_not_repaired_before_certificates(simulated):
+    simulated.imagegen(*RENEW, "--member", "b")
+    ca = simulated["b"].server.locate("/etc/etcd/peer-ca.pem")
+    ca.write_text("")
+    report = json.loads(simulated.try_imagegen(*DIFF, "--json").stdout)
+    [remedy] = (item["remedy"] for item in report["differences"] if item["kind"] == "ca")
+    assert remedy.startswith("first correct the member's certificates")
+
+
+def test_members_get_a_day_to_fetch_published_certificates(simulated, calendar):
+    add_backups(simulated)
+    append(simulated.path, "renewal: {url: 'https://www.example.org/etcd'}\n")
+    simulated.imagegen(*APPLY, *SSH)
+    simulated.imagegen(*RENEW, "--publish", "www", "--before", "2000")
+    simulated.imagegen(*DIFF)
+    calendar.skip(days=2)
+    assert guest.BACKUP_CERTIFICATE in simulated.imagegen(*DIFF, status=2)
+
+
+def test_the_timer_accepts_the_published_certificate_for_backups(simulated):
+    require_program("openssl")
+    add_backups(simulated)
+    append(simulated.path, "renewal: {url: 'https://www.example.org/etcd'}\n")
+    simulated.imagegen(*APPLY, *SSH, "--member", "a")
+    simulated.imagegen(*RENEW, "--publish", "www", "--before", "2000")
+    locate, name = simulated["a"].server.locate, "clients/app.pem"
+    files = json.loads(locate(guest.RENEWAL_CONFIG).read_text())["certificates"][name]
+    published = (simulated.folder / "www/made" / name).read_bytes()
+    present = {part: str(locate(value)) for part, value in files.items()}
+    assert choose_certificate(published, present, ()) == published
+    assert "ReadWritePaths=-/etc/imagegen\n" in locate(guest.RENEWAL_SERVICE).read_text()
+
+
+def test_a_build_after_a_run_over_ssh_does_not_blame_the_members(simulated):
+    """`status` has never run, and the new seeds have another unit than the members."""
+    simulated.imagegen(*APPLY, *SSH)
+    (simulated.folder / "own").mkdir()
+    shutil.copy(TEMPLATES / "etcd-dropin.conf.j2", simulated.folder / "own")
+    append(simulated.folder / "own/etcd-dropin.conf.j2", "Nice=-5\n")
+    simulated.imagegen(*BUILD, "--templates", "own")
+    simulated.imagegen(*DIFF)
