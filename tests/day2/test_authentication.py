@@ -164,6 +164,7 @@ def test_a_new_password_is_in_the_files_before_etcd_requires_it(
             assert file.read_bytes().strip() == request.password
             return None
 
+    monkeypatch.setattr(authentication, "check_store", lambda *_: None)
     monkeypatch.setattr(authentication, "_connect", lambda *_: nullcontext(Etcd()))
     loaded = load_spec(tmp_path / "cluster.yaml", now=NOW)
     options = Options(now=NOW, output=tmp_path / "out", pki=tmp_path / "pki")

@@ -76,7 +76,7 @@ def write_rescue_script(spec: Spec, name: str, *, output: Path, pki: Path) -> Re
     [member, *_] = cluster.members
     member = replace(member, plan=replace(member.plan, name=name))
     sources = MachineSources(cluster=cluster, member=member, templates=Templates())
-    config = compose_change_config(cluster, member, "imagegen snapshot rescue")
+    config = compose_change_config(cluster, member, command="")  # it does not leave a stamp
     with suppress(ImagegenError):  # a rescue also works with a damaged store
         config["stamp"]["known"] = read_stamps(pki / spec.cluster).list_ids(name)
     text = render_launcher(sources, "rescue", config, purpose="Rescue of data", usage=_USAGE)

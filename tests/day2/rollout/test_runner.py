@@ -148,7 +148,7 @@ def test_an_unfinished_script_runs_again(cluster: ScriptedCluster) -> None:
     cluster.roll_out()
     assert cluster.ran == [*cluster.ran[:3], cluster.ran[0]]
     cluster.on_script = lambda name: (0, "etcd is waiting")
-    with pytest.raises(ImagegenError, match="still running"):
+    with pytest.raises(ImagegenError, match="still does not have a quorum"):
         cluster.roll_out()
 
 

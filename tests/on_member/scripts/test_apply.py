@@ -198,10 +198,10 @@ def test_key_and_certificate_match_wherever_the_script_is_killed(simulated, tmp_
 
 
 def test_a_revoked_certificate_is_refused(simulated):
-    simulated.imagegen("certs", "renew", "cluster.yaml")
+    simulated.imagegen("certs", "renew", "cluster.yaml", "--new-keys")
     certificate = simulated.pki / "made/members/b/peer.pem"
     revoked = shutil.copy(certificate, simulated.pki.parent / "revoked.pem")
-    simulated.imagegen("certs", "renew", "cluster.yaml", "--directory", "later")
+    simulated.imagegen("certs", "renew", "cluster.yaml", "--new-keys", "--directory", "later")
     simulated.imagegen("certs", "revoke", "cluster.yaml", "--certificate", str(revoked))
     simulated.run_scripts("revoke")
     check_refused_without_stamp(simulated, "renew", "/etc/etcd/peer.pem is revoked")

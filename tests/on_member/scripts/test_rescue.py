@@ -70,7 +70,8 @@ class Member:
     def rescue(self, *, before_restore: bool = False) -> tuple[bytes, str]:
         """Return the database in the snapshot, and the output. The disk must not change."""
         before = tree(self.data)
-        rescue.rescue({"member": "b", "settings": self.settings}, Path(), before_restore)
+        config = {"member": "b", "settings": self.settings, "stamp": {"known": ()}}
+        rescue.rescue(config, Path(), before_restore)
         assert tree(self.data) == before
         output = self._capsys.readouterr().out
         [file] = map(Path, re.findall(r"wrote (\S+) with revision", output))
