@@ -54,7 +54,7 @@ def test_unsafe_settings_are_refused_by_every_command(tmp_path):
         for member in rollouts.members:
             allow_reboots(member)
         fill = "for n in 1 2 3; do head -c 1000000 /dev/zero | etcdctl put large; done"
-        assert cluster.shell(f". ./etcdctl.env; {fill}").returncode == 0
+        assert cluster.shell(f"set -a; . ./etcdctl.env; {fill}").returncode == 0
         cluster.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
         last = cluster.find_leader()
 
