@@ -185,7 +185,7 @@ boot-losses-%: venv
 	$(BOOT) --release $* form wiped wiped-alone exchanged late twins
 
 boot-scenarios-%: venv
-	$(BOOT) --release $* attachments advertised source-down power-cuts
+	$(BOOT) --release $* attachments advertised source-down wrong-gateway power-cuts
 
 boot-netplan-%: venv
 	$(BOOT) --release $* rented

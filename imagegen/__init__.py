@@ -29,6 +29,7 @@ __all__ = [
     "apply_settings",
     "build_cluster",
     "build_fleet",
+    "build_seeds",
     "caller_as",
     "check_path",
     "compare",
@@ -89,6 +90,7 @@ if TYPE_CHECKING:
     from imagegen.output.build import build_cluster, build_fleet
     from imagegen.output.comparison import compare_cluster as compare
     from imagegen.output.prepare import prepare
+    from imagegen.output.seeds import build_seeds
     from imagegen.specification.read import parse_spec
     from imagegen.specification.reference import spec_schema
     from imagegen.specification.secrets import Secrets
@@ -102,6 +104,7 @@ _SOURCES = {
     "Problem": ("base.problems", "Problem"),
     "build_cluster": ("output.build", "build_cluster"),
     "build_fleet": ("output.build", "build_fleet"),
+    "build_seeds": ("output.seeds", "build_seeds"),
     "compare": ("output.comparison", "compare_cluster"),
     "load_spec": ("inputs.load", "load_spec"),
     "Options": ("inputs.options", "Options"),

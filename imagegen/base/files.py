@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import io
 import os
 import shutil
 import tempfile
@@ -25,6 +26,8 @@ PRIVATE = 0o600
 PRIVATE_DIRECTORY = 0o700
 #: Errors of file systems without links and modes, such as FAT on a USB stick.
 NOT_SUPPORTED = (errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP)
+#: The most bytes that :func:`read_small_file` accepts.
+SMALL_FILE = 2 << 20
 
 
 def create_file(path: Path, *, mode: int = PRIVATE) -> BinaryIO:
@@ -148,6 +151,24 @@ def replace_file(path: Path, data: bytes, *, mode: int = PRIVATE, keep_owner: bo
         copy_owner(path.parent, temporary)
     temporary.rename(path)
     sync_directory(path.parent)
+
+
+def read_small_file(path: Path) -> bytes:
+    """Return a file that the user has named, such as a key, a password or a template.
+
+    Raises:
+        OSError: it is unreadable, or too large to be such a file.
+    """
+    with path.open("rb") as file:
+        data = file.read(SMALL_FILE + 1)
+    if len(data) > SMALL_FILE:
+        raise OSError(errno.EFBIG, f"the file is larger than {SMALL_FILE >> 20} MiB", str(path))
+    return data
+
+
+def read_small_text(path: Path) -> str:
+    """Like :func:`read_small_file`, for UTF-8 text with any line ends."""
+    return io.TextIOWrapper(io.BytesIO(read_small_file(path)), encoding="utf-8").read()
 
 
 def detect_encoding(data: bytes) -> str:

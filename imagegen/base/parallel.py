@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future, ProcessPoolExecutor
 from signal import SIG_BLOCK, SIG_IGN, SIG_UNBLOCK, SIGINT, pthread_sigmask, signal
 from typing import TypeVar
 
@@ -26,9 +26,11 @@ def map_parallel(
     first, *remaining = items
     yield work(first)
     # Workers ignore Ctrl-C and finish their current item; the pool cancels the rest.
-    pool = ProcessPoolExecutor(min(jobs, len(remaining)), None, signal, (SIGINT, SIG_IGN))
+    pool = concurrent.futures.ProcessPoolExecutor(
+        min(jobs, len(remaining)), None, signal, (SIGINT, SIG_IGN)
+    )
     try:
-        futures: list[Future[Result]] = []
+        futures: list[concurrent.futures.Future[Result]] = []
         for item in remaining:
             # A new worker must not receive Ctrl-C before it has begun to ignore the signal.
             pthread_sigmask(SIG_BLOCK, {SIGINT})

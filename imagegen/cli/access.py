@@ -5,14 +5,29 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
+import typer
+
 from imagegen.base.problems import ImagegenError, create_note
+from imagegen.cli.inputs import read_password
 from imagegen.cli.screen import SCREEN
 from imagegen.live.access.direct import RouteWitness
 from imagegen.live.access.machines import list_machines
 from imagegen.live.access.member_access import MemberAccess
-from imagegen.live.client import CallerFactory, create_caller
+from imagegen.live.client import CallerFactory, caller_as, create_caller
 from imagegen.live.errors import NO_ROUTE_HINT
 from imagegen.specification.model import Spec
+
+
+def choose_caller(user: str | None, password_file: Path | None) -> CallerFactory:
+    """Return a factory for the client that connects to a running cluster.
+
+    Without ``user`` it uses the store's client certificate.
+    """
+    if user is not None:
+        return caller_as(user, read_password(password_file))
+    if password_file:
+        raise typer.BadParameter("--password-file requires --user")
+    return create_caller
 
 
 def open_access(spec: Spec, pki: Path) -> MemberAccess:

@@ -7,8 +7,8 @@ import typer
 
 from imagegen.base.problems import ImagegenError, soften_errors
 from imagegen.cli import parameters
-from imagegen.cli.access import reach_cluster, reach_members
-from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options
+from imagegen.cli.access import choose_caller, reach_cluster, reach_members
+from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
 from imagegen.day2.authentication import (
     AccessPlan,

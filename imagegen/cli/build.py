@@ -8,15 +8,15 @@ from typing import Annotated
 
 import typer
 
-from imagegen.base.problems import ImagegenError, Problem, create_warning
+from imagegen.base.problems import ImagegenError, Problem
 from imagegen.cli import parameters
+from imagegen.cli.build_consent import ask_for_consent
 from imagegen.cli.build_report import print_build_report, select_content_changes
-from imagegen.cli.git import NOT_IGNORED, would_git_add
+from imagegen.cli.git import warn_of_unignored_secrets
 from imagegen.cli.hints import complete_problems, select_spec
 from imagegen.cli.inputs import OUT, PKI, parse_now, read_passphrase
 from imagegen.cli.machine_steps import Build
 from imagegen.cli.next_steps import format_next_steps
-from imagegen.cli.old_cluster import check_old_clusters_stopped, check_survivors
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.progress import show_progress
 from imagegen.inputs.load import LoadedSpec, load_specs
@@ -76,7 +76,8 @@ def build(
     ] = None,
     reissue: parameters.Reissue = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Replace earlier build output that differs.")
+        bool,
+        typer.Option("--force", help="Replace earlier build output that differs, without asking."),
     ] = False,
     dry_run: parameters.DryRun = False,
     quiet: parameters.Quiet = False,
@@ -84,7 +85,9 @@ def build(
     new_cluster: Annotated[
         bool,
         typer.Option(
-            "--new-cluster", help="Start over with a new cluster token and store ID; keep the CA."
+            "--new-cluster",
+            help="Start over: build a new cluster from the spec, with new IDs. Refuses"
+            " if the old one answers.",
         ),
     ] = False,
     offline: Annotated[
@@ -165,13 +168,14 @@ def build(
         forget=(*(forget or ()), *([Remembered.ENCODING] if encoding else ())),
     )
     loaded = load_specs(specs, options, jobs=jobs)
-    if new_cluster and not offline:
-        check_old_clusters_stopped(loaded, options, has_run=from_snapshot is not None, ssh=ssh)
+    if new_cluster:
+        # Only this option needs etcd's client, whose import would slow down every build.
+        from imagegen.cli.old_cluster import check_old_clusters  # noqa: PLC0415
+
+        check_old_clusters(loaded, options, from_snapshot, offline=offline, ssh=ssh)
     if from_snapshot or bump_revision:
         options = replace(options, start=_read_start(loaded, options, from_snapshot, bump_revision))
-    if from_snapshot:
-        check_survivors(loaded[0].spec, pki, from_snapshot, offline=offline, ssh=ssh)
-    _warn_if_not_ignored(options.output, options.pki)
+    print_problems(warn_of_unignored_secrets(loaded, options))
     results, failures = _build_and_report(loaded, options, jobs, quiet=quiet, verbose=verbose)
     if results and not quiet:
         _print_next_steps(results, loaded, options, verbose=verbose)
@@ -192,6 +196,8 @@ def _build_and_report(
     for result, item in zip(built, loaded, strict=True):
         select_spec(item.path)
         if isinstance(result, FailedBuild):
+            result = ask_for_consent(result, item, options)
+        if isinstance(result, FailedBuild):
             failures.append(result)
             continue
         results.append(result)
@@ -211,16 +217,6 @@ def _print_next_steps(
     elif written:
         builds = [Build(result, specs[result.cluster.name], options) for result in written]
         print_message(format_next_steps(builds, verbose=verbose))
-
-
-def _warn_if_not_ignored(*roots: Path) -> None:
-    """Warn if a directory for private keys is in a git work tree and not ignored."""
-    for root in roots:
-        if would_git_add(root / "key"):  # a rule for `out/` matches only files below it
-            hint = (
-                f"add `{root.name}/` to .gitignore, because the directory will contain private keys"
-            )
-            print_problems([create_warning(str(root), NOT_IGNORED, hint)])
 
 
 def _print_failures(failures: list[FailedBuild], clusters: int) -> None:

@@ -1,7 +1,6 @@
 """``imagegen diff``: show what a build would change, or how the members differ from the spec."""
 
 import json
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
@@ -16,6 +15,7 @@ from imagegen.cli.hints import select_output
 from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.output import print_message, print_problems
 from imagegen.cli.rollout import open_hosts
+from imagegen.cli.seed_changes import print_changes
 from imagegen.day2.drift.comparison import compare_members
 from imagegen.day2.drift.reports import survey_members
 from imagegen.documents.output_names import MANIFEST
@@ -23,18 +23,9 @@ from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.client import SystemClock
 from imagegen.output.artifacts import FileChanges
-from imagegen.output.changes import Change, ChangeEffect
 from imagegen.output.comparison import Comparison, compare_cluster
 from imagegen.output.session import Session
 from imagegen.store.renamed import check_not_renamed
-
-#: With Terraform, a new instance-id does not rerun first boot, but replaces the machine.
-_TERRAFORM_EFFECTS = {
-    ChangeEffect.FIRST_BOOT: "Terraform creates a new machine. It destroys the member's present"
-    " machine, with its etcd data",
-    ChangeEffect.IGNORED: "no effect on running members: cloud-init applies this only on first"
-    " boot. Make the change on each member by hand",
-}
 
 
 def diff(
@@ -127,31 +118,11 @@ def _compare_members(
 
 
 def _print_comparison(comparison: Comparison, members: int) -> None:
+    print_problems(comparison.obstacles)
     for name in comparison.removed_members:
         print_message(f"{name}: no longer a member; `imagegen build --force` removes its files")
-    members_by_change: dict[Change, list[str]] = {}
-    for change in comparison.changes:
-        members_by_change.setdefault(replace(change, member=""), []).append(change.member)
-    for effect in ChangeEffect:
-        changes = [change for change in members_by_change if change.effect is effect]
-        if changes and comparison.uses_terraform:
-            print_message(f"Effect: {_TERRAFORM_EFFECTS.get(effect, effect)}")
-        elif changes:
-            print_message(f"Effect: {effect}")
-        for change in changes:
-            names = members_by_change[change]
-            affected = "all" if len(names) == members > 1 else ", ".join(names)
-            print_message("\n".join(_format_change(change, affected)), wrap=False)
+    print_changes(comparison.changes, members, uses_terraform=comparison.uses_terraform)
     if comparison.files:
         print_message("Files that a build would write or remove:")
     for line in format_changed_files(comparison.files):
         print_message(line)
-
-
-def _format_change(change: Change, members: str) -> Iterator[str]:
-    subject = f"{change.what} ({members})" if members else change.what
-    if "\n" in change.after:
-        yield f"  {subject}"
-        yield from (f"    {line}" for line in change.after.splitlines())
-    else:
-        yield f"  {subject}: {change.before or 'none'} -> {change.after or 'none'}"

@@ -7,6 +7,7 @@ documentation ("Lazily Loading Subcommands").
 
 import sys
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from importlib import import_module
 from typing import Annotated, Any, NamedTuple
 
@@ -15,6 +16,8 @@ from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command, get_group
 
 from imagegen.cli.debug import DEBUG_HELP, enable_debug_log
+from imagegen.cli.default_spec import DEFAULT_SPEC, choose_spec, find_optional_spec
+from imagegen.cli.help import group_parameters, name_value
 
 #: The parameters of the running command by their names.
 running_parameters: dict[str, Any] = {}
@@ -95,6 +98,28 @@ class _LoadedCommand(TyperCommand):
         super().__init__(*arguments, **options)
         # `imagegen --help` lists this option, but people also add it at the end of a command.
         self.params.append(_create_debug_option())
+        self._spec = find_optional_spec(self.params)
+        if self._spec:
+            self._spec.help += (
+                f" Default: {DEFAULT_SPEC}, if it is the only spec in this directory."
+            )
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        if self._spec and not ctx.resilient_parsing:
+            ctx.default_map = {self._spec.name: partial(choose_spec, ctx, self._spec)}
+        return super().parse_args(ctx, args)
+
+    def collect_usage_pieces(self, ctx: Any) -> list[str]:  # noqa: ARG002  # overrides
+        pieces = ["[OPTIONS]"]
+        for argument in (item for item in self.params if item.param_type_name == "argument"):
+            name = name_value(argument).strip("[]")
+            pieces.append(name if argument.required and argument is not self._spec else f"[{name}]")
+        return pieces
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        for heading, rows in group_parameters(self.get_params(ctx)):
+            with formatter.section(heading):
+                formatter.write_dl(rows, col_max=24)
 
     def invoke(self, ctx: Any) -> Any:
         enable_debug_log(ctx.params.pop("debug"))

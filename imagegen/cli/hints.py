@@ -20,6 +20,11 @@ from imagegen.cli.groups import Command, Group, load_function, running_parameter
 REBUILD = "imagegen build SPEC --force"
 #: The options that are passed on, with their defaults.
 _DIRECTORIES = {"pki": "pki", "output": "out"}
+#: The options of a build that another build needs, because a refused build does not save them.
+_BUILD_OPTIONS = (
+    *("target", "secrets", "allow_secrets_over_network", "seed_url", "encoding", "limit", "served"),
+    *("templates", "now", "ca_passphrase_file", "ca_signer"),
+)
 #: A command up to SPEC, and its options if they end the line. Otherwise their end is not certain.
 _COMMAND = re.compile(
     r"(?P<head>\bimagegen (?P<words>[a-z][a-z -]*?)(?: N| \d+)? )SPEC\b"
@@ -63,6 +68,19 @@ def _list_options(words: Sequence[str]) -> Iterator[object]:
         value = running_parameters.get(name)
         if value and Path(value) != Path(default) and name in _list_parameters(words):
             yield from (f"--{name}", value)
+    if words == ["build"] and "new_cluster" in running_parameters:  # a build suggests another one
+        yield from _repeat_build_options()
+
+
+def _repeat_build_options() -> Iterator[object]:
+    for name in _BUILD_OPTIONS:
+        option = "--for" if name == "served" else f"--{name.replace('_', '-')}"
+        value = running_parameters[name]
+        if value is True:
+            yield option
+        elif value:
+            for item in value if isinstance(value, list | tuple) else [value]:
+                yield from (option, item)
 
 
 def _needs_ssh(words: str) -> bool:

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
-from imagegen.base.files import open_new_file
+from imagegen.base.files import open_new_file, read_small_text
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -18,6 +18,7 @@ from imagegen.base.problems import (
     create_warning,
     explain_os_errors,
 )
+from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cli.output import print_message, print_problems
 from imagegen.cli.parameters import format_command
 from imagegen.inputs.pinned_files import format_install_section, pin_file
@@ -95,7 +96,10 @@ def init(
         typer.Option(help="SSH public key file for logging in to the members; repeatable."),
     ] = None,
     output: Annotated[
-        Path, typer.Option("-o", "--output", help="File to write; - for standard output.")
+        Path,
+        typer.Option(
+            "-o", "--output", metavar="FILE", help="File to write; - for standard output."
+        ),
     ] = Path("cluster.yaml"),
 ) -> None:
     """Write a commented cluster spec for you to edit.
@@ -146,11 +150,23 @@ def init(
         file.write(text.encode())
     program = ("--for", served) if served else ()
     print_message(f"wrote {output}")
+    print_message(_describe_guesses(text, has_prefix=bool(prefix), has_gateway=bool(gateway)))
     if not ssh_key:
         print_problems([_warn_of_missing_key(output)])
     if not served and not is_interactive:
         print_message(OTHER_PROGRAMS)
     print_message(f"Edit the spec, then run: {format_command('build', output, *program)}")
+
+
+def _describe_guesses(text: str, *, has_prefix: bool, has_gateway: bool) -> str:
+    network = load_trusted_yaml(text)["network"]
+    guesses = []
+    if not has_prefix:
+        guesses.append(f"prefix /{network['prefix']}")
+    if not has_gateway:
+        guesses.append(f"gateway {network['gateway']}")
+    guesses.append(f"name server {network['dns'][0]}")
+    return f"Check `network` in the spec, because init has guessed: {', '.join(guesses)}."
 
 
 def _drop_option(name: str, arguments: Sequence[str]) -> list[str]:
@@ -257,7 +273,7 @@ def _read_public_keys(path: Path) -> list[str]:
         with explain_os_errors(path):
             if not path.exists():
                 raise ImagegenError("does not exist", where=str(path), hint=_suggest_key(path))
-            lines = path.read_text(encoding="utf-8").splitlines()
+            lines = read_small_text(path).splitlines()
     except UnicodeDecodeError:
         raise ImagegenError("is not a text file", where=str(path)) from None
     if any("PRIVATE KEY" in line for line in lines):

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import typer
 
+from imagegen.base.files import SMALL_FILE, read_small_file
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors
 from imagegen.base.timestamps import parse_timestamp
 from imagegen.cli.output import print_problems
 from imagegen.cli.screen import SCREEN
 from imagegen.inputs.load import LoadedSpec, load_specs, read_spec_text
 from imagegen.inputs.options import Options
-from imagegen.live.client import CallerFactory, caller_as, create_caller
 from imagegen.pki.passphrase import Passphrase, PassphrasePrompt
 from imagegen.specification.model import Spec
 from imagegen.specification.read import parse_spec
@@ -116,18 +116,6 @@ def check_ssh_options(ssh: bool, yes: bool, as_json: bool = False) -> None:
         raise typer.BadParameter("without a terminal, --ssh requires --yes")
 
 
-def choose_caller(user: str | None, password_file: Path | None) -> CallerFactory:
-    """Return a factory for the client that connects to a running cluster.
-
-    Without ``user`` it uses the store's client certificate.
-    """
-    if user is not None:
-        return caller_as(user, read_password(password_file))
-    if password_file:
-        raise typer.BadParameter("--password-file requires --user")
-    return create_caller
-
-
 def read_password(file: Path | None) -> bytes | None:
     """Return the password of an etcd user, if there is one."""
     return _read_secret(file, "IMAGEGEN_ETCD_PASSWORD")
@@ -157,9 +145,11 @@ def read_secret_file(file: Path) -> bytes:
     """Return the secret in a file. For ``-``, read one line of standard input."""
     if file != PIPE:
         with explain_os_errors(file):
-            secret = file.read_bytes()
+            secret = read_small_file(file)
     else:
-        secret = SCREEN.ask_secret("Password or passphrase") or sys.stdin.buffer.readline()
+        secret = SCREEN.ask_secret("Password or passphrase") or sys.stdin.buffer.readline(
+            SMALL_FILE
+        )
     secret = secret.rstrip(b"\r\n")
     if not secret:
         raise ImagegenError(

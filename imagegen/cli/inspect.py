@@ -3,7 +3,8 @@
 import hashlib
 import json
 import sys
-from dataclasses import asdict
+from dataclasses import asdict, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
 
@@ -11,6 +12,7 @@ import typer
 
 from imagegen.cli import parameters
 from imagegen.cli.output import print_message, print_notes
+from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.seed.cloud_init_runner import ask_cloud_init
 from imagegen.inspection.seed.inspect import inspect_source, read_seed_file
 from imagegen.inspection.seed.source import parse_source, read_source, read_stream
@@ -58,6 +60,9 @@ def inspect(
         _print_file(show_file, read_seed_file(source, show_file), as_json)
         return
     report = inspect_source(source)
+    documents = MemberDocuments.read(source.source, source.documents.get("user-data") or b"")
+    late = documents.check_deadline(datetime.now(UTC))
+    report = replace(report, problems=(*report.problems, *late))
     verdict = None
     if with_cloud_init:
         verdict = ask_cloud_init(source)

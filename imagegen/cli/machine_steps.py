@@ -115,12 +115,22 @@ def format_creation(build: Build) -> str:
     if len(parts) > 1:
         parts.insert(0, "Follow the steps of one target.")
     if build.options.new_cluster:
-        parts.insert(
-            0,
-            "Create new machines. Do not reuse machines that have already booted: they belong"
-            " to the old cluster.",
-        )
+        parts.insert(0, _describe_reuse(build))
     return LINE.join(parts)
+
+
+def _describe_reuse(build: Build) -> str:
+    """Return whether the machines of the old cluster can boot the new one."""
+    # Other platforms choose the instance-id themselves, and plain members do not check their data.
+    if build.spec.is_plain or not all(target.makes_seed for target in build.secrets_by_target):
+        return (
+            "Create new machines. Do not reuse machines that have already booted: they belong to"
+            " the old cluster."
+        )
+    return (
+        "To reuse a machine that has booted, power it off and replace its seed. A machine with"
+        " etcd data refuses the new cluster, and keeps its data."
+    )
 
 
 def _list_preparations(build: Build, target: Target) -> Iterator[str]:

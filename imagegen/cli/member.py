@@ -11,9 +11,9 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
-from imagegen.cli.access import reach_members
+from imagegen.cli.access import choose_caller, reach_members
 from imagegen.cli.build_report import summarize_notes
-from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, parse_duration
+from imagegen.cli.inputs import OUT, PKI, load_spec_and_options, parse_duration
 from imagegen.cli.machine_steps import Build
 from imagegen.cli.next_steps import format_steps_for_new_member
 from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_problems

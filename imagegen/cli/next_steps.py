@@ -6,6 +6,7 @@ from pathlib import Path, PurePosixPath
 from shlex import quote
 
 from imagegen.cli.git import would_git_add
+from imagegen.cli.hints import complete_commands
 from imagegen.cli.machine_steps import (
     COMMAND,
     LINE,
@@ -16,6 +17,7 @@ from imagegen.cli.machine_steps import (
     format_retirement,
 )
 from imagegen.cli.parameters import format_command
+from imagegen.cli.seed_changes import select_applied, select_ignored, summarize_changes
 from imagegen.cluster.cluster import Member
 from imagegen.documents import guest
 from imagegen.documents.output_names import (
@@ -23,6 +25,9 @@ from imagegen.documents.output_names import (
     MONITORING,
     get_member_folder,
 )
+from imagegen.etcd.destructive_advice import suggest_start_over
+from imagegen.output.changes import ChangeEffect
+from imagegen.output.draft import DEADLINE_PASSED, NOT_BUILT
 from imagegen.output.key_files import find_key_files
 from imagegen.pki.model import DEFAULT_CLIENT
 from imagegen.specification.software import Software
@@ -31,10 +36,32 @@ from imagegen.store.record import MemberAdded, MemberPromoted
 
 def format_next_steps(builds: Sequence[Build], *, verbose: bool) -> str:
     """Return the steps for each running cluster, and once for all clusters that must be booted."""
-    sections = [_format_for_running(build) for build in builds if build.record.has_run]
-    if to_boot := [build for build in builds if not build.record.has_run]:
+    sections = [_format_for_running(build) for build in builds if build.session.has_run]
+    if to_boot := [build for build in builds if _may_boot(build)]:
         sections.append(_format_for_boot(to_boot[0], len(to_boot) > 1, verbose=verbose))
     return "\n".join(sections)
+
+
+def _may_boot(build: Build) -> bool:
+    """Tell whether the seeds can form the spec's cluster. If not, a warning has the next step."""
+    kinds = {problem.kind for problem in build.built.problems}
+    return not (build.session.has_run or kinds & {DEADLINE_PASSED, NOT_BUILT})
+
+
+def _list_effects(build: Build) -> Iterator[str]:
+    """Yield what the changes of the seeds mean for machines that may have booted."""
+    changes = build.built.seed_changes
+    if applied := select_applied(changes):
+        command = build.format_command("apply SPEC --ssh")
+        yield f"  {summarize_changes(applied)} Running members take that from:{command}"
+    if renewed := [change for change in changes if change.effect is ChangeEffect.HANDSHAKE]:
+        command = build.format_command("diff SPEC --ssh")
+        yield f"  {summarize_changes(renewed)} To see what running members need:{command}"
+    if ignored := select_ignored(changes):
+        yield f"  {summarize_changes(ignored)} A machine that has booted ignores that."
+    if ignored and build.session.is_draft:
+        advice = suggest_start_over(needs_token=build.spec.token is not None)
+        yield "  " + complete_commands(advice.replace("\n  ", COMMAND), build.spec_path)
 
 
 def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
@@ -44,11 +71,7 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
     if has_others:
         lines.append(f"  (for {build.name}; repeat for each cluster that is not running yet)")
     if build.built.cluster.identity.bootstrap:  # an earlier build has created the cluster
-        lines.append(
-            f"  This build does not affect running members. If {build.name} is already running,"
-            f" apply any new etcd settings with:{build.format_command('apply SPEC --ssh')}\n"
-            "  If it is not running yet:"
-        )
+        lines += (*_list_effects(build), "  If no machine has booted yet:")
     steps = (
         _format_backup(build),
         format_creation(build),
@@ -142,6 +165,8 @@ def _format_for_running(build: Build) -> str:
     if build.built.notes:
         steps.append(_format_backup(build))
     state = f"{build.name} is already running. This build does not affect the running members."
+    if ignored := select_ignored(build.built.seed_changes):
+        state += f"\n{summarize_changes(ignored)} Only new machines get that."
     return "\n".join(("", state, *(("Next:", *_number(steps)) if steps else ())))
 
 

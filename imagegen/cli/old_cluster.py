@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterable
 from pathlib import Path
@@ -16,12 +17,21 @@ from imagegen.day2.data.survivors import compare_with_survivors
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.client import create_caller
+from imagegen.output.manifest import read_manifest
 from imagegen.specification.model import Spec
 
 
-def check_old_clusters_stopped(
-    loaded: list[LoadedSpec], options: Options, *, has_run: bool, ssh: bool
+def check_old_clusters(
+    loaded: list[LoadedSpec], options: Options, snapshot: Path | None, *, offline: bool, ssh: bool
 ) -> None:
+    """Refuse if an old cluster is running, or has changes that its store lacks."""
+    if not offline:
+        _check_stopped(loaded, options, has_run=snapshot is not None, ssh=ssh)
+    if snapshot:
+        _check_survivors(loaded[0].spec, options.pki, snapshot, offline=offline, ssh=ssh)
+
+
+def _check_stopped(loaded: list[LoadedSpec], options: Options, *, has_run: bool, ssh: bool) -> None:
     """Raise an error if members of any of the old clusters still answer."""
     problems: list[Problem] = []
     for item in loaded:
@@ -29,12 +39,27 @@ def check_old_clusters_stopped(
         try:
             with reach_cluster(item.spec, options.pki, ssh=ssh) as who:
                 notes = check_old_cluster_stopped(
-                    item.spec, options.pki, who, has_run=has_run, announce=_announce_requests
+                    item.spec,
+                    options.pki,
+                    who,
+                    has_run=has_run,
+                    built_urls=_list_built_urls(options.output / item.spec.cluster),
+                    announce=_announce_requests,
                 )
             print_problems(notes)
         except ImagegenError as error:
             problems += complete_problems(error.problems, item.path)
     raise_errors(problems)
+
+
+def _list_built_urls(directory: Path) -> list[tuple[str, str]]:
+    manifest = read_manifest(directory) or {"members": []}
+    return [
+        (entry["name"], url)
+        for entry in manifest["members"]
+        for url in (str(entry.get("peer_url")), str(entry.get("client_url")))
+        if re.fullmatch(r"https://([\d.]+|\[[\da-f:.]+\]):\d+", url)
+    ]
 
 
 def _announce_requests(urls: Iterable[str]) -> None:
@@ -45,7 +70,7 @@ def _announce_requests(urls: Iterable[str]) -> None:
     )
 
 
-def check_survivors(spec: Spec, pki: Path, snapshot: Path, *, offline: bool, ssh: bool) -> None:
+def _check_survivors(spec: Spec, pki: Path, snapshot: Path, *, offline: bool, ssh: bool) -> None:
     """Refuse a store that is older than the snapshot's cluster. With ``offline``, only warn."""
     if offline:
         print_problems(soften_errors(compare_with_survivors(spec, pki, snapshot, None)))

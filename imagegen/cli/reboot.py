@@ -7,7 +7,8 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
-from imagegen.cli.inputs import PKI, check_ssh_options, choose_caller, load_spec_and_options
+from imagegen.cli.access import choose_caller
+from imagegen.cli.inputs import PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.rollout import open_rollout
 from imagegen.cluster.adopted import note_skipped_members

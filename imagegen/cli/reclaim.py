@@ -6,8 +6,8 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
-from imagegen.cli.access import reach_cluster
-from imagegen.cli.inputs import PKI, choose_caller, load_spec_and_options, read_spec
+from imagegen.cli.access import choose_caller, reach_cluster
+from imagegen.cli.inputs import PKI, load_spec_and_options, read_spec
 from imagegen.cli.rollout import open_rollout
 from imagegen.day2.data.reclaim import reclaim_over_ssh, reclaim_space
 

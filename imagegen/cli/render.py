@@ -9,11 +9,12 @@ import typer
 from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.inputs import PKI, load_spec_and_options
-from imagegen.cli.output import print_problems
+from imagegen.cli.output import print_notes, print_problems
 from imagegen.documents.render import render_node
 from imagegen.inputs.options import resolve_document_secrets
 from imagegen.media.encodings import Encoding, encode_document
 from imagegen.output.prepare import read_for_members
+from imagegen.output.preview import render_preview
 from imagegen.output.session import Session
 
 #: Matches a private key, even if the whole text is on one line.
@@ -25,8 +26,20 @@ _PROGRAM = re.compile(r'(content: "H4sI)[A-Za-z0-9+/=]{200,}')
 def render(
     spec: parameters.Spec,
     member: Annotated[
-        str, typer.Option(help="Name of the member.", autocompletion=parameters.complete_members)
-    ],
+        str | None,
+        typer.Option(
+            help="Name of the member. With --preview, the default is the first one.",
+            autocompletion=parameters.complete_members,
+        ),
+    ] = None,
+    preview: Annotated[
+        bool,
+        typer.Option(
+            "--preview",
+            help="Print placeholders for all keys and passwords, for a review. Works before the"
+            " first build.",
+        ),
+    ] = False,
     document: Annotated[
         Literal["user-data", "meta-data", "network-config"], typer.Option(help="Document to print.")
     ] = "user-data",
@@ -48,31 +61,27 @@ def render(
     On a terminal, private keys are hidden and programs are shortened. No file is changed, not even
     in the store.
     """
+    if not (member or preview):
+        raise typer.BadParameter("name a member, or pass --preview", param_hint="--member")
     loaded, options = load_spec_and_options(
         spec,
         now,
         ca_passphrase_file,
         pki=pki,
-        members=(member,),
+        members=(member,) if member else (),
         templates=templates,
         secrets=secrets,
     )
     raise_errors(loaded.seed_errors)
     session = Session(loaded, options)
-    prepared = read_for_members(session)
-    print_problems(prepared.problems)
-    chosen = next(m for m in prepared.cluster.members if m.name == member)
-    documents = render_node(
-        prepared.cluster,
-        chosen,
-        prepared.pki,
-        session.templates,
-        secrets=resolve_document_secrets(loaded.spec, session.choose_options(member)),
-        compact=encoding is not None,
-    )
+    render_documents = _render_saved
+    if preview:
+        print_problems(loaded.problems)
+        render_documents = render_preview
+    name = member or loaded.spec.members[0].name
+    data = render_documents(session, name, compact=encoding is not None)[document]
     encoding = encoding or Encoding.PLAIN
-    data = documents.files()[document]
-    holds_keys = b"PRIVATE KEY-----" in data
+    holds_keys = b"PRIVATE KEY-----" in data and not preview
     if sys.stdout.isatty() and holds_keys and not show_secrets:
         if encoding is not Encoding.PLAIN:
             message = "user-data contains private keys, which cannot be hidden in encoded output"
@@ -85,3 +94,20 @@ def render(
     if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):
         sys.stdout.buffer.write(b"\n")
     sys.stdout.buffer.flush()
+
+
+def _render_saved(session: Session, name: str, *, compact: bool) -> dict[str, bytes]:
+    if session.store.is_empty:
+        print_notes(["before the first build, only `imagegen render SPEC --preview` works"])
+    prepared = read_for_members(session)
+    print_problems(prepared.problems)
+    chosen = next(m for m in prepared.cluster.members if m.name == name)
+    documents = render_node(
+        prepared.cluster,
+        chosen,
+        prepared.pki,
+        session.templates,
+        secrets=resolve_document_secrets(session.spec, session.choose_options(name)),
+        compact=compact,
+    )
+    return documents.files()

@@ -12,8 +12,8 @@ import typer
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
-from imagegen.cli.access import open_access, reach_cluster
-from imagegen.cli.inputs import OUT, PKI, choose_caller, load_spec_and_options, read_spec
+from imagegen.cli.access import choose_caller, open_access, reach_cluster
+from imagegen.cli.inputs import OUT, PKI, load_spec_and_options, read_spec
 from imagegen.cli.output import print_message, print_table
 from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
 from imagegen.day2.data.snapshot import save_snapshot

@@ -17,9 +17,9 @@ import typer
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
-from imagegen.cli.access import reach_cluster
+from imagegen.cli.access import choose_caller, reach_cluster
 from imagegen.cli.hints import select_spec
-from imagegen.cli.inputs import OUT, PKI, choose_caller, parse_duration, read_spec
+from imagegen.cli.inputs import OUT, PKI, parse_duration, read_spec
 from imagegen.cli.output import format_table, print_message, print_problems
 from imagegen.cli.progress import show_waiting
 from imagegen.day2.data.backup import add_backup_ages

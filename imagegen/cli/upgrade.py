@@ -10,9 +10,9 @@ import typer
 
 from imagegen.base.problems import raise_errors
 from imagegen.cli import parameters
-from imagegen.cli.access import reach_cluster
+from imagegen.cli.access import choose_caller, reach_cluster
 from imagegen.cli.hints import REBUILD
-from imagegen.cli.inputs import OUT, PKI, check_ssh_options, choose_caller, load_spec_and_options
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.rollout import open_rollout, print_rebuild
 from imagegen.day2 import upgrade as upgrading

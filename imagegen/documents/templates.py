@@ -22,6 +22,7 @@ from jinja2 import (
 )
 from jinja2.sandbox import SandboxedEnvironment
 
+from imagegen.base.files import read_small_text
 from imagegen.base.package_files import TEMPLATES, export_files, find_shipped_directory
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors, raise_errors
 from imagegen.base.yaml import DUMPER, format_yaml_scalar, format_yaml_word
@@ -162,7 +163,7 @@ class Templates:
 def _read_text(path: Path) -> str:
     with explain_os_errors(path):
         try:
-            return path.read_text(encoding="utf-8")
+            return read_small_text(path)
         except ValueError:
             raise ImagegenError("is not UTF-8 text", where=str(path)) from None
 
@@ -196,6 +197,7 @@ def _create_environment(
         lstrip_blocks=True,
         keep_trailing_newline=True,
         auto_reload=False,
+        optimized=False,  # folding constants takes longer than it saves in a build
     )
     environment.filters.update(
         yaml=format_yaml_scalar,

@@ -18,6 +18,7 @@ class Evidence(StrEnum):
 
     DATA_WENT_BACK = "the cluster's data has reverted to an earlier state"
     NEVER_RAN = "the store has no record that this cluster has ever run"
+    NO_STORE = "without the store, imagegen cannot tell whether the cluster has run"
     OTHERS_SERVE = "the other members have a quorum without this one"
     CORRUPT = "etcd raised a CORRUPT alarm for this member"
     SOME_CORRUPT = "etcd raised a CORRUPT alarm without naming a member"
@@ -86,9 +87,15 @@ class Advice(Enum):
     )
     #: Destroys the running cluster, if there is one.
     NEW_CLUSTER = (
-        "If no machine has booted yet ({evidence}), rebuild:\n"
-        "  imagegen build SPEC --new-cluster --reissue --force",
+        "If the cluster does not have data that you need ({evidence}), start over:\n"
+        "  imagegen build SPEC --new-cluster",
         {_E.NEVER_RAN},
+    )
+    #: Destroys the last copy of the clients' keys, if there is a running cluster.
+    WITHOUT_STORE = (
+        "Only if you have deleted the store on purpose ({evidence}), start over:\n"
+        "  imagegen build SPEC --new-cluster",
+        {_E.NO_STORE},
     )
     #: Destroys the member's data, and removes its vote.
     REPLACE = (
@@ -214,6 +221,14 @@ def give_advice(
     saving = _suggest_saving(words.get("name", "NAME"), known)
     text = step.text if "{evidence}" in step.text else step.text + " ({evidence})"
     return text.format(save=f"first {saving}. Then " if saving else "", evidence=reasons, **words)
+
+
+def suggest_start_over(*, needs_token: bool = False) -> str:
+    """Return how to start over with a cluster that was never seen running."""
+    advice = give_advice(Advice.NEW_CLUSTER, {Evidence.NEVER_RAN})
+    if needs_token:
+        return advice.replace("start over:", "change or remove `token`, and start over:")
+    return advice
 
 
 def _suggest_saving(name: str, evidence: Collection[Evidence]) -> str:

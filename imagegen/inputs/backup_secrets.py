@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from imagegen.base.files import read_small_text
 from imagegen.base.problems import Problem, Severity
 from imagegen.specification.model import Spec
 
@@ -39,7 +40,7 @@ def read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], list[
     for setting, hint in _HINTS.items():
         if name := getattr(spec.backup, setting, None):
             try:
-                contents[setting] = (folder / name).read_text(encoding="utf-8").strip() + "\n"
+                contents[setting] = read_small_text(folder / name).strip() + "\n"
                 message = f"{name} is empty" if contents[setting] == "\n" else ""
             except (OSError, ValueError) as error:
                 reason = getattr(error, "strerror", "it is not a text file")

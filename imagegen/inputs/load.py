@@ -47,6 +47,7 @@ from imagegen.specification.model import Spec
 from imagegen.specification.openpgp import find_expiry
 from imagegen.specification.read import read_spec
 from imagegen.specification.yaml_nodes import format_path
+from imagegen.targets.logins import check_ssh_user
 from imagegen.targets.target import load_target
 
 #: Maximum size of a spec in bytes, ten times the size of a spec with 1,000 members.
@@ -158,6 +159,7 @@ def load_spec(
         *find_path_conflicts(list_guest_paths(cluster)),
         *check_bundle(spec, path.parent),
         *_check_targets(spec),
+        *check_ssh_user(spec),
         *_check_source_keys(spec, now),
     ):
         reader.add_named_problem(problem)

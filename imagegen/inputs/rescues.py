@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from imagegen.base.files import replace_file
+from imagegen.base.files import read_small_text, replace_file
 from imagegen.base.json_values import format_json, parse_json
 from imagegen.base.problems import Problem, create_warning, explain_os_errors
 from imagegen.base.values import frozen
@@ -45,7 +45,7 @@ def record_rescue(file: Path, rescue: Rescue) -> None:
 def read_rescue(file: Path) -> Rescue | None:
     """Return the description of a snapshot, if it was rescued."""
     with suppress(OSError, ValueError, RecursionError):
-        rescue = parse_json(Rescue, file.with_name(file.name + ENDING).read_text(encoding="utf-8"))
+        rescue = parse_json(Rescue, read_small_text(file.with_name(file.name + ENDING)))
         if file.stat().st_size == rescue.size:
             return rescue
     return None

@@ -17,7 +17,8 @@ import yaml
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from imagegen.base.problems import Problem
+from imagegen.base.problems import Problem, create_warning
+from imagegen.base.timestamps import parse_timestamp
 from imagegen.base.values import frozen
 from imagegen.base.yaml import load_untrusted_mapping
 from imagegen.cluster.cluster import TOKEN_KEY
@@ -29,6 +30,7 @@ from imagegen.etcd.variable_combinations import check_settings
 from imagegen.etcd.variables import list_named_files
 from imagegen.etcd.versions import Version
 from imagegen.media.encodings import get_file_text
+from imagegen.output.draft import DEADLINE_PASSED
 from imagegen.pki.certificate_checks import check_credential
 from imagegen.pki.model import Credential, Leaf, Role
 from imagegen.pki.pem import (
@@ -155,6 +157,23 @@ class MemberDocuments:
             yield from self._find_bootstrap_problems()
             yield from self._find_settings_problems()
             yield from self._find_credential_problems(now)
+
+    def check_deadline(self, now: datetime) -> Iterator[Problem]:
+        """Warn if the seed is for a new cluster, but can no longer form one."""
+        deadline = str(self.config.get("bootstrap_until"))
+        with suppress(ValueError):  # plain seeds do not have a deadline
+            if (
+                self.config.get("initial_cluster_state") == "new"
+                and parse_timestamp(deadline) < now
+            ):
+                yield create_warning(
+                    self.where,
+                    f"the bootstrap deadline ({deadline}) has passed, so this seed cannot form a"
+                    " new cluster",
+                    "If the cluster is running, delete the seeds. Otherwise see `imagegen docs"
+                    " getting-started start-over`",
+                    kind=DEADLINE_PASSED,
+                )
 
     def _find_path_problems(self) -> Iterator[Problem]:
         """Find paths that are used twice, and files that a mount would hide."""

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import field
 from datetime import datetime
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -115,6 +116,8 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
         elif built := _read_member(directory / MEMBERS / entry["name"]):
             members[entry["name"]] = built.member
             yield from _check_member(built, entry, manifest, instance_ids, now)
+    late = (problem for member in members.values() for problem in member.check_deadline(now))
+    yield from islice(late, 1)  # the members share their deadline
     yield from _check_unlisted_files(directory, manifest)
     yield from _check_cluster_consistency(members)
     yield from _check_shared_keys(members, directory)

@@ -41,8 +41,10 @@ from imagegen.inspection.seed.source import (
     read_source,
 )
 from imagegen.inspection.seed.user_data import UserDataReader
+from imagegen.output.draft import check_draft
 from imagegen.output.member_packager import find_oversized_seeds
 from imagegen.output.session import Session
+from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
 from imagegen.specification.document_reader import compose_yaml
 from imagegen.specification.model import Spec
@@ -83,7 +85,15 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
         *user_data_problems,
         *find_oversized_seeds(session),
         *_warn_of_replaced_machines(session),
+        *_check_next_boot(session),
     ]
+
+
+def _check_next_boot(session: Session) -> Iterator[Problem]:
+    with suppress(ImagegenError):  # as below
+        if not session.has_run:
+            yield from warn_of_shared_addresses(session.spec, session.store)
+            yield from check_draft(session, session.cluster, for_seeds=True)
 
 
 def _warn_of_replaced_machines(session: Session) -> Iterator[Problem]:
@@ -111,5 +121,6 @@ def check_seed(seed_source: SeedSource, *, now: datetime) -> list[Problem]:
     problems = list(inspect_source(seed_source).problems)
     if user_data := seed_source.documents.get("user-data"):
         where = seed_source.source + ("" if seed_source.files is None else ": user-data")
-        problems += MemberDocuments.read(where, user_data).find_problems(now)
+        documents = MemberDocuments.read(where, user_data)
+        problems += (*documents.find_problems(now), *documents.check_deadline(now))
     return problems

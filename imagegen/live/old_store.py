@@ -8,7 +8,7 @@ the revocation of a client. Each command collects the traces that it can see, an
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field, replace
 from datetime import datetime
@@ -18,22 +18,25 @@ from cryptography import x509
 
 from imagegen.base.problems import Problem, create_note, raise_errors
 from imagegen.base.values import frozen
+from imagegen.etcd.ids import format_id
 from imagegen.live.client import Caller, create_caller
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import UnreachableError
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.handshake import Chain
 from imagegen.live.machine_check import MachineFacts, MemberStamp, check_machines
+from imagegen.live.probe import MemberProbe
 from imagegen.live.revocation_check import accepts_certificate
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.pki.pem import parse_certificates
 from imagegen.pki.revocations import read_signed_revocations
-from imagegen.store.former_members import list_cluster_ids
+from imagegen.store.former_members import find_generation, list_cluster_ids
 from imagegen.store.stamps import StampHistory
 from imagegen.store.store import Store, parse_stored_certificate
 
 KIND = "old-store"
+ABANDONED = "abandoned-cluster"
 USE_NEWEST_COPY = (
     "Use the newest copy of the store, such as after `git pull`. If that copy is lost, run"
     " `imagegen store catch-up SPEC --ssh`"
@@ -145,6 +148,26 @@ def find_unknown_cluster(expected: ExpectedCluster, view: ClusterState) -> Itera
                 " members' data is from an earlier bootstrap"
             )
             yield replace(_report(expected, evidence), kind="unknown-cluster")
+
+
+def find_abandoned_cluster(
+    expected: ExpectedCluster, probes: Iterable[MemberProbe]
+) -> Iterator[Problem]:
+    """Yield a problem if the store has started over, but only its earlier cluster is running."""
+    record, answering = expected.record, [probe for probe in probes if probe.status]
+    ids = {probe.cluster_id for probe in answering}
+    if record.has_run or record.restored_snapshot or len(ids) != 1 or record.cluster_id in ids:
+        return
+    if earlier := find_generation(expected.history, ids.pop()):
+        number, old = earlier
+        yield Problem(
+            where=", ".join(probe.name for probe in answering),
+            what=f"etcd runs as cluster {format_id(old.cluster_id)}, which this store described"
+            " before it started over",
+            hint=f"To keep that cluster and its data, run `imagegen store use {number} SPEC` with"
+            " its earlier spec. Otherwise boot new machines from the new seeds",
+            kind=ABANDONED,
+        )
 
 
 def list_known_serials(store: Store, history: StampHistory) -> set[int]:

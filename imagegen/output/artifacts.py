@@ -27,6 +27,7 @@ from imagegen.base.wording import format_count
 from imagegen.documents.output_names import MANIFEST
 
 PUBLIC_DIRECTORY = 0o755
+NEEDS_FORCE = "needs-force"
 
 _explain_errors = partial(
     explain_access_errors,
@@ -149,6 +150,7 @@ def check_changes(
             f"this would {', and '.join(actions)}",
             where=str(directory),
             hint="To proceed, pass --force. `imagegen diff SPEC` shows the changes",
+            kind=NEEDS_FORCE,
         )
     return changes
 

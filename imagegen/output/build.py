@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 
@@ -22,20 +23,28 @@ from imagegen.inputs.options import Options
 from imagegen.output.artifacts import (
     FileChanges,
 )
+from imagegen.output.changes import Change, compare_member
 from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
 from imagegen.output.manifest import read_manifest
-from imagegen.output.new_seeds import list_seeds, note_running_members
-from imagegen.output.packaging import assemble_output, package_members, select_members
-from imagegen.output.prepare import prepare_with_store
-from imagegen.output.session import Session, open_session
+from imagegen.output.new_seeds import NewSeed, list_seeds, note_running_members
+from imagegen.output.packaging import (
+    PackagedMembers,
+    assemble_output,
+    package_members,
+    select_members,
+)
+from imagegen.output.prepare import PreparedCluster, prepare_with_store
+from imagegen.output.session import OutputFiles, Session, open_session
 from imagegen.output.store_guard import (
     check_store_matches,
     report_new_store,
+    warn_of_shared_addresses,
 )
 from imagegen.store.identity import build_record
 from imagegen.store.last_build import Choices, LastBuild
 from imagegen.store.program_faults import check_member_programs
+from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
 
 
@@ -53,6 +62,31 @@ class BuiltCluster(ResultWithProblems):
     without_programs: frozenset[str] = frozenset()
     #: The targets that were built.
     targets: frozenset[str] = frozenset()
+    #: How the seeds differ from those of the cluster's last build.
+    seed_changes: tuple[Change, ...] = ()
+
+
+@frozen
+class BuildPlan(ResultWithProblems):
+    """Everything that a build saves and writes."""
+
+    prepared: PreparedCluster
+    packaged: PackagedMembers
+    record: ClusterRecord
+    seeds: Sequence[NewSeed]
+    files: OutputFiles
+    build: LastBuild
+
+    def commit(self, session: Session, *, writes_files: bool = True) -> FileChanges:
+        """Save the keys and the records, and write the files."""
+        return session.commit(
+            record=self.record,
+            pki=self.prepared.pki,
+            received={seed.member_id: seed.received for seed in self.seeds},
+            stamps=self.prepared.stamps,
+            files=self.files if writes_files else None,
+            build=self.build,
+        )
 
 
 @frozen
@@ -70,17 +104,49 @@ def build_cluster(loaded: LoadedSpec, options: Options) -> BuiltCluster:
     IDs are then generated for this run only. A failed build leaves the artifacts unchanged, and a
     refused one also the store.
     """
-    if Store(options.pki, loaded.spec.cluster).is_empty:  # do not leave its directory behind
-        raise_errors(check_exposed_keys(loaded.spec, options, Choices()))
-    with open_session(loaded, options, may_create=True) as session:
+    with open_for_build(loaded, options) as session:
         return commit_build(session)
 
 
+def open_for_build(loaded: LoadedSpec, options: Options) -> AbstractContextManager[Session]:
+    """Open a session that may create the store."""
+    if Store(options.pki, loaded.spec.cluster).is_empty:  # do not leave its directory behind
+        raise_errors(check_exposed_keys(loaded.spec, options, Choices()))
+    return open_session(loaded, options, may_create=True)
+
+
 def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltCluster:
-    """Sign the missing certificates, render and package all files, and commit them.
+    """Plan a build, and commit it.
 
     With ``keeps_machines``, the members of a new cluster run on the machines of the old one.
     """
+    plan = plan_build(session, keeps_machines=keeps_machines)
+    is_first, seed_changes = not session.existing, tuple(_compare_seeds(session, plan))
+    changes, problems, packaged = plan.commit(session), plan.problems, plan.packaged
+    if is_first and not session.options.dry_run:  # the file system may have ignored the keys' modes
+        problems += session.store.load_existing().warnings
+    return BuiltCluster(
+        cluster=plan.prepared.cluster,
+        directory=session.directory,
+        changes=changes,
+        notes=plan.prepared.notes,
+        differs_from_members=any(seed.may_differ for seed in plan.seeds),
+        without_programs=packaged.without_programs,
+        targets=frozenset(name for m in packaged.built.values() for name in m.choices.targets),
+        seed_changes=seed_changes,
+        problems=problems,
+    )
+
+
+def _compare_seeds(session: Session, plan: BuildPlan) -> Iterator[Change]:
+    last = session.last_build
+    for name, member in plan.packaged.built.items():
+        if member.seed and last.get_seed(name) and not session.options.new_cluster:
+            yield from compare_member(plan.prepared.cluster, name, last, member.seed)
+
+
+def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
+    """Sign the missing certificates, and render and package all files, in memory."""
     loaded, options, stored = session.loaded, session.options, session.existing
     previous = read_manifest(session.directory)
     check_store_matches(previous, session.store, options)
@@ -96,7 +162,7 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
     check_choices(session, [member.name for member in select_members(prepared.cluster, session)])
     packaged = package_members(prepared, session)
     files, build = assemble_output(prepared, packaged, previous, session)
-    seeds = list_seeds(session, prepared, packaged, record, keeps_machines=keeps_machines)
+    seeds = list_seeds(session, prepared, packaged, keeps_machines=keeps_machines)
     received = {seed.member_id: seed.received for seed in seeds}
     problems = (
         *report_new_store(loaded, session.store, options),
@@ -109,24 +175,15 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
         *check_served_software(prepared.cluster, prepared.pki, session.served),
         *collect_notes(loaded, options.now),
     )
-    changes = session.commit(
+    if not stored and not options.new_cluster:
+        problems += tuple(warn_of_shared_addresses(loaded.spec, session.store))
+    return BuildPlan(
+        prepared=prepared,
+        packaged=packaged,
         record=record,
-        pki=prepared.pki,
-        received=received,
-        stamps=prepared.stamps,
+        seeds=seeds,
         files=files,
         build=build,
-    )
-    if not (stored or options.dry_run):  # the file system may have ignored the keys' modes
-        problems += session.store.load_existing().warnings
-    return BuiltCluster(
-        cluster=prepared.cluster,
-        directory=session.directory,
-        changes=changes,
-        notes=prepared.notes,
-        differs_from_members=any(seed.may_differ for seed in seeds),
-        without_programs=packaged.without_programs,
-        targets=frozenset(name for m in packaged.built.values() for name in m.choices.targets),
         problems=problems,
     )
 

@@ -6,13 +6,14 @@ import re
 from dataclasses import asdict, replace
 from typing import Any
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.values import frozen
 from imagegen.documents.output_names import CLIENT
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import FileChanges, compare_files
 from imagegen.output.changes import Change, compare_client_files, compare_member
+from imagegen.output.draft import NOT_BUILT, check_draft
 from imagegen.output.manifest import read_manifest
 from imagegen.output.packaging import assemble_output, package_members
 from imagegen.output.prepare import prepare_with_store
@@ -35,9 +36,11 @@ class Comparison:
     files: FileChanges
     #: Whether Terraform replaces a machine whose instance-id changes.
     uses_terraform: bool = False
+    #: What the spec of a draft asks for, but a build does not provide.
+    obstacles: tuple[Problem, ...] = ()
 
     def __bool__(self) -> bool:
-        return bool(self.files or self.changes or self.removed_members)
+        return bool(self.files or self.changes or self.removed_members or self.obstacles)
 
     def to_json(self) -> dict[str, Any]:
         """Return the comparison as ``diff --json`` prints it."""
@@ -78,10 +81,12 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
     ]
     removed = last.client_files.keys() - build.client_files.keys()
     clients = (re.fullmatch(f"{CLIENT}/([^/]+){KEY_ENDING}", name) for name in removed)
+    problems = check_draft(session, prepared.cluster, for_seeds=True)
     return Comparison(
         changes=(*changes, *compare_client_files(last.client_files, build.client_files)),
         removed_members=tuple(sorted(last.members.keys() - build.members.keys())),
         removed_clients=tuple(sorted(match[1] for match in clients if match)),
         files=compare_files(files.artifacts, directory, files.obsolete),
         uses_terraform=bool(list_managed_members(session)),
+        obstacles=tuple(problem for problem in problems if problem.kind == NOT_BUILT),
     )

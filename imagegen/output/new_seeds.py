@@ -24,7 +24,6 @@ from imagegen.output.session import Session
 from imagegen.output.unapplied import list_unapplied
 from imagegen.store.last_build import SeedSummary
 from imagegen.store.received import Certainty, Delivery, Received, compute_digest
-from imagegen.store.record import ClusterRecord
 
 
 @frozen
@@ -46,12 +45,12 @@ def list_seeds(
     session: Session,
     prepared: PreparedCluster,
     packaged: PackagedMembers,
-    record: ClusterRecord,
     *,
     keeps_machines: bool,
 ) -> list[NewSeed]:
     """Return the seeds of the members that were packaged."""
     seeds, changeable = [], _list_changeable_files(prepared.cluster)
+    has_run = session.has_run and not session.options.new_cluster
     for member in prepared.cluster.members:
         if not (built := packaged.built.get(member.name)) or not built.seed:
             continue
@@ -62,7 +61,7 @@ def list_seeds(
         if earlier is None:
             received = Received.from_seed(member.name, delivery)
             seeds.append(NewSeed(member_id=member.member_id, received=received))
-        elif keeps_machines or ((record.has_run or earlier.is_confirmed) and not boots_again):
+        elif keeps_machines or (has_run and not boots_again):
             seeds.append(_describe_unused(member, earlier, delivery, last, built.seed))
         else:
             received = earlier.add(_as_change(earlier, delivery), Certainty.WRITTEN)

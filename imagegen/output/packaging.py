@@ -52,7 +52,6 @@ from imagegen.output.terraform_module import check_consent, check_module, list_m
 from imagegen.specification.secrets import Secrets
 from imagegen.store.last_build import BuiltMember, LastBuild, SeedSummary
 from imagegen.targets.capabilities import check_capabilities
-from imagegen.targets.target import Payload, Target
 
 
 @frozen
@@ -68,6 +67,8 @@ class PackagedMembers:
     bundle_iso: Artifact | None
     #: The targets whose user-data is too small for the programs.
     without_programs: frozenset[str]
+    #: Each member's documents and payload for each target.
+    packages: list[TargetPackage] = field(repr=False)
 
 
 @frozen
@@ -88,8 +89,7 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
     artifacts: list[Artifact] = []
     entries, built = [], {}
     problems: list[Problem] = []
-    payloads: dict[Target, Payload] = {}
-    without_programs: set[str] = set()
+    packages: list[TargetPackage] = []
     for member in select_members(cluster, session):
         own_options = session.choose_options(member.name)
         # Measure smaller alternatives only for the first problem, because sizes hardly differ.
@@ -101,8 +101,9 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
         choices = record_choices(cluster.spec, own_options)
         built[member.name] = BuiltMember(choices=choices, seed=packaged.seed)
         problems += packaged.size_problems
-        payloads |= {package.target: package.payload for package in packaged.packages}
-        without_programs |= {p.target.name for p in packaged.packages if p.documents.programs}
+        packages += packaged.packages
+    payloads = {package.target: package.payload for package in packages}
+    without_programs = {package.target.name for package in packages if package.documents.programs}
     raise_errors((*problems, *check_consent(session, cluster, built)))
     needs_bundle_iso = bundle and not all(target.makes_seed for target in payloads)
     return PackagedMembers(
@@ -117,6 +118,7 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
         ],
         bundle_iso=_build_bundle_iso(cluster, bundle) if needs_bundle_iso else None,
         without_programs=frozenset(without_programs),
+        packages=packages,
     )
 
 
@@ -230,8 +232,9 @@ def assemble_output(
         served=served,
         client_files=summarize_client_files(written, pki),
     )
+    force = options.force or (options.new_cluster and session.is_draft)
     output = OutputFiles(
-        directory=session.directory, artifacts=artifacts, obsolete=obsolete, force=options.force
+        directory=session.directory, artifacts=artifacts, obsolete=obsolete, force=force
     )
     return output, build
 

@@ -35,11 +35,13 @@ from imagegen.base.problems import (
 )
 from imagegen.cluster.identity import is_instance_id_of
 from imagegen.documents.output_names import CLIENT, MANIFEST, MEMBERS
+from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
+from imagegen.specification.model import Spec
 from imagegen.store.generation import RECORD
 from imagegen.store.record import ClusterRecord
-from imagegen.store.renamed import check_not_renamed
+from imagegen.store.renamed import check_not_renamed, find_other_names
 from imagegen.store.store import Store
 
 #: A hint that is safe in every case, because it does not delete anything.
@@ -70,9 +72,10 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
         check_not_renamed(loaded.spec, store, partial(_is_separate, loaded.path, options.now))
     if options.existing_store:
         store.load_existing()
-    if built:
+    if built and not options.new_cluster:
         message = f"was built earlier, but its store is missing from {store.path}"
-        raise ImagegenError(message, where=str(directory), hint=FIND_STORE_HINT)
+        hint = f"{FIND_STORE_HINT}.\n{give_advice(Advice.WITHOUT_STORE, {Evidence.NO_STORE})}"
+        raise ImagegenError(message, where=str(directory), hint=hint)
     beside_spec = loaded.path.parent / options.pki
     if not Store(beside_spec, store.cluster).is_empty:
         message = (
@@ -129,6 +132,8 @@ def explain_copied_spec(loaded: LoadedSpec) -> Iterator[None]:
 
 def check_store_matches(manifest: Mapping[str, Any] | None, store: Store, options: Options) -> None:
     """Check that the existing output was built from this store, in any of its generations."""
+    if options.new_cluster and store.is_empty:
+        return
     directory = options.output / store.cluster
     instance_ids = _read_instance_ids(manifest, directory)
     # One match is enough: members may be built at different times, but all from one store.
@@ -173,6 +178,18 @@ def report_new_store(loaded: LoadedSpec, store: Store, options: Options) -> list
     message = f"{verb} {store.path}, which holds this cluster's keys"
     hint = "to make a missing store an error (for example in CI), pass --existing-store"
     return [create_note("", message, hint, summary=message)]
+
+
+def warn_of_shared_addresses(spec: Spec, store: Store) -> Iterator[Problem]:
+    """Name another cluster that has the addresses of this one."""
+    if other := next(find_other_names(spec, store), None):
+        yield create_warning(
+            spec.cluster,
+            f"has member addresses that cluster {other.cluster} also has",
+            "Change the addresses, unless the two clusters are on separate networks or"
+            f" {other.cluster} no longer exists",
+            kind="shared-addresses",
+        )
 
 
 def _find_earlier_builds(loaded: LoadedSpec, options: Options) -> Iterator[str]:

@@ -62,6 +62,8 @@ def check_consent(
     A replaced member and a cluster from a snapshot get their data from elsewhere.
     """
     options, managed = session.options, list_managed_members(session)
+    if not session.existing:  # after a deleted store, only the output shows the machines
+        managed = set(_read_module(session))
     if options.replace_machines or options.start or not managed:
         return
     in_module = {name for name, member in built.items() if TARGET_NAME in member.choices.targets}

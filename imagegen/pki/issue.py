@@ -39,6 +39,8 @@ from imagegen.pki.sign import Signer, create_authority
 from imagegen.pki.trust import is_same_ca, keep_trust, warn_of_trusted_issuers
 from imagegen.specification.model import PkiSpec
 
+#: The kinds of errors that a build gets past by signing again, or only with new CAs.
+NEEDS_REISSUE, NEEDS_NEW_CAS = "needs-reissue", "needs-new-cas"
 SAVE_HINT = "run `imagegen build SPEC --force`, which creates and saves what is missing"
 
 
@@ -149,8 +151,12 @@ class _Issuer:
                 self.check_stored(slot, slot.stored)
         return slots
 
-    def report(self, where: str, what: str, hint: str, severity: Severity = Severity.ERROR) -> None:
-        self.problems.append(Problem(where=where, what=what, hint=hint, severity=severity))
+    def report(
+        self, where: str, what: str, hint: str, severity: Severity = Severity.ERROR, kind: str = ""
+    ) -> None:
+        self.problems.append(
+            Problem(where=where, what=what, hint=hint, severity=severity, kind=kind)
+        )
 
     def check_settings(self) -> None:
         """Check the layout, and that no client has the name by which etcd recognizes its peers."""
@@ -162,6 +168,7 @@ class _Issuer:
                 f"but the store has {'one' if one_ca else 'two'}",
                 "revert pki.layout, or create a new PKI with different --pki and --output"
                 " directories",
+                kind=NEEDS_NEW_CAS,
             )
         cluster = self.cluster
         members = {
@@ -239,7 +246,7 @@ class _Issuer:
                     "pki.imports",
                     f"{imported.name} is not the CA that signed the stored certificates",
                     "import the CA that members already trust, or reissue the certificates of all "
-                    "members at once: imagegen build SPEC --reissue",
+                    "members at once: imagegen build SPEC --reissue --force",
                 )
             if stored.certificate_pem != authority.certificate_pem:
                 self.notes.append(f"{imported.name}: replaced by your CA, from pki.imports")
@@ -324,10 +331,17 @@ class _Issuer:
             is_outdated = pem.get_key_algorithm(slot.key.public_key()) != self.settings.algorithm
             if is_shared or is_outdated or (renewal is not None and renewal.new_keys):
                 slot.key = None
-            return
-        severity = Severity.WARNING if renewal else Severity.ERROR
+        else:
+            self.report_reasons(slot)
+
+    def report_reasons(self, slot: _Slot) -> None:
+        """Report a certificate that may not be replaced. A renewal of others only warns."""
+        where, renewal = str(slot.leaf), self.renewal
         for reason in slot.reasons:
-            self.report(where, reason, REISSUE_HINT, severity)
+            if renewal:
+                self.report(where, reason, REISSUE_HINT, Severity.WARNING)
+            else:
+                self.report(where, reason, REISSUE_HINT, kind=NEEDS_REISSUE)
         if renewal:
             slot.reasons = []
 

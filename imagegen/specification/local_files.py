@@ -11,7 +11,7 @@ from imagegen.specification.model import Spec
 
 def list_local_files(spec: Spec, folder: Path) -> list[str]:
     """Return the path of each file as the spec has it: absolute, or relative to ``folder``."""
-    names: list[str | None] = [*_list_texts(spec.pki.imports)]
+    names: list[str | None] = [text for _, text in _list_texts(spec.pki.imports)]
     names += (file.file for file in spec.install.bundled_files)
     if backup := spec.backup:
         names += backup.password_file, backup.environment_file, backup.ca_file, backup.ssh_key_file
@@ -21,6 +21,14 @@ def list_local_files(spec: Spec, folder: Path) -> list[str]:
     return list(dict.fromkeys(filter(None, names)))
 
 
+def list_secret_files(spec: Spec) -> list[str]:
+    """Return the files that have private keys, passwords or credentials."""
+    names = [text for setting, text in _list_texts(spec.pki.imports) if setting.endswith("key")]
+    if backup := spec.backup:
+        names += filter(None, (backup.password_file, backup.environment_file, backup.ssh_key_file))
+    return names
+
+
 def list_ca_keys(spec: Spec) -> list[str]:
     """Return the files that have the keys of imported CAs."""
     imports = spec.pki.imports
@@ -28,13 +36,13 @@ def list_ca_keys(spec: Spec) -> list[str]:
     return list(dict.fromkeys(ca.key for ca in authorities if ca and ca.key))
 
 
-def _list_texts(value: object) -> Iterator[str]:
-    """Yield the text of every setting in a section and its subsections."""
+def _list_texts(value: object, name: str = "") -> Iterator[tuple[str, str]]:
+    """Yield the name and the text of every setting in a section and its subsections."""
     if isinstance(value, str):
-        yield value
+        yield name, value
     elif isinstance(value, Mapping):
         for item in value.values():
             yield from _list_texts(item)
     elif is_dataclass(value):
         for setting in fields(value):
-            yield from _list_texts(getattr(value, setting.name))
+            yield from _list_texts(getattr(value, setting.name), setting.name)

@@ -12,7 +12,10 @@ from imagegen.base.problems import ImagegenError, Problem, ProblemsError
 from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
-from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, suggest_move
+from imagegen.etcd.destructive_advice import (
+    suggest_move,
+    suggest_start_over,
+)
 from imagegen.specification.model import Spec
 from imagegen.store.record import ClusterRecord
 
@@ -33,12 +36,6 @@ def determine_identity(
     The spec need not have adopted members.
     """
     if record is None or new_cluster:
-        if record is not None and spec.token == record.token:
-            message = (
-                "--new-cluster needs a new token, but the spec still has the old one"
-                f" ({spec.token})"
-            )
-            raise ImagegenError(message, where="token", hint=CHANGE_TOKEN)
         if spec.bootstrap_until and spec.bootstrap_until < now:
             raise ImagegenError(
                 f"{format_timestamp(spec.bootstrap_until)} is in the past, so no member would "
@@ -51,10 +48,8 @@ def determine_identity(
             token=spec.token or f"{spec.cluster}-{random_hex(8)}",
             created=now.astimezone(UTC).replace(microsecond=0),
         )
-        # The record of an adopted cluster does not have the token that its ID comes from.
-        if record and Cluster(spec=spec, identity=identity).cluster_id == record.cluster_id:
-            message = "would give the new cluster the same ID as the old one"
-            raise ImagegenError(message, where="token", hint=CHANGE_TOKEN)
+        if record:
+            _check_token(Cluster(spec=spec, identity=identity), record)
         return identity
     identity = Identity(
         store_id=record.store_id,
@@ -71,6 +66,19 @@ def determine_identity(
         raise ProblemsError(problems)
     planned = {member.name for member in cluster.members} - record.current_members.keys()
     return replace(identity, planned=frozenset(planned))
+
+
+def _check_token(new: Cluster, old: ClusterRecord) -> None:
+    """Refuse a token with which machines could take the old cluster's data for the new one's."""
+    has_same_id = new.cluster_id == old.cluster_id
+    if new.token == old.token and (has_same_id or old.has_run):
+        message = (
+            f"--new-cluster needs a new token, but the spec still has the old one ({new.token})"
+        )
+        raise ImagegenError(message, where="token", hint=CHANGE_TOKEN)
+    if has_same_id:  # the record of an adopted cluster lacks the token that its ID comes from
+        message = "would give the new cluster the same ID as the old one"
+        raise ImagegenError(message, where="token", hint=CHANGE_TOKEN)
 
 
 def create_unbuilt_cluster(spec: Spec) -> Cluster:
@@ -109,12 +117,12 @@ def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
     if not problems or record.has_run:
         return problems
     # No event shows that the cluster has ever run, so suggest to start again.
-    restart = give_advice(Advice.NEW_CLUSTER, {Evidence.NEVER_RAN})
-    new_token = "Change `token` in the spec. " if token == record.token else ""
+    keeps_ids = token == record.token and {*in_spec.values()} == {*recorded.values()}
+    restart = suggest_start_over(needs_token=keeps_ids)
     # The hint for moved members is a whole procedure, to which the manual leads.
     hints = "".join(f"{problem.hint}. " for problem in problems[bool(moved) :])
-    manual = 'See "Correct a mistake" in `imagegen docs getting-started`'
-    hint = f"{new_token}{restart}\nOtherwise: {hints}{manual}"
+    manual = "See `imagegen docs getting-started start-over`"
+    hint = f"{restart}\nOtherwise: {hints}{manual}"
     message = "; ".join(problem.what for problem in problems)
     return [Problem(where=problems[0].where, what=message, hint=hint)]
 

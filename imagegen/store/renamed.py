@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from imagegen.base.problems import ImagegenError
+from imagegen.etcd.destructive_advice import suggest_start_over
 from imagegen.specification.model import Spec
 from imagegen.store.generation import RECORD
 from imagegen.store.identity import create_unbuilt_cluster
@@ -47,10 +48,19 @@ def check_not_renamed(
                 "no store found, but a sibling directory has the store of cluster"
                 f" {record.cluster}, which shares member addresses with this spec",
                 where=str(store.path),
-                hint=f"{explain_old_name(record.cluster)}. If {spec.cluster} is a separate"
-                f" cluster, or if {record.cluster} has never booted, keep the store of"
-                f" {spec.cluster} in a different directory with --pki DIR",
+                hint=_suggest_after_rename(spec, Store(store.path.parent, record.cluster)),
             )
+
+
+def _suggest_after_rename(spec: Spec, old: Store) -> str:
+    hint = (
+        f"{explain_old_name(old.cluster)}. If {spec.cluster} is a separate cluster, keep its store"
+        " in a different directory with --pki DIR"
+    )
+    with suppress(ImagegenError):
+        if not old.load_existing().record.has_run:
+            return f"{suggest_start_over()}\nOtherwise: {hint}"
+    return hint
 
 
 def explain_old_name(old_name: str) -> str:

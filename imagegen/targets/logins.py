@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from shlex import quote
 
+from imagegen.base.problems import Problem, create_warning
 from imagegen.specification.cloud_config.accounts import list_user_names
+from imagegen.specification.distributions import get_default_user
 from imagegen.specification.model import Spec
 
 _USER_OPTION = re.compile(r"( \S+) <ssh_user>")
@@ -35,3 +38,16 @@ def suggest_ssh_user(spec: Spec, default_user: str | None) -> str:
     if spec.ssh.user:
         suggestion += f" Keep {spec.ssh.user} only if your own image has that user."
     return suggestion
+
+
+def check_ssh_user(spec: Spec) -> Iterator[Problem]:
+    """Warn if `ssh.user` is left over from another distribution."""
+    if not spec.distribution or creates_ssh_user(spec):
+        return
+    default = get_default_user(spec.distribution)
+    if spec.ssh.user in {"debian", "ubuntu", "rocky", "almalinux"} - {default}:
+        yield create_warning(
+            "ssh.user",
+            f"the images of {spec.distribution} do not have a user {spec.ssh.user}",
+            f"set it to {default}, or add {spec.ssh.user} to `users`",
+        )

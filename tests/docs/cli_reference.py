@@ -10,6 +10,7 @@ import typer
 from typer.main import get_command
 
 from imagegen.cli.entry import app
+from imagegen.cli.help import name_value
 
 _INTRODUCTION = """\
 # Commands
@@ -96,8 +97,7 @@ def _format_command(name: str, command: Any, common: Mapping[str, str]) -> str:
 
 
 def _format_parameter(parameter: Any) -> str:
-    choices = "|".join(getattr(parameter.type, "choices", ()))
-    value = parameter.metavar or choices or parameter.type.name.split()[0].upper()
+    value = name_value(parameter)
     default = parameter.default
     names = ", ".join(f"`{name}`" for name in parameter.opts)
     if parameter.param_type_name == "argument":

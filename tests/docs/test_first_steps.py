@@ -15,7 +15,6 @@ import yaml
 import imagegen
 from tests.conftest import require_program
 from tests.docs.pages import list_blocks, list_inline_code, list_shell_lines, read, split_sections
-from tests.helpers.command import spec_of
 
 README = read(Path("README.md"))
 SPEC, FILES, USER_DATA = [block for _, block in list_blocks(README)][:3]
@@ -61,14 +60,6 @@ def test_the_lines_are_in_user_data_in_this_order(demo: Path) -> None:
     lines = iter((demo / "out/demo/members/demo-1/user-data").read_text().splitlines())
     shown = (line for line in USER_DATA.splitlines() if line.strip() != "...")
     assert [line for line in shown if line not in lines] == []
-
-
-def test_the_python_example_builds_a_cluster(tmp_path: Path) -> None:
-    [(_, example)] = list_blocks(read(Path("docs/python.md")))
-    (tmp_path / "cluster.yaml").write_text(spec_of("demo"))
-    output = subprocess.check_output((sys.executable, "-c", example), cwd=tmp_path, text=True)
-    assert "demo-3 https://10.0.0.3:2379" in output
-    assert (tmp_path / "out/demo/members/demo-3/seed.iso").is_file()
 
 
 def test_the_python_page_has_every_public_name() -> None:

@@ -3,6 +3,7 @@
 Each scenario has its own cluster, which is as small as possible.
 """
 
+import re
 import shlex
 import time
 from collections.abc import Callable
@@ -225,6 +226,31 @@ def source_down(testbed: Testbed) -> str:
         drill.check_membership(cluster)
         drill.check_reads(cluster, "installed")
     return f"healthy {running:.0f} s after the source was back, and {rebooted:.0f} s after a reboot"
+
+
+def wrong_gateway(testbed: Testbed) -> str:
+    """Boot with a wrong gateway, correct the spec, and follow the printed steps."""
+    address, gateway = "10.241.0.11", "10.241.0.1"  # the package source is in another network
+    spec = example(1, network={"prefix": 24, "gateway": "10.241.0.254", "dns": [gateway]})
+    spec["members"][0]["address"] = address
+    with (
+        testbed.cluster(testbed.build("wrong-gateway", spec)) as cluster,
+        testbed.network.gateway(gateway, [address]),
+    ):
+        (member,) = cluster.members
+        member.machine.power_on()
+        _wait_for_apt_error(member)
+
+        spec["network"]["gateway"] = gateway
+        (cluster.folder / "spec.yaml").write_text(yaml.safe_dump(spec))
+        output = cluster.imagegen("build", "spec.yaml", "--force")
+        [command] = re.findall(r"(?m)^ +imagegen (build .*)", output)
+        cluster.imagegen(*shlex.split(command))
+        member.machine.shut_down()
+        member.machine.power_on()
+        cluster.wait_for_state("healthy")
+        cluster.imagegen("status", "spec.yaml")
+    return f"healthy after `imagegen {command}` and one boot"
 
 
 def _wait_for_apt_error(member: Member) -> None:
@@ -504,6 +530,7 @@ SCENARIOS: dict[str, Callable[[Testbed], str]] = {
     "late": late,
     "twins": twins,
     "source-down": source_down,
+    "wrong-gateway": wrong_gateway,
     "power-cuts": power_cuts,
     "data-disk": data_disk,
     "scrub": scrub,

@@ -13,7 +13,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from imagegen._version import __version__
-from imagegen.base.files import open_new_file
+from imagegen.base.files import open_new_file, read_small_file
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -222,7 +222,7 @@ def _check_credentials(caller: Caller) -> None:
 
 def _read_client_chain(path: Path) -> Chain:
     try:
-        return parse_certificates(path.read_text(encoding="ascii", errors="replace"))
+        return parse_certificates(read_small_file(path).decode("ascii", errors="replace"))
     except ValueError as error:
         hint = "Pass another client certificate with --cert"
         raise ImagegenError(str(error), where=str(path), hint=hint) from None

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from cryptography import x509
 
+from imagegen.base.files import read_small_file
 from imagegen.base.problems import Problem, raise_errors
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
@@ -164,7 +165,7 @@ def _select_from_files(
     }
     for path in request.certificates:
         try:
-            data = path.read_bytes()
+            data = read_small_file(path)
             if b"-----BEGIN" in data:
                 certificate, *chain = parse_certificates(data.decode("utf-8", "replace"))
             else:

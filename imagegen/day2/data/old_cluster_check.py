@@ -42,13 +42,15 @@ def check_old_cluster_stopped(
     who: CallerFactory,
     *,
     has_run: bool = False,
+    built_urls: Sequence[tuple[str, str]] = (),
     announce: Callable[[Iterable[str]], None],
 ) -> list[Problem]:
     """Raise an error if an old member still answers. Return notes on members that do not answer.
 
     The members are always asked, because a store does not show whether its cluster has run: a git
     clone lacks what `imagegen status` has seen. ``announce`` gets the URLs first. ``has_run`` means
-    that the old disks have data, whatever the store has recorded.
+    that the old disks have data, whatever the store has recorded. ``built_urls`` has the names and
+    URLs in the last output, which are also asked if the store is missing.
 
     A member is recognised at either port by a certificate from one of the store's CAs, or by one
     with its address or name: the store of the old cluster may be lost. A member that lost its data
@@ -62,6 +64,8 @@ def check_old_cluster_stopped(
         for certificate in pem.parse_certificates(authority.certificate_pem)
     ]
     urls = list(_list_urls(spec, stored.record if stored else None))
+    if not stored:
+        urls = list(dict.fromkeys((*built_urls, *urls)))
     announce(url for _, url in urls)
     dial = who(store.path).dial
     served = fetch_all_certificates((url for _, url in urls), dial)
@@ -109,8 +113,12 @@ def check_old_cluster_stopped(
                 f" old cluster. {NO_ROUTE_HINT}",
             )
         )
-    if unreachable and (has_run or (stored and stored.record.has_run)):
+    if unreachable and has_run:
         notes.append(_warn_of_old_disks(unreachable))
+    elif unreachable and stored and stored.record.has_run:
+        message = "the old cluster has run, and the new one starts without its data"
+        hint = "If you need that data, keep the old disks, and see `imagegen docs recovery`"
+        notes.append(create_warning(", ".join(unreachable), message, hint))
     return notes
 
 

@@ -11,7 +11,7 @@ from imagegen.live.client import Caller
 from imagegen.live.cluster_state import ClusterState, explain_survivors
 from imagegen.live.errors import Cause, DeniedError, UnreachableError, get_cause
 from imagegen.live.expected import ExpectedCluster
-from imagegen.live.old_store import find_unknown_cluster
+from imagegen.live.old_store import find_abandoned_cluster, find_unknown_cluster
 from imagegen.live.probe import probe_members
 
 #: Seconds to wait until the members agree.
@@ -53,6 +53,7 @@ def wait_for_agreement(
         view = replace(view, probes=probe())
     if not view.is_settled:
         raise_errors(find_unknown_cluster(expected, view))
+        raise_errors(find_abandoned_cluster(expected, view.probes))
         raise _explain_unsettled(view, expected)
     return view
 

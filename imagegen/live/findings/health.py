@@ -247,7 +247,10 @@ def _report_data_loss(context: FindingContext) -> Iterator[Finding]:
             f" {loss.raft_index}, but later reverted to an older state (detected on"
             f" {loss.at:%Y-%m-%d})"
         )
-        hint = f"{restore}. To continue without the lost data: imagegen status SPEC --accept-loss"
+        hint = (
+            f"{restore}. To continue without the lost data, such as after a trial: imagegen status"
+            " SPEC --accept-loss"
+        )
         yield error("data-lost", where, message, hint)
     elif events and isinstance(accepted := events[-1], DataLost):
         message = (

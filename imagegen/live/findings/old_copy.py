@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from imagegen.base.problems import Problem, soften_errors
 from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.findings.restore import NO_QUORUM, OTHER_CLUSTER
-from imagegen.live.old_store import find_unknown_cluster
+from imagegen.live.old_store import find_abandoned_cluster, find_unknown_cluster
 
 
 def explain_by_old_store(
@@ -19,6 +19,7 @@ def explain_by_old_store(
     imagegen cannot judge them.
     """
     signs = list(find_unknown_cluster(context.known, context.view))
+    signs += find_abandoned_cluster(context.known, (*context.view.probes, *context.former_probes))
     if signs:
         findings = [item for item in findings if item.kind not in (*OTHER_CLUSTER, *NO_QUORUM)]
     signs += soften_errors(newer_changes)

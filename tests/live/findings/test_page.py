@@ -56,7 +56,7 @@ def test_the_page_lists_every_finding():
     cells = [row.split("|")[1] for row in table.splitlines() if row.startswith("| `")]
     listed = [name for cell in cells for name in re.findall(r"`([a-z-]+)`", cell)]
     assert len(listed) > 30
-    assert set(listed) == find_kinds_in_code() | {runs.KIND, old_store.KIND}
+    assert set(listed) == find_kinds_in_code() | {runs.KIND, old_store.KIND, old_store.ABANDONED}
     assert listed == sorted(listed)
 
 

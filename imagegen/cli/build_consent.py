@@ -1,0 +1,73 @@
+"""Handle a build that needs --force or --reissue: ask on a terminal, or else print the command."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from dataclasses import replace
+
+import typer
+
+from imagegen.base.problems import ImagegenError, ProblemsError, Severity
+from imagegen.cli.build_report import format_changed_files
+from imagegen.cli.output import print_message, print_problems
+from imagegen.cli.screen import SCREEN
+from imagegen.cli.seed_changes import print_changes
+from imagegen.etcd.destructive_advice import suggest_start_over
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.output.artifacts import NEEDS_FORCE
+from imagegen.output.build import BuiltCluster, FailedBuild, build_cluster
+from imagegen.output.session import Session
+from imagegen.pki.issue import NEEDS_NEW_CAS, NEEDS_REISSUE
+
+
+def ask_for_consent(
+    failed: FailedBuild, loaded: LoadedSpec, options: Options
+) -> BuiltCluster | FailedBuild:
+    """Repeat a refused build if the operator agrees. Return any other failure unchanged."""
+    kinds = {item.kind for item in failed.error.problems if item.severity is Severity.ERROR}
+    session = Session(loaded, options)
+    if kinds == {NEEDS_NEW_CAS} and session.is_draft and not options.new_cluster:
+        start_over = suggest_start_over(needs_token=loaded.spec.token is not None)
+        return _replace_hints(failed, f"{start_over}\nOtherwise, revert the setting")
+    # A running cluster gets its certificates from `imagegen certs renew`, as the hint says.
+    needs_reissue = kinds == {NEEDS_REISSUE} and not session.has_run
+    if not (needs_reissue or kinds == {NEEDS_FORCE}):
+        return failed
+    if not (SCREEN.can_answer() and sys.stdout.isatty()):
+        return _replace_hints(failed, _suggest_command(needs_reissue=needs_reissue))
+    agreed = replace(options, force=True, reissue=options.reissue or needs_reissue)
+    try:
+        if not options.dry_run:
+            _show_and_ask(build_cluster(loaded, replace(agreed, dry_run=True)), session)
+        return build_cluster(loaded, agreed)
+    except ImagegenError as error:
+        return replace(failed, error=error)
+
+
+def _suggest_command(*, needs_reissue: bool) -> str:
+    words = [word for word in sys.argv[1:] if word != "--force"]
+    advice = "`imagegen diff SPEC` shows the changes. To proceed, pass --force"
+    if needs_reissue:
+        words.append("--reissue")
+        advice = "If the cluster is running, use `imagegen certs renew SPEC`. Otherwise run"
+    return f"{advice}:\n  {shlex.join(('imagegen', *words, '--force'))}"
+
+
+def _replace_hints(failed: FailedBuild, hint: str) -> FailedBuild:
+    errors = (item for item in failed.error.problems if item.severity is Severity.ERROR)
+    return replace(failed, error=ProblemsError(replace(item, hint=hint) for item in errors))
+
+
+def _show_and_ask(planned: BuiltCluster, session: Session) -> None:
+    print_problems(planned.problems, quiet=True)
+    members, uses_terraform = len(planned.cluster.members), "terraform" in planned.targets
+    print_changes(planned.seed_changes, members, uses_terraform=uses_terraform)
+    for line in format_changed_files(replace(planned.changes, added=())):
+        print_message(line)
+    question = f"Replace the build of {planned.cluster.name}?"
+    if session.options.new_cluster:
+        question = f"{planned.cluster.name} has run. Replace it with a new cluster?"
+    sys.stdout.flush()
+    typer.confirm(question, abort=True, err=True)

@@ -1,0 +1,74 @@
+"""Show how seeds have changed, and what that does to members that have booted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from imagegen.cli.output import print_message
+from imagegen.documents import guest
+from imagegen.output.changes import Change, ChangeEffect
+
+#: With Terraform, a new instance-id does not rerun first boot, but replaces the machine.
+_TERRAFORM_EFFECTS = {
+    ChangeEffect.FIRST_BOOT: "Terraform creates a new machine. It destroys the member's present"
+    " machine, with its etcd data",
+    ChangeEffect.IGNORED: "no effect on running members: cloud-init applies this only on first"
+    " boot. Make the change on each member by hand",
+}
+
+
+def print_changes(all_changes: Iterable[Change], members: int, *, uses_terraform: bool) -> None:
+    """Print each change below its effect. ``members`` is the size of the cluster."""
+    members_by_change: dict[Change, list[str]] = {}
+    for change in all_changes:
+        members_by_change.setdefault(replace(change, member=""), []).append(change.member)
+    for effect in ChangeEffect:
+        changes = [change for change in members_by_change if change.effect is effect]
+        if changes and uses_terraform:
+            print_message(f"Effect: {_TERRAFORM_EFFECTS.get(effect, effect)}")
+        elif changes:
+            print_message(f"Effect: {effect}")
+        for change in changes:
+            names = members_by_change[change]
+            affected = "all" if len(names) == members > 1 else ", ".join(names)
+            print_message("\n".join(_format_change(change, affected)), wrap=False)
+
+
+def _format_change(change: Change, members: str) -> Iterator[str]:
+    subject = f"{change.what} ({members})" if members else change.what
+    if "\n" in change.after:
+        yield f"  {subject}"
+        yield from (f"    {line}" for line in change.after.splitlines())
+    else:
+        yield f"  {subject}: {change.before or 'none'} -> {change.after or 'none'}"
+
+
+def select_applied(changes: Iterable[Change]) -> list[Change]:
+    """Return the changes that `imagegen apply` brings to running members."""
+    return [
+        change
+        for change in changes
+        if change.effect is ChangeEffect.APPLY
+        or (change.effect is ChangeEffect.RESTART and not change.what.startswith("/"))
+    ]
+
+
+def select_ignored(changes: Sequence[Change]) -> list[Change]:
+    """Return the changes that reach a machine only at its first boot."""
+    booting = {change.member for change in changes if change.effect is ChangeEffect.FIRST_BOOT}
+    return [
+        change
+        for change in changes
+        if change.effect in (ChangeEffect.IGNORED, ChangeEffect.REPLACE)
+        or change.what in (guest.ETCD_DROPIN, guest.ETCD_UNIT)
+        # That date only follows from a renewal.
+        if change.member not in booting and change.what != "first boot's not_before"
+    ]
+
+
+def summarize_changes(changes: Sequence[Change]) -> str:
+    """Return the members and the subjects of changes, as the beginning of a sentence."""
+    members = dict.fromkeys(change.member for change in changes)
+    subjects = dict.fromkeys(change.what for change in changes)
+    return f"Changed for {', '.join(members)}: {', '.join(subjects)}."

@@ -1,0 +1,61 @@
+"""`build_seeds` returns what a build writes."""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import re
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from imagegen import Options, build_cluster, build_seeds, load_spec
+from tests.conftest import NOW, ROOT, TEMPLATES
+from tests.helpers.command import KEY, append, spec_of
+
+
+@pytest.mark.parametrize(
+    ("target", "file"), [("nocloud-iso", "seed.iso"), ("ec2", "ec2/user-data.gz")]
+)
+def test_the_seeds_are_those_of_a_build(tmp_path, target, file):
+    spec = tmp_path / "cluster.yaml"
+    spec.write_text(spec_of("c") + "secrets: split\ntemplates: own\n")
+    (tmp_path / "own").mkdir()
+    shutil.copy(TEMPLATES / "etcd.env.j2", tmp_path / "own")
+    append(tmp_path / "own/etcd.env.j2", "GOMAXPROCS=2\n")
+    options = Options(now=NOW, output=tmp_path / "out", pki=tmp_path / "pki")
+    seeds = build_seeds(spec, options, target=target)
+    assert not options.output.exists()
+
+    output = build_cluster(load_spec(spec, now=NOW), replace(options, targets=(target,))).directory
+    written = (path for path in output.rglob("*") if path.is_file())
+    assert seeds.files == {str(path.relative_to(output)): path.read_bytes() for path in written}
+    assert [member.name for member in seeds.members] == ["c-1", "c-2", "c-3"]
+    for member in seeds.members:
+        path = output / "members" / member.name / file
+        assert member.payload[path.name] == path.read_bytes()
+        assert ("GOMAXPROCS=2" in member.user_data, KEY in member.user_data) == (True, False)
+
+
+@pytest.mark.programs
+def test_the_example_of_the_manual_creates_three_instances(tmp_path, monkeypatch):
+    moto, boto3 = pytest.importorskip("moto"), pytest.importorskip("boto3")
+    [example] = re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL)
+    assert len(example.splitlines()) <= 15
+    (tmp_path / "cluster.yaml").write_text(spec_of("c").replace("10.0.0.", "10.0.0.1"))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("AWS_DEFAULT_REGION", "eu-central-1")
+    with moto.mock_aws():
+        ec2 = boto3.client("ec2")
+        network = ec2.create_vpc(CidrBlock="10.0.0.0/16")["Vpc"]["VpcId"]
+        subnet = ec2.create_subnet(VpcId=network, CidrBlock="10.0.0.0/24")["Subnet"]
+        monkeypatch.setenv("SUBNET_ID", subnet["SubnetId"])
+        monkeypatch.setenv("IMAGE_ID", ec2.describe_images()["Images"][0]["ImageId"])
+        exec(example, {})
+        instances = [item["Instances"][0] for item in ec2.describe_instances()["Reservations"]]
+        assert [item["PrivateIpAddress"] for item in instances] == [f"10.0.0.1{n}" for n in "123"]
+        answer = ec2.describe_instance_attribute(
+            InstanceId=instances[2]["InstanceId"], Attribute="userData"
+        )
+    assert b"ETCD_NAME=c-3" in gzip.decompress(base64.b64decode(answer["UserData"]["Value"]))
