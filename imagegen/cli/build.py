@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from imagegen.base.problems import ImagegenError, Problem
+from imagegen.base.problems import ImagegenError, Problem, select_warnings, soften_errors
 from imagegen.cli import parameters
 from imagegen.cli.build_consent import ask_for_consent
 from imagegen.cli.build_report import print_build_report, select_content_changes
@@ -175,6 +175,7 @@ def build(
         check_old_clusters(loaded, options, from_snapshot, offline=offline, ssh=ssh)
     if from_snapshot or bump_revision:
         options = replace(options, start=_read_start(loaded, options, from_snapshot, bump_revision))
+    _warn_of_site_config(loaded)
     print_problems(warn_of_unignored_secrets(loaded, options))
     results, failures = _build_and_report(loaded, options, jobs, quiet=quiet, verbose=verbose)
     if results and not quiet:
@@ -182,6 +183,16 @@ def build(
     if failures:
         _print_failures(failures, len(loaded))
         raise typer.Exit(1)
+
+
+def _warn_of_site_config(loaded: list[LoadedSpec]) -> None:
+    """Print what `check` finds in `extra_user_data`, once for a file that clusters share."""
+    if any(item.spec.extra_user_data for item in loaded):
+        # Importing the rules of cloud-init would slow down every other build.
+        from imagegen.inspection.site_check import check_extra_user_data  # noqa: PLC0415
+
+        problems = dict.fromkeys(p for item in loaded for p in check_extra_user_data(item))
+        print_problems(select_warnings(soften_errors(problems)))
 
 
 def _build_and_report(

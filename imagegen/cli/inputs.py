@@ -94,7 +94,7 @@ def load_spec_and_options(
 
 def read_spec(path: Path, *, quiet: bool = False) -> Spec:
     """Return a spec, without reading the files that it imports."""
-    spec, warnings = parse_spec(read_spec_text(path), source=str(path))
+    spec, warnings = parse_spec(read_spec_text(path), source=str(path), reads_files=False)
     if not quiet:
         _warn_of_seed_errors(warnings)
     return spec

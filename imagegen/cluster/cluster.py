@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 from imagegen.base.problems import Problem, raise_errors
 from imagegen.base.values import frozen, renamed
+from imagegen.cluster.endpoints import choose_endpoints, list_shared_hosts
 from imagegen.cluster.identity import (
     Identity,
     JoinedMember,
@@ -75,11 +76,19 @@ class Member:
     #: Whether the member listens on all addresses. Its advertised address can then belong to
     #: another machine that forwards connections, such as a NAT gateway.
     listens_everywhere: bool = False
+    domain: str | None = None
+    #: The names and addresses of load balancers, under which clients reach any member.
+    shared_hosts: tuple[str | Address, ...] = ()
 
     @property
     def name(self) -> str:
         """Return the name of the member, which is also its host name."""
         return self.plan.name
+
+    @property
+    def full_name(self) -> str:
+        """Return the host name with the spec's domain, if it has one."""
+        return self.plan.get_full_name(self.domain)
 
     @property
     def peer_address(self) -> Address:
@@ -139,19 +148,21 @@ class Member:
     @property
     def server_names(self) -> tuple[str, ...]:
         """Return the DNS names of the server certificate."""
-        return tuple(dict.fromkeys((self.name, *self.plan.dns_names, "localhost")))
+        shared = (host for host in self.shared_hosts if isinstance(host, str))
+        return tuple(dict.fromkeys((*self.peer_names, *shared, "localhost")))
 
     @property
     def server_addresses(self) -> tuple[Address, ...]:
         """Return the IP addresses of the server certificate: all that clients can connect to."""
         entry = self.plan
-        addresses = (self.client_address, entry.address, *entry.extra_addresses, *LOOPBACK)
+        shared = (host for host in self.shared_hosts if not isinstance(host, str))
+        addresses = (self.client_address, entry.address, *entry.extra_addresses, *shared, *LOOPBACK)
         return tuple(dict.fromkeys(addresses))
 
     @property
     def peer_names(self) -> tuple[str, ...]:
         """Return the DNS names of the peer certificate."""
-        return tuple(dict.fromkeys((self.name, *self.plan.dns_names)))
+        return tuple(dict.fromkeys((self.name, self.full_name, *self.plan.dns_names)))
 
     @property
     def peer_addresses(self) -> tuple[Address, ...]:
@@ -228,6 +239,8 @@ class Cluster:
             peer_port=etcd.peer_port,
             client_port=etcd.client_port,
             listens_everywhere=etcd.listen == "any",
+            domain=self.spec.domain,
+            shared_hosts=list_shared_hosts(self.spec),
         )
         member_id = member.member_id or compute_member_id([member.peer_url], self.token)
         return replace(member, member_id=member_id)
@@ -266,6 +279,12 @@ class Cluster:
         """Return the members' client URLs. Adopted members count only while there is no other."""
         members = self.members or self.identity.adopted.values()
         return tuple(member.client_url for member in members)
+
+    @property
+    def endpoints(self) -> tuple[str, ...]:
+        """Return the URLs for the files of clients, as `client_endpoints` chooses them."""
+        entries = [member.plan for member in self.members]
+        return choose_endpoints(self.spec, entries, self.client_urls)
 
     @property
     def one_credential(self) -> bool:

@@ -17,6 +17,13 @@ from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.program import join_program
 from imagegen.documents.readback import parse_hosts, parse_unit
+from imagegen.documents.site_config import (
+    is_hosts_addition,
+    list_commands,
+    list_data_mounts,
+    list_etcd_directories,
+    normalize_extra_user_data,
+)
 from imagegen.documents.templates import Templates
 from imagegen.etcd.variables import list_named_files
 from imagegen.pki.model import Pki
@@ -167,9 +174,11 @@ def render_hosts(sources: Sources) -> str:
     cluster, member = sources.cluster, sources.member
     hosts = _list_hosts(cluster, member)
     lines = {f"{address} {name}": None for address, names in hosts for name in names}
-    return sources.templates.render_checked(
+    text = sources.templates.render_checked(
         "hosts.j2", parse_hosts, lines, cluster=cluster, member=member, hosts=hosts
     )
+    files = normalize_extra_user_data(cluster.spec, member.plan).get("write_files", ())
+    return text + "".join(file.get("content", "") for file in files if is_hosts_addition(file))
 
 
 def render_hostname(sources: Sources) -> str:
@@ -251,6 +260,21 @@ def render_etcd_dropin(sources: MachineSources, *, of_release: bool = False) -> 
     return _render_unit(sources, "etcd-dropin.conf.j2", required, of_release=of_release)
 
 
+def render_mounts_dropin(sources: Sources) -> str | None:
+    """Return the settings that make etcd depend on the file systems that the site mounts."""
+    spec = sources.cluster.spec
+    points = list_data_mounts(spec)
+    if not points and not any("mount" in command for command in list_commands(spec)):
+        return None
+    return sources.templates.render(
+        "etcd-mounts.conf.j2",
+        cluster=sources.cluster,
+        mount_points=points,
+        paths=list(dict.fromkeys((*points, *list_etcd_directories(spec)))),
+        user=guest.ETCD_USER,
+    )
+
+
 def render_keys_unit(sources: Sources) -> str | None:
     """Return the unit that waits for private keys, unless user-data contains them."""
     if sources.embeds_keys:
@@ -328,7 +352,9 @@ def _list_hosts(cluster: Cluster, member: Member) -> list[tuple[str, tuple[str, 
     names: dict[str, tuple[str, ...]] = {}
     for listed in cluster.members:
         if listed.name in included:
-            names[str(listed.plan.address)] = (listed.name, *listed.plan.dns_names)
+            # `hostname -f` prints the first name.
+            own_names = dict.fromkeys((listed.full_name, *listed.peer_names))
+            names[str(listed.plan.address)] = tuple(own_names)
     for entry in cluster.spec.hosts:
         address = str(entry.address)
         names[address] = (*names.get(address, ()), *entry.names)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from imagegen.documents import guest
 from imagegen.documents.contents import MachineSources
 from imagegen.documents.firstboot_config import compose_install_config, installs_restic
+from imagegen.documents.site_config import has_late_steps
 from imagegen.on_member.common.contract import Installation, InstallFile
 from imagegen.specification.model import Install
 
@@ -32,6 +33,7 @@ def render_commands(template: str, sources: MachineSources) -> str:
         cluster=sources.cluster,
         member=sources.member,
         program="" if spec.is_plain else guest.PROGRAM,
+        may_reboot=has_late_steps(spec),
         missing_users=spec.family.missing_users,
         download_options=_list_download_options(spec.install),
         **describe_installation(install),

@@ -14,9 +14,9 @@ from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.compatibility.old_programs import render_old_firstboot
 from imagegen.documents import guest
-from imagegen.documents.cloud_config import list_private_files
 from imagegen.documents.contents import Sources
 from imagegen.documents.program import OPTIONAL, join_program
+from imagegen.documents.site_config import has_late_steps, list_data_mounts, list_private_files
 from imagegen.etcd.ids import format_id
 from imagegen.media.iso_writer import DISC_LIMIT
 from imagegen.media.nocloud import LABELS
@@ -31,6 +31,8 @@ from imagegen.pki.pem import describe_certificate
 from imagegen.specification.model import Install, Spec
 from imagegen.specification.secrets import Secrets
 
+#: How long first boot waits for the site's commands.
+SITE_SECONDS = 900
 _LONGEST_VALUE = 80
 #: Names that the kernel gives to disks in the order in which it finds them.
 _KERNEL_NAME = re.compile(r"/dev/(nvme\d+n\d+|(s|v|xv)d[a-y])$")
@@ -110,6 +112,10 @@ def compose_firstboot_config(
     optional: OptionalSettings = {}
     if joined and joined.earlier_ids:
         optional["earlier_ids"] = list(map(format_id, joined.earlier_ids))
+    if has_late_steps(spec):
+        optional["site_seconds"] = SITE_SECONDS
+    if mounts := list_data_mounts(spec):
+        optional["mounts"] = mounts
     has_keys_disk = secrets == Secrets.SPLIT
     keys = list(dict.fromkeys((paths.server_key, paths.peer_key)))
     keys += [paths.token_key] if spec.authentication else []
@@ -135,7 +141,9 @@ def compose_firstboot_config(
             "disk": keys_label,
             "unit": guest.KEYS_UNIT.rpartition("/")[2],
         },
-        "owned": [{"path": path, "mode": "0400"} for path in (*keys, *list_private_files(spec))],
+        "owned": [
+            {"path": path, "mode": "0400"} for path in (*keys, *list_private_files(spec, member))
+        ],
         "install": compose_install_config(spec.install, restic=installs_restic(spec)),
         "not_before": format_timestamp(not_before),
         "bootstrap_until": format_timestamp(cluster.bootstrap_until),
@@ -198,6 +206,8 @@ def select_modules(config: FirstBootConfig) -> frozenset[str]:
         "keys": config["keys"]["secrets"] != Secrets.EMBED,
         "release": config["install"].get("files"),
         "scrub": config["after_boot"] == "scrub",
+        "site_mounts": "mounts" in config,
+        "site_steps": "site_seconds" in config,
         "snapshot": config["snapshot"],
     }
     return frozenset(name for name, is_needed in needed.items() if is_needed)

@@ -335,6 +335,11 @@ def _list_units(cluster: Cluster) -> Iterator[MemberFile]:
         render=contents.render_etcd_dropin,
     )
     yield for_first_boot(
+        path=guest.MOUNTS_DROPIN,
+        description="the drop-in that keeps etcd from starting without its file systems",
+        render=contents.render_mounts_dropin,
+    )
+    yield for_first_boot(
         path=guest.KEYS_UNIT,
         description="the unit that waits for private keys",
         render=contents.render_keys_unit,

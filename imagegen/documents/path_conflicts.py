@@ -15,6 +15,7 @@ from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.documents.member_files import ETCD, list_member_files
+from imagegen.documents.site_config import is_hosts_addition
 
 
 class GuestPathKind(Enum):
@@ -175,6 +176,8 @@ def list_written_paths(config: Mapping[Any, Any], *, prefix: str = "") -> Iterat
             continue
         path, setting = _make_absolute(entry["path"]), f"{prefix}write_files[{index}]"
         if path in earlier and _is_true(entry.get("append")):
+            continue
+        if prefix and is_hosts_addition(entry):  # it becomes a part of imagegen's file
             continue
         earlier.add(path)
         stage = GuestPathStage.DEFERRED if _is_true(entry.get("defer")) else GuestPathStage.WRITTEN

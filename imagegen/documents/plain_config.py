@@ -9,10 +9,11 @@ from typing import Any
 from imagegen.base.problems import ImagegenError
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
-from imagegen.documents.cloud_config import compose_system_settings, list_private_files
+from imagegen.documents.cloud_config import compose_system_settings
 from imagegen.documents.contents import MachineSources
 from imagegen.documents.etcd_commands import INSTALL, START, render_commands
 from imagegen.documents.readback import drop_file_defaults
+from imagegen.documents.site_config import list_private_files
 from imagegen.specification.first_boot import GUARDED_HINT, NEEDS_PROGRAM
 from imagegen.specification.model import Spec
 
@@ -61,14 +62,13 @@ def compose_plain_config(
             "shell": "/usr/sbin/nologin",
         }
         config["users"] = [*config.get("users", ["default"]), account]
-    extra_packages = spec.extra_user_data.get("packages") or ()
     # cloud-init expects a package with a version as a list of both.
     packages = [
         package.split("=", 1) if "=" in package else package
         for package in spec.install.apt_packages
     ]
-    if packages or extra_packages:
-        config["packages"] = [*packages, *extra_packages]
+    if packages or spec.extra_user_data.get("packages"):
+        config["packages"] = packages
     # cloud-init writes deferred files last, wherever they are in the list.
     config["write_files"] = [
         drop_file_defaults(file)
@@ -93,7 +93,7 @@ def compose_steps(sources: MachineSources) -> dict[str, list[str]]:
         steps["hold"] = [install]
     if directories := _list_missing_directories(spec):
         steps["data"] = [f"install -d -o {user} -g {user} -m 0700 {shlex.join(directories)}"]
-    if private := list(list_private_files(spec)):
+    if private := list(list_private_files(spec, sources.member)):
         steps["private"] = [shlex.join(["chown", f"{user}:", *private])]
     steps["start"] = [render_commands(START, sources)]
     if is_release and spec.extra_user_data.get("runcmd"):

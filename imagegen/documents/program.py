@@ -18,7 +18,19 @@ from imagegen.documents.shorten import shorten
 PACKAGE = "imagegen.on_member"
 SOURCES = Path(__file__).parents[1] / "on_member"
 #: Modules that a program gets only on request, although other modules import them.
-OPTIONAL = frozenset({"alone", "data_disk", "disk_order", "keys", "release", "scrub", "snapshot"})
+OPTIONAL = frozenset(
+    {
+        "alone",
+        "data_disk",
+        "disk_order",
+        "keys",
+        "release",
+        "scrub",
+        "site_mounts",
+        "site_steps",
+        "snapshot",
+    }
+)
 #: The module with the types of configurations and results, which no program needs.
 CONTRACT = "contract"
 #: Imports that only annotations need.
@@ -58,12 +70,12 @@ def _join_shortened(names: Iterable[str]) -> str:
     imports = {line for line in lines if line.startswith(("import ", "from "))}
     needed = sorted(line for line in imports if not line.startswith(_FOR_ANNOTATIONS))
     code = (line for line in lines if line not in imports)
-    return shorten_global_names("".join((*needed, *code)))
+    return shorten_global_names(shorten_local_names("".join((*needed, *code))))
 
 
 @cache
 def _shorten_module(name: str) -> str:
-    return shorten_local_names(shorten(_read_for_joining(name)))
+    return shorten(_read_for_joining(name))
 
 
 def _read_for_joining(name: str) -> str:

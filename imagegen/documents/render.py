@@ -17,8 +17,6 @@ from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.cloud_config import (
     compose_cloud_config,
-    merge_extra_user_data,
-    normalize_extra_user_data,
 )
 from imagegen.documents.contents import Sources
 from imagegen.documents.member_files import RenderedFile, render_member_files
@@ -30,6 +28,7 @@ from imagegen.documents.plain_config import (
     compose_plain_config,
     compose_steps,
 )
+from imagegen.documents.site_config import divide_settings, merge_extra_user_data
 from imagegen.documents.templates import Templates
 from imagegen.pki.model import Pki
 from imagegen.specification.model import APPENDED
@@ -86,7 +85,6 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
     cluster, member = sources.cluster, sources.member
     files = sorted(files, key=lambda item: item.file.is_program)  # readable files come first
     entries = [item.to_write_files_entry(is_plain=cluster.spec.is_plain) for item in files]
-    extra = normalize_extra_user_data(cluster.spec)
     steps: dict[str, list[str]] = {}
     if cluster.spec.is_plain:
         if cluster.identity.restored and not cluster.joined(member):
@@ -94,10 +92,10 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
         template = "user-data-plain.yaml.j2"
         steps = compose_steps(sources)
         config = compose_plain_config(cluster, member, entries, steps)
-        extra.pop("packages", None)  # `config` already contains these packages
     else:
         template = "user-data.yaml.j2"
         config = compose_cloud_config(cluster, member, entries)
+    config, extra = divide_settings(config, cluster.spec, member)
     user_data = sources.seed_templates.render_checked(
         template,
         load_trusted_yaml,

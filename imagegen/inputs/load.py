@@ -36,6 +36,7 @@ from imagegen.etcd.variable_combinations import check_settings
 from imagegen.inputs.backup_secrets import read_backup_secrets
 from imagegen.inputs.options import Options
 from imagegen.inputs.pinned_files import check_bundle
+from imagegen.inputs.site_rules import check_site_rules
 from imagegen.media.encodings import get_file_text
 from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import ImportedPki
@@ -62,6 +63,8 @@ class LoadedSpec(ResultWithProblems):
     spec: Spec
     imported: ImportedPki | None = field(repr=False)
     backup_secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: The content of the file, which may have been a pipe.
+    text: str = field(default="", repr=False)
     #: Why no seeds can be made from this spec. For a running cluster, these are only warnings.
     seed_errors: tuple[Problem, ...] = ()
 
@@ -135,7 +138,8 @@ def load_spec(
     ``data`` is as for :func:`read_spec_text`. The key of an imported CA is read only to sign, or
     with ``checks_ca_keys``. If the spec does not name one, the program ``ca_signer`` signs.
     """
-    spec, reader = read_spec(read_spec_text(path, data), source=str(path))
+    text = read_spec_text(path, data)
+    spec, reader = read_spec(text, source=str(path))
     imported: ImportedPki | None = None
     problems: Sequence[Problem] = ()
     if spec.pki.imports:  # a spec without that section does not load its modules
@@ -160,6 +164,7 @@ def load_spec(
         *check_bundle(spec, path.parent),
         *_check_targets(spec),
         *check_ssh_user(spec),
+        *check_site_rules(spec),
         *_check_source_keys(spec, now),
     ):
         reader.add_named_problem(problem)
@@ -167,6 +172,7 @@ def load_spec(
     return LoadedSpec(
         path=path,
         spec=spec,
+        text=text,
         imported=imported,
         backup_secrets=backup_secrets,
         problems=tuple(reader.problems),

@@ -19,19 +19,15 @@ from imagegen.base.problems import (
     judge_for_seeds,
     select_warnings,
 )
-from imagegen.documents.cloud_config import normalize_extra_user_data
 from imagegen.inputs.load import (
     collect_notes,
     load_spec,
-    read_spec_text,
     suggest_production_settings,
 )
 from imagegen.inputs.options import Options
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.output_directory import check_output, is_output_directory
-from imagegen.inspection.seed.findings import Findings
 from imagegen.inspection.seed.inspect import inspect_source
-from imagegen.inspection.seed.limited_yaml import YamlDocument
 from imagegen.inspection.seed.source import (
     SeedSource,
     has_documents,
@@ -40,14 +36,12 @@ from imagegen.inspection.seed.source import (
     read_image,
     read_source,
 )
-from imagegen.inspection.seed.user_data import UserDataReader
+from imagegen.inspection.site_check import check_extra_user_data
 from imagegen.output.draft import check_draft
 from imagegen.output.member_packager import find_oversized_seeds
 from imagegen.output.session import Session
 from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
-from imagegen.specification.document_reader import compose_yaml
-from imagegen.specification.model import Spec
 
 
 def check_path(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
@@ -75,14 +69,13 @@ def find_problems(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
 
 def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
     loaded = load_spec(path, data, now=now, checks_ca_keys=True)
-    user_data_problems = _check_extra_user_data(loaded.spec, read_spec_text(path, data), str(path))
     # The store in the default directory, if there is one, has the targets of the last build.
     session = Session(loaded, Options(now=now, dry_run=True))
     return [
         *judge_for_seeds(loaded.problems),
         *collect_notes(loaded, now),
         *suggest_production_settings(loaded),
-        *user_data_problems,
+        *check_extra_user_data(loaded),
         *find_oversized_seeds(session),
         *_warn_of_replaced_machines(session),
         *_check_next_boot(session),
@@ -101,19 +94,6 @@ def _warn_of_replaced_machines(session: Session) -> Iterator[Problem]:
         if managed := list_managed_members(session):
             for problem in check_generations(session, session.cluster, managed):
                 yield replace(problem, severity=Severity.WARNING)
-
-
-def _check_extra_user_data(spec: Spec, text: str, source: str) -> Iterator[Problem]:
-    """Check the operator's own cloud-config as cloud-init would."""
-    name = "extra_user_data"
-    if spec.extra_user_data:
-        node = YamlDocument({}, compose_yaml(text, source)).find_node(name)
-        assert node  # tells mypy that the spec has this setting
-        document = YamlDocument(normalize_extra_user_data(spec), node)
-        findings = Findings(source, document=name, distribution=spec.distribution).at(name)
-        UserDataReader(findings).read_config(findings, document, {})
-        for problem in findings.problems:
-            yield replace(problem, what=f"{name}: {problem.what}")
 
 
 def check_seed(seed_source: SeedSource, *, now: datetime) -> list[Problem]:

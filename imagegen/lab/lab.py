@@ -135,8 +135,9 @@ class Lab:
     def build_etcdctl_command(self, *arguments: str, at: str | None = None) -> tuple[str, ...]:
         """Return the command line that runs etcdctl for the cluster, or for one member."""
         environment = parse_env((self._client / "etcdctl.env").read_text(encoding="utf-8"))
-        if at:
-            environment["ETCDCTL_ENDPOINTS"] = self.members[at]["client_url"]
+        # The lab has neither the names nor the load balancer of `client_endpoints`.
+        names = [at] if at else self.members
+        environment["ETCDCTL_ENDPOINTS"] = ",".join(self.members[n]["client_url"] for n in names)
         settings = (f"{name}={value}" for name, value in environment.items())
         return self.lan.enter_command(
             "env", "--chdir", str(self._client), *settings, "etcdctl", *arguments

@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 
 from imagegen.base.problems import ImagegenError, Problem, create_note, create_warning
 from imagegen.cluster.cluster import Cluster
+from imagegen.cluster.endpoints import choose_endpoints
 from imagegen.documents.output_names import CLIENT, MONITORING
 from imagegen.documents.templates import Templates
 from imagegen.etcd.versions import EXAMPLE_RELEASE, Version
@@ -39,7 +40,7 @@ def render_client_files(
     """Render every file for clients. Each program in ``served`` has its own folder."""
     texts = {"ca.pem": pki.ca.chain_pem}
     settings = {
-        "ETCDCTL_ENDPOINTS": ",".join(cluster.client_urls),
+        "ETCDCTL_ENDPOINTS": ",".join(cluster.endpoints),
         "ETCDCTL_CACERT": "ca.pem",
     }
     if pki.client:
@@ -142,12 +143,14 @@ def _build_variables(cluster: Cluster, software: Software) -> dict[str, Any]:
             hint="remove this setting, or use an address that other machines can reach",
         )
     has_own_port = urls != list(cluster.client_urls)
+    urls = list(choose_endpoints(cluster.spec, [member.plan for member in cluster.members], urls))
     if software is Software.KUBEADM:
         return {"http_urls": urls if has_own_port else []}
     if cluster.settings(cluster.members[0]).get("ETCD_ENABLE_GRPC_GATEWAY") == "false":
         message = f"{software} needs etcd's gRPC gateway, which is disabled"
         hint = "remove this setting"
         raise ImagegenError(message, where="etcd.settings.ETCD_ENABLE_GRPC_GATEWAY", hint=hint)
-    # If HTTP has its own port, Patroni must not use the client URLs that etcd announces.
+    # Patroni would otherwise switch to the client URLs that etcd announces.
+    is_fixed = urls != list(cluster.client_urls)
     hosts = [urlsplit(url).netloc for url in urls]
-    return {"protocol": urlsplit(urls[0]).scheme, "hosts": hosts, "fixed": has_own_port}
+    return {"protocol": urlsplit(urls[0]).scheme, "hosts": hosts, "fixed": is_fixed}

@@ -12,9 +12,11 @@ def plan_member_leaves(cluster: Cluster, member: Member) -> tuple[Leaf, ...]:
     """Return a member's server leaf and peer leaf, or one leaf for both roles."""
     entry = member.plan
     explicit = {*entry.dns_names, *entry.extra_addresses}
+    if member.domain:
+        explicit.add(member.full_name)
     server_sans = (*member.server_names, *member.server_addresses)
     peer_sans = (*member.peer_names, *member.peer_addresses)
-    server_required = frozenset({member.client_address, *explicit})
+    server_required = frozenset({member.client_address, *explicit, *member.shared_hosts})
     # etcd compares a peer's certificate with the address that the peer connects from.
     peer_required = frozenset(
         {member.peer_address, *member.own_addresses, entry.address, *explicit}

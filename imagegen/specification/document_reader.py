@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import re
 from functools import lru_cache
 from itertools import takewhile
@@ -71,6 +72,23 @@ def compose_yaml(text: str, source: str) -> yaml.Node:
     keys = [key.value for key, _ in node.value]
     if "sops" in keys or not ("cluster" in keys or "members" in keys):
         _check_copied_text(text, -1, source)
+    return node
+
+
+def compose_named_yaml(text: str, name: str) -> yaml.Node | None:
+    """Return the nodes of a file that a spec names. Their positions have the file's name."""
+    if is_nested_too_deeply(text):
+        raise _create_error("is nested too deeply", "reduce the nesting", name)
+    stream = io.StringIO(text)
+    stream.name = name
+    try:
+        node: yaml.Node | None = yaml.compose(stream, Loader=LOADER)
+    except (yaml.YAMLError, ValueError) as error:
+        mark = getattr(error, "problem_mark", None)
+        message = getattr(error, "problem", None) or str(error)
+        hint = explain_yaml_error(message, text[mark.index :][:1] if mark else "")
+        position = (mark.line, mark.column) if mark else None
+        raise _create_error(f"invalid YAML: {message}", hint, name, position=position) from None
     return node
 
 

@@ -12,6 +12,7 @@ from imagegen.specification.model import Spec
 def list_local_files(spec: Spec, folder: Path) -> list[str]:
     """Return the path of each file as the spec has it: absolute, or relative to ``folder``."""
     names: list[str | None] = [text for _, text in _list_texts(spec.pki.imports)]
+    names += spec.user_data_files
     names += (file.file for file in spec.install.bundled_files)
     if backup := spec.backup:
         names += backup.password_file, backup.environment_file, backup.ca_file, backup.ssh_key_file

@@ -9,7 +9,7 @@ Derived values such as URLs, IDs and certificate names belong to
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import Any, NamedTuple
@@ -40,6 +40,7 @@ from imagegen.specification.schema import (
     Integer,
     ListOf,
     MappingOf,
+    MergedMapping,
     OneOf,
     Section,
     SpecReader,
@@ -60,6 +61,9 @@ FORMAT = 1
 #: Maximum number of members. Each member's files list all others, so a build of 1,000 members would
 #: write 400 MB.
 MOST_MEMBERS = 100
+
+#: The entry of `client_endpoints` that stands for the names of all members.
+MEMBER_NAMES = "names"
 
 #: Keys of cloud-config that hold lists. The operator's entries are appended to imagegen's.
 APPENDED = ("bootcmd", "write_files", "runcmd", "users", "ssh_authorized_keys")
@@ -176,6 +180,17 @@ class MemberSpec:
         " does not rerun it.",
         default=1,
     )
+
+    def get_full_name(self, domain: str | None) -> str:
+        """Return the name that `hostname -f` prints."""
+        return f"{self.name}.{domain}" if domain else self.name
+
+    def find_own_name(self, domain: str | None, members: Sequence[MemberSpec]) -> str | None:
+        """Return a DNS name that leads only to this member."""
+        if domain:
+            return self.get_full_name(domain)
+        shared = {name for other in members if other.name != self.name for name in other.dns_names}
+        return next((n for n in self.dns_names if n not in shared and "*" not in n), None)
 
 
 @frozen
@@ -1006,6 +1021,17 @@ class Spec:
         f"Members of the cluster. The limit is {MOST_MEMBERS}, but etcd recommends no more than 7."
         " Each member needs a `name` and an `address`.",
     )
+    domain: str | None = declare_setting(
+        kinds.DOMAIN,
+        "DNS domain of the members. NAME.DOMAIN is each member's full host name, and is in its"
+        " certificates.",
+    )
+    client_endpoints: tuple[str, ...] = declare_setting(
+        ListOf(kinds.ENDPOINT),
+        "Endpoints in the files for clients: `names` for the members' full names, or HOST[:PORT]"
+        " of a load balancer, which is added to the members' certificates. Default: the members'"
+        " addresses.",
+    )
     distribution: str | None = declare_setting(
         OneOf(SUPPORTED, CODENAMES, TOO_OLD_FOR_ANY, explain=explain_other_system),
         "Linux distribution that the members run. It determines which etcd settings are"
@@ -1056,10 +1082,15 @@ class Spec:
         "disk; external: you copy them. Default: depends on the target.",
     )
     extra_user_data: Mapping[str, Any] = declare_setting(
-        MappingOf(Text(description="a cloud-config key", pattern=r"[a-z][a-z0-9_-]*"), AnyValue()),
-        "Your own cloud-config, such as packages, users, write_files and runcmd. It is appended "
-        "to imagegen's.",
+        MergedMapping(
+            Text(description="a cloud-config key", pattern=r"[a-z][a-z0-9_-]*"), AnyValue()
+        ),
+        "Your own cloud-config, such as packages, users, write_files and runcmd. It is added to"
+        " imagegen's. Write it here, name a file relative to the spec, or list several of both. A"
+        " file may also be a script. See `imagegen docs sites`.",
     )
+    #: The files that `extra_user_data` names. This is not a setting.
+    user_data_files: tuple[str, ...] = ()
     templates: str | None = declare_setting(
         kinds.LOCAL_FILE,
         "Directory with your own templates, relative to the spec. The `--templates` option"

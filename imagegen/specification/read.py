@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 
 import yaml
@@ -19,6 +20,7 @@ from imagegen.specification.checks import (
     servers,
     user_data,
 )
+from imagegen.specification.cloud_config.parts import PartReader
 from imagegen.specification.document_reader import compose_yaml
 from imagegen.specification.draft import Draft, SettingProblem
 from imagegen.specification.model import FORMAT, MemberSpec, Spec
@@ -31,6 +33,7 @@ CHECKS: tuple[Callable[[Draft], Iterator[SettingProblem]], ...] = (
     members.check_cluster_size,
     members.check_duplicates,
     members.check_dns_names,
+    members.check_endpoint_names,
     members.check_address_families,
     members.check_client_names,
     members.check_host_names,
@@ -78,9 +81,11 @@ CHECKS: tuple[Callable[[Draft], Iterator[SettingProblem]], ...] = (
     pki.check_lifetimes,
     pki.check_imports,
     user_data.check_extra_keys,
+    user_data.check_host_name_keys,
+    user_data.check_shared_sections,
     user_data.check_module_lists,
     user_data.check_extra_commands,
-    user_data.check_planned_reboot,
+    user_data.check_placeholders,
     user_data.check_shell_syntax,
     user_data.check_formatted_disks,
     user_data.check_extra_files,
@@ -91,17 +96,22 @@ CHECKS: tuple[Callable[[Draft], Iterator[SettingProblem]], ...] = (
 )
 
 
-def parse_spec(text: str, *, source: str) -> tuple[Spec, tuple[Problem, ...]]:
+def parse_spec(
+    text: str, *, source: str, reads_files: bool = True
+) -> tuple[Spec, tuple[Problem, ...]]:
     """Return the spec in ``text``, and the warnings about it.
 
     ``source`` names the text in messages, such as ``cluster.yaml``. A warning with
     ``blocks_seeds`` is an error in a build.
+
+    The files of `extra_user_data` are relative to ``source``. A spec that is not for seeds can do
+    without their contents: pass ``reads_files=False``.
     """
-    spec, reader = read_spec(text, source=source)
+    spec, reader = read_spec(text, source=source, reads_files=reads_files)
     return spec, select_warnings(reader.problems)
 
 
-def read_spec(text: str, *, source: str) -> tuple[Spec, SpecReader]:
+def read_spec(text: str, *, source: str, reads_files: bool = True) -> tuple[Spec, SpecReader]:
     """Read a spec like :func:`parse_spec`, and return the reader too, to report more problems."""
     root = compose_yaml(text, source)
     reader = SpecReader(source, text, partial(_suggest_rewrite, root))
@@ -112,6 +122,8 @@ def read_spec(text: str, *, source: str) -> tuple[Spec, SpecReader]:
                 f"write it like this, with your cluster's name:\ncluster: name\nmembers:{members}"
             )
             raise ImagegenError("is a list of machines, not a spec", where=source, hint=hint)
+    parts = PartReader(source, reads_files=reads_files)
+    parts.expand(root)
     spec: Spec = reader.read(Section(Spec), root, ())
     if (reader.draft.get(int, "format") or FORMAT) > FORMAT:
         reader.found.clear()  # other settings may be valid in the newer format
@@ -121,8 +133,10 @@ def read_spec(text: str, *, source: str) -> tuple[Spec, SpecReader]:
     # The members share some settings, whose problems are the same for each of them.
     for problem in dict.fromkeys(problem for check in CHECKS for problem in check(reader.draft)):
         reader.add_problem(problem)
+    for problem in user_data.check_pasted_headers(reader.draft, text):
+        reader.add_problem(problem)
     raise_errors(reader.problems)
-    return spec, reader
+    return replace(spec, user_data_files=tuple(parts.names)), reader
 
 
 def _suggest_rewrite(root: yaml.Node, path: Path, node: yaml.Node) -> str:

@@ -12,6 +12,7 @@ from imagegen.specification.schema import (
     Integer,
     ListOf,
     MappingOf,
+    MergedMapping,
     OneOf,
     ParsedSetting,
     Section,
@@ -147,6 +148,9 @@ def _build_schema(kind: SettingType[Any]) -> dict[str, Any]:
                 schema["minItems"] = kind.at_least
             if kind.at_most is not None:
                 schema["maxItems"] = kind.at_most
+        case MergedMapping():
+            part = _build_schema(MappingOf(kind.key, kind.value)) | {"type": ["object", "string"]}
+            schema = part | {"type": ["object", "string", "array"], "items": part}
         case MappingOf():
             names, values = _build_schema(kind.key), _build_schema(kind.value)
             schema = {"type": "object", "propertyNames": names, "additionalProperties": values}
@@ -229,6 +233,8 @@ def _describe_values(kind: SettingType[Any]) -> str:
             return "settings"
         case ListOf():
             return f"list: {_describe_values(kind.item)}"
+        case MergedMapping():
+            return "settings, a file name, or a list of both"
         case MappingOf():
             return f"{_describe_values(kind.value)}, by name"
         case OneOf():

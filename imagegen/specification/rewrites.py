@@ -269,7 +269,7 @@ def _compose_mapping(text: str) -> yaml.Node | None:
 def _convert_document(setting: str, text: str, style: str | None) -> str:
     """Convert a whole cloud-config or network-config that is written as text."""
     if text.startswith("#!") and setting == "extra_user_data":
-        return "move the script to extra_user_data.write_files, and run it in `runcmd`"
+        return "save the script as a file next to the spec, and write `extra_user_data: setup.sh`"
     marker = style if style in ("|", ">") else "quotes"
     hint = f"remove the {marker} after `{setting}:`, so that YAML reads the text as settings"
     document = _compose_mapping(text)

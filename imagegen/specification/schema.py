@@ -55,7 +55,9 @@ from imagegen.specification.yaml_nodes import (
     format_flow,
     format_node,
     format_path,
+    format_position,
     get_unambiguous_text,
+    is_in_named_file,
 )
 
 T_co = TypeVar("T_co", covariant=True)
@@ -187,8 +189,9 @@ class SpecReader:
         where, line, column, excerpt = self.source, 0, 0, ""
         if node := self.draft.places.get(path):
             line, column = node.start_mark.line + 1, node.start_mark.column + 1
-            where = f"{self.source}:{line}:{column}"
-            excerpt = format_excerpt(self.text, line - 1, column - 1)
+            where = format_position(node.start_mark, self.source)
+            if not is_in_named_file(node.start_mark):  # a cloud-config may have passwords
+                excerpt = format_excerpt(self.text, line - 1, column - 1)
         located = Problem(
             where=where,
             what=message,
@@ -473,6 +476,10 @@ class MappingOf(SettingType[Mapping[Key_co, T_co]], Generic[Key_co, T_co]):
         return result
 
 
+class MergedMapping(MappingOf[str, Any]):
+    """A mapping that may be given as files and mappings, which are merged before it is read."""
+
+
 @dataclass(eq=False, repr=False)
 class Section(SettingType[T_co]):
     """A mapping whose keys are the fields of a dataclass (:func:`declare_setting`)."""
@@ -483,7 +490,7 @@ class Section(SettingType[T_co]):
     def settings(self) -> dict[str, Mapping[str, Any]]:
         """Return the declaration of each setting. The field of `for`, a keyword, is `for_`."""
         declared = fields(self.cls)  # type: ignore[arg-type]  # a dataclass
-        return {item.name.rstrip("_"): item.metadata for item in declared}
+        return {item.name.rstrip("_"): item.metadata for item in declared if item.metadata}
 
     def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> T_co:
         """Return an instance of the dataclass."""

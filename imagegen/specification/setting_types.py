@@ -171,6 +171,13 @@ def _check_interface_name(text: str) -> str:
     return text
 
 
+def _check_endpoint(text: str) -> str:
+    url = urlsplit(f"//{text}")
+    _check_host(url.hostname or "")
+    _ = url.port  # raises ValueError for a number that is too large
+    return text
+
+
 def _check_host(text: str) -> str:
     if ":" in text or re.fullmatch(r"[0-9.]+", text):
         ip_address(text)
@@ -232,6 +239,19 @@ DNS_NAME = Text(
     pattern=DNS_NAME_PATTERN,
     hint="use dot-separated labels of lower-case letters, digits and '-' (RFC 1123)",
     suggest=lambda text: text.lower().strip("."),
+)
+DOMAIN = Text(
+    description="a DNS domain",
+    pattern=rf"(?=.{{1,189}}$){LABEL}(\.{LABEL})*",  # a member's name needs the other 64 characters
+    hint="use a name such as example.org",
+    suggest=lambda text: text.lower().strip("*."),
+)
+ENDPOINT = Text(
+    description="an endpoint",
+    pattern=rf"(?=.{{1,253}}$)({LABEL}(\.{LABEL})*|\[[0-9a-f:]+\])(:[1-9][0-9]*)?",
+    parse=_check_endpoint,
+    hint='use `names`, or a host such as etcd.example.org, 10.240.0.10:2379 or "[fd00::10]"',
+    suggest=lambda text: text.lower().removeprefix("https://").rstrip("/."),
 )
 ADDRESS = ParsedSetting(
     description="an IP address",

@@ -48,6 +48,17 @@ def format_path(path: Path) -> str:
     return text
 
 
+def is_in_named_file(mark: yaml.Mark) -> bool:
+    """Tell whether a position is in a file that the spec names. PyYAML calls a text ``<...>``."""
+    return not re.fullmatch("(<.*>)?", mark.name)
+
+
+def format_position(mark: yaml.Mark, source: str) -> str:
+    """Format a position as FILE:LINE:COLUMN. ``source`` is the name of the main text."""
+    file = mark.name if is_in_named_file(mark) else source
+    return f"{file}:{mark.line + 1}:{mark.column + 1}"
+
+
 def find_node(node: yaml.Node, path: Path) -> yaml.Node | None:
     """Return the node at a path below ``node``, or None."""
     if not path:

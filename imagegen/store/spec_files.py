@@ -127,7 +127,7 @@ def _read_spec(path: Path, base: Path, clusters: set[str]) -> SpecFile | None:
     if not names or "members" not in text:
         return None
     try:
-        spec, _ = parse_spec(text, source=str(path))
+        spec, _ = parse_spec(text, source=str(path), reads_files=False)
     except ImagegenError:  # a spec that is being edited is still worth saving
         return SpecFile(path=path, base=base, cluster=names[0], spec=None)
     if spec.cluster not in clusters:

@@ -46,19 +46,23 @@ def test_a_program_has_the_same_instructions(entry):
 
 def test_only_local_variables_get_other_names():
     source = 'def f(path):\n\ttext="ä";size=len(text);path=g(size=size)\n\treturn a(path.size)\n'
-    short = 'def f(path):\n\tb="ä";c=len(b);path=g(size=c)\n\treturn a(path.size)\n'
+    short = 'def f(b):\n\tc="ä";d=len(c);b=g(size=d)\n\treturn a(b.size)\n'
+    assert shorten_local_names(source) == short
+
+
+def test_a_variable_has_its_new_name_in_texts_and_handlers():
+    source = """def f(r):\n\ttry:pass\n\texcept E as x:return f"x {r['x']:x} {x.r!r}"\n"""
+    short = """def f(a):\n\ttry:pass\n\texcept E as b:return f"x {a['x']:x} {b.r!r}"\n"""
     assert shorten_local_names(source) == short
 
 
 @pytest.mark.parametrize(
     "body",
     [
-        'name=1;return f"{name}"',
         "global name;name=1",
         "return name,[1 for name in()]",
-        "name=1;return lambda name:name",
+        "return(lambda name:name)(name=1)",
         "import os as name;name=1",
-        "name=1\n\ttry:pass\n\texcept OSError as name:pass",
     ],
 )
 def test_a_name_with_another_meaning_stays(body):

@@ -32,10 +32,11 @@ from .life import LIFE, restored
 from .red_hat import RED_HAT
 from .report import Report, Trial
 from .scenario import SCENARIOS as ARRIVALS
+from .sites import SITES
 from .ubuntu import UBUNTU
 
 DRILLS = INCIDENTS | LIFE
-SCENARIOS = ARRIVALS | {"restored": restored} | UBUNTU | RED_HAT
+SCENARIOS = ARRIVALS | {"restored": restored} | SITES | UBUNTU | RED_HAT
 
 
 def main() -> int:

@@ -12,6 +12,7 @@ import yaml
 from imagegen.base.problems import Problem, Severity
 from imagegen.inspection.seed.limited_yaml import format_scalar
 from imagegen.specification.distributions import get_cloud_init_version
+from imagegen.specification.yaml_nodes import format_position
 
 #: Maximum number of problems of one seed.
 PROBLEM_LIMIT = 200
@@ -76,9 +77,9 @@ class Findings:
             where = f"/{self.name}" if self.name else ""
             if self._document and self.name.startswith(self._document):
                 where = self.name.removeprefix(self._document)
-            if mark:
-                where += f":{mark.line + 1}:{mark.column + 1}"
             where = self._source + where
+            if mark:
+                where = format_position(mark, where)
             self.problems.append(Problem(where=where, what=what, hint=hint, severity=severity))
 
     add_error = partialmethod(add, Severity.ERROR)

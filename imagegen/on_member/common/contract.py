@@ -124,6 +124,10 @@ class OptionalSettings(TypedDict, total=False):
     #: The IDs that a member had before it was replaced, to recognise its old data.
     earlier_ids: list[str]
     programs: list[SeparateProgram]
+    #: How long to wait for the site's commands.
+    site_seconds: int
+    #: The site's mount points for etcd's data.
+    mounts: list[str]
 
 
 class FirstBootConfig(EtcdConfig, OptionalSettings):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
@@ -35,6 +36,9 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
         if warning := describe_missing_addresses(config) or describe_small_disk(config):
             progress.say("starting", warning)
         return
+    # The checks below would look for the data in the wrong directory.
+    if Path(os.environ.get("ETCD_DATA_DIR", config["data_dir"])) != Path(config["data_dir"]):
+        raise FailedError(f"ETCD_DATA_DIR is not {config['data_dir']}", "set etcd.data_directory")
     if is_refused(config, progress):
         result = progress.read()
         raise RefusedError(result["reason"], result["hint"])
@@ -45,7 +49,10 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
             f"run imagegen snapshot rescue. Then restore the WAL, or {replace}",
         )
     if progress.finished.exists():
-        raise RefusedError(f"{config['data_dir']} is empty, but used to contain data", replace)
+        raise RefusedError(
+            f"{config['data_dir']} is empty, but used to contain data",
+            f"a mount may be missing, or hide the data; if not, {replace}",
+        )
     consent = (ask_others if config["others"] else bootstrap_alone)(config, progress)
     if twin := find_twin(config):
         hint = "two machines have the same seed: stop one of them"

@@ -34,6 +34,8 @@ from imagegen.on_member.firstboot.machine import (
 )
 from imagegen.on_member.firstboot.peer_port import PeerPort
 from imagegen.on_member.firstboot.scrub import scrub
+from imagegen.on_member.firstboot.site_mounts import wait_for_mounts
+from imagegen.on_member.firstboot.site_steps import wait_for_site
 from imagegen.on_member.firstboot.start_check import is_refused
 
 
@@ -48,12 +50,14 @@ def run(config: FirstBootConfig, progress: Progress) -> None:
     progress.report("waiting", "first boot has started")
     ignore_missing_seed(config)
     steps = {
+        # A member's program lacks the modules of steps that it does not need.
+        "site": wait_for_site if "site_seconds" in config else None,
         "address": wait_for_addresses,
         "clock": wait_for_clock,
+        "mounts": wait_for_mounts if "mounts" in config else None,
         "install": install,
         # The disk is mounted before anything is created in the data directory, because the
-        # directory would otherwise be on the root disk. A member's program lacks the modules of
-        # steps that it does not need.
+        # directory would otherwise be on the root disk.
         "data_disk": prepare_data_disk if config["data_disk"] else None,
         "keys": take_keys if config["keys"]["secrets"] != "embed" else None,
         "snapshot": take_snapshot if config["snapshot"] else None,

@@ -9,7 +9,7 @@ from typing import Any
 
 from imagegen.base.problems import Severity
 from imagegen.specification.draft import Draft, SettingProblem, create_warning
-from imagegen.specification.model import MemberSpec, Nic
+from imagegen.specification.model import MEMBER_NAMES, MemberSpec, Nic
 from imagegen.specification.nics import (
     SEVERAL_NETWORKS_HINT,
     find_mac_addresses,
@@ -117,6 +117,17 @@ def _find_duplicates(
 def _get_entry(path: Path) -> Path:
     """Return the path of the list entry that contains a value, such as a member."""
     return path[: [isinstance(part, int) for part in path].index(True) + 1]
+
+
+def check_endpoint_names(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that each member has a name, if the clients are to use names."""
+    if MEMBER_NAMES not in (draft.get(tuple, "client_endpoints") or ()):
+        return
+    members, domain = draft.get(tuple, "members") or (), draft.get(str, "domain")
+    if unnamed := [member.name for member in members if not member.find_own_name(domain, members)]:
+        message = f"{unnamed[0]} does not have a DNS name of its own"
+        hint = "set `domain`, or give each member its own entry in dns_names"
+        yield SettingProblem(("client_endpoints",), message, hint)
 
 
 def check_dns_names(draft: Draft) -> Iterator[SettingProblem]:

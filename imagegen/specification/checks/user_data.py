@@ -11,6 +11,7 @@ from imagegen.specification.cloud_config import commands as shell
 from imagegen.specification.cloud_config.accounts import find_group_conflicts
 from imagegen.specification.cloud_config.disks import check_erased_disks
 from imagegen.specification.cloud_config.file_modes import suggest_mode
+from imagegen.specification.cloud_config.placeholders import NAMES, PLACEHOLDER, PLACEHOLDER_HINT
 from imagegen.specification.distributions import (
     GROUPS,
     SYSTEM_USERS,
@@ -21,16 +22,24 @@ from imagegen.specification.draft import Draft, SettingProblem, create_seed_erro
 from imagegen.specification.families import get_family
 from imagegen.specification.first_boot import FirstBoot
 from imagegen.specification.model import APPENDED, Apt, DataDisk, EtcdSpec, Ntp, User
-from imagegen.specification.yaml_nodes import Path, format_path
+from imagegen.specification.yaml_nodes import Path, format_path, is_in_named_file
 
 #: Keys of cloud-config that only imagegen may set, with a hint.
 NOT_EXTRA: Mapping[str, str] = {
     **dict.fromkeys(
-        ("hostname", "fqdn", "preserve_hostname"),
+        ("hostname", "preserve_hostname"),
         "remove it: imagegen uses the member's name as the host name",
     ),
+    "fqdn": "remove it, and set `domain` in the spec: a member's full name is then NAME.DOMAIN",
     "manage_etc_hosts": "remove it, and list host names under `hosts`",
     "network": "use the spec's top-level `network` setting: user-data cannot configure the network",
+}
+#: The values of those keys that ask for what imagegen does anyway.
+_AGREEING: Mapping[str, object] = {
+    "hostname": "${imagegen.name}",
+    "fqdn": "${imagegen.fqdn}",
+    "preserve_hostname": False,
+    "manage_etc_hosts": False,
 }
 #: A module list of cloud-init, the setting that uses it (empty if imagegen always does), and the
 #: modules that must be in it.
@@ -47,21 +56,13 @@ _UNQUOTED = "quote it: YAML reads text with an unquoted colon as a mapping"
 
 
 def check_extra_keys(draft: Draft) -> Iterator[SettingProblem]:
-    """Check that extra_user_data does not conflict with imagegen or with another setting."""
-    defined_by = {
-        "apt": draft.get(Apt, "install", "apt") and "install.apt",
-        "ntp": draft.get(Ntp, "ntp") and "ntp",
-    }
+    """Check that extra_user_data can be merged with imagegen's cloud-config."""
     # Without the first-boot program, cloud-init also installs imagegen's packages from this list.
     is_plain = draft.get(str, "first_boot") == FirstBoot.PLAIN
     appended = {*APPENDED, "packages"} if is_plain else APPENDED
     for path, value in draft.iterate(object, "extra_user_data", str):
         key = str(path[-1])
-        if key in NOT_EXTRA:
-            yield SettingProblem(path, "is set by imagegen", NOT_EXTRA[key])
-        elif setting := defined_by.get(key):
-            yield SettingProblem(path, f"is already set by {setting}", "remove one of them")
-        elif key in appended and not isinstance(value, list):
+        if key in appended and not isinstance(value, list):
             yield SettingProblem(path, "must be a list", "write a list; imagegen appends it")
         elif key in ("merge_how", "merge_type") and "dict" not in str(value):
             message = (
@@ -76,6 +77,51 @@ def check_extra_keys(draft: Draft) -> Iterator[SettingProblem]:
                 "copy the key to the members some other way: anyone with access to the user-data "
                 "can read the key",
             )
+
+
+def check_host_name_keys(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that extra_user_data leaves the machine's names and its network to the spec."""
+    for path, value in draft.iterate(object, "extra_user_data", str):
+        key = str(path[-1])
+        if key not in NOT_EXTRA or value == _AGREEING.get(key):
+            continue
+        hint = NOT_EXTRA[key]
+        if is_in_named_file(draft.places[path].start_mark):
+            hint += f". To keep the file as it is, list `{{{key}: null}}` after it"
+        if key == "manage_etc_hosts":
+            message = "is ignored, because imagegen writes /etc/hosts with the member's names"
+            yield create_warning(path, message, hint)
+        else:
+            yield SettingProblem(path, "is set by imagegen", hint)
+
+
+def check_shared_sections(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that `apt` and `ntp` do not contradict the spec's settings, which they are added to."""
+    apt, ntp = draft.get(Apt, "install", "apt"), draft.get(Ntp, "ntp")
+    for path, value in draft.iterate(object, "extra_user_data", str):
+        if {"apt": apt, "ntp": ntp}.get(str(path[1])) and not isinstance(value, dict):
+            yield SettingProblem(path, "must be a mapping", "write its settings, or remove it")
+    for path, value in draft.iterate(object, "extra_user_data", "apt", str):
+        if apt and _contradicts_apt(apt, str(path[2]), value):
+            yield SettingProblem(path, "is already set by install.apt", "remove one of them")
+    for path, value in draft.iterate(object, "extra_user_data", "ntp", str):
+        is_off = path[2] == "enabled" and not value
+        is_single = path[2] in ("servers", "pools") and not isinstance(value, list)
+        if ntp and (is_off or is_single):
+            yield SettingProblem(path, "is already set by ntp", "remove one of them")
+
+
+def _contradicts_apt(apt: Apt, key: str, value: object) -> bool:
+    match key:
+        case "proxy" | "http_proxy":
+            return apt.proxy not in (None, value)
+        case "primary":
+            return bool(apt.mirror)
+        case "security":
+            return bool(apt.security_mirror)
+        case "preserve_sources_list":
+            return bool(value and (apt.mirror or apt.security_mirror))
+    return False
 
 
 def check_module_lists(draft: Draft) -> Iterator[SettingProblem]:
@@ -112,19 +158,29 @@ def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
                 yield SettingProblem(path, "must be a single command argument", _UNQUOTED)
 
 
-def check_planned_reboot(draft: Draft) -> Iterator[SettingProblem]:
-    """Warn about a reboot before first boot has started, which looks like a power cut."""
-    for key in ("package_reboot_if_required", "apt_reboot_if_required"):
-        path = ("extra_user_data", key)
-        if draft.get(object, *path) and draft.get(str, "first_boot") != FirstBoot.PLAIN:
-            yield create_warning(
-                path,
-                "if this setting triggers a reboot, cloud-init reruns all its steps, as it would"
-                " after a power failure: the machine gets new SSH host keys, and files with"
-                " `append` get duplicate lines",
-                "remove it, and run `imagegen reboot SPEC --ssh --if-required` once the cluster is "
-                "healthy",
-            )
+def check_placeholders(draft: Draft) -> Iterator[SettingProblem]:
+    """Check the names of imagegen's placeholders."""
+    for path, node in draft.places.items():
+        if path[:1] != ("extra_user_data",) or not isinstance(node.value, str):
+            continue
+        for match in PLACEHOLDER.finditer(node.value):
+            if not match["escape"] and match["name"] not in NAMES:
+                yield create_seed_error(path, f"{match[0]} is unknown", PLACEHOLDER_HINT)
+
+
+def check_pasted_headers(draft: Draft, text: str) -> Iterator[SettingProblem]:
+    """Report a header of cloud-init that was pasted into the spec, where it is only a comment."""
+    path = ("extra_user_data",)
+    comments = r"(?m)^(extra_user_data:| *-)\s+(#.*\n\s*)*?"
+    if path not in draft.places:
+        return
+    has_tags = re.search(r"\{[{%]", str(draft.get(dict, *path)))
+    if has_tags and re.search(rf"{comments}## *template: *jinja", text):
+        message = "is a Jinja template, but members would get its {{ ... }} as text"
+        yield create_seed_error(path, message, f"remove the header. {PLACEHOLDER_HINT}")
+    if re.search(rf"{comments}#include(-once)?\s+https?:", text):
+        hint = "download the file, and write `extra_user_data: base.yaml`"
+        yield create_seed_error(path, "has an #include, which members would not get", hint)
 
 
 def check_shell_syntax(draft: Draft) -> Iterator[SettingProblem]:

@@ -59,9 +59,9 @@ def find_group_conflicts(
         created.add(name)
 
 
-def list_user_names(config: Mapping[Any, Any]) -> list[str]:
-    """Return the users that a cloud-config creates, whatever the image's default user is called."""
-    return [user["name"] for _, user in _list_users(config, default_names=())]
+def list_user_names(config: Mapping[Any, Any], default_names: Collection[str] = ()) -> list[str]:
+    """Return the users that a cloud-config creates, given the names of the default user."""
+    return [user["name"] for _, user in _list_users(config, default_names)]
 
 
 def _list_users(

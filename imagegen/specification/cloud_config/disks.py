@@ -38,7 +38,7 @@ def check_erased_disks(
         for _, entry in _enumerate(config.get("mounts"))
         if isinstance(entry, list) and len(entry) > 1
     }
-    holders = [name for name, point in mounts.items() if _holds(point, directories)]
+    holders = [name for name, point in mounts.items() if holds_directory(point, directories)]
     if data_disk:
         holders += [data_disk.device, f"LABEL={data_disk.label}"]
     for erasure in _list_erasures(config):
@@ -125,7 +125,7 @@ def _may_be_same(device: str, other: str) -> bool:
     return is_other_kind and not other.startswith("LABEL=")
 
 
-def _holds(mount_point: str, directories: Collection[str]) -> bool:
+def holds_directory(mount_point: str, directories: Collection[str]) -> bool:
     """Tell whether a mount contains one of the directories, or a part of one."""
     point = PurePosixPath(mount_point)
     paths = map(PurePosixPath, directories)

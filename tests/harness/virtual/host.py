@@ -23,6 +23,7 @@ PACKAGES = (
     "iproute2",
     "mmdebstrap",
     "qemu-utils",  # qemu-img
+    "systemd-container",  # systemd-nspawn, for many first boots in a row
 )
 
 # Here the kernel registers interpreters for programs of other architectures (binfmt_misc).

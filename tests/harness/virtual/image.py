@@ -49,6 +49,8 @@ class Release:
     """Applied to the root directory after all others."""
     etcd_from: str = ""
     """Another release, whose etcd packages the guest gets."""
+    offered: tuple[str, ...] = ()
+    """Additional packages in the guest's package source."""
 
     @property
     def name(self) -> str:
@@ -64,7 +66,7 @@ class Release:
     def installable(self) -> tuple[str, ...]:
         """Return the packages of the guest's package source, as arguments for apt-get."""
         suffix = f"/{self.etcd_from}" if self.etcd_from else ""
-        return tuple(package + suffix for package in INSTALLABLE)
+        return (*(package + suffix for package in INSTALLABLE), *self.offered)
 
     @property
     def packages(self) -> tuple[str, ...]:
@@ -79,7 +81,12 @@ class Release:
 
 
 FORKY = Release(codename="forky", distribution="debian-14", network=("netplan.io",))
-TRIXIE = Release(codename="trixie", distribution="debian-13", network=("netplan.io",))
+TRIXIE = Release(
+    codename="trixie",
+    distribution="debian-13",
+    network=("netplan.io",),
+    offered=("jq", "tree", "ufw"),
+)
 BOOKWORM = Release(codename="bookworm", distribution="debian-12", network=("ifupdown",))
 # No image of Ubuntu is available to the suite. These guests are Debian with Ubuntu's components.
 _UBUNTU_COMPONENTS = ("needrestart", "rust-coreutils", "sudo-rs", "systemd-resolved")

@@ -1,0 +1,165 @@
+"""Fit the site's cloud-config, `extra_user_data`, together with imagegen's."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from imagegen.cluster.cluster import Member
+from imagegen.documents import guest
+from imagegen.etcd.variables import list_named_files
+from imagegen.media.encodings import get_file_text
+from imagegen.specification.cloud_config.disks import holds_directory
+from imagegen.specification.cloud_config.placeholders import fill_placeholders
+from imagegen.specification.model import APPENDED, MemberSpec, Spec
+
+#: Keys with which cloud-init may reboot before it runs any command.
+EARLY_REBOOTS = frozenset({"package_reboot_if_required", "apt_reboot_if_required"})
+#: Keys whose steps follow the start of first boot.
+_LATE_STEPS = frozenset({"runcmd", "power_state"})
+_USES_ETCD = re.compile(
+    r"\betcdctl\b|bin/etcd|/var/lib/imagegen/|/etcd/member|[:/]2379\b|\bnc .* 2379\b"
+    r"|\b(is-active|status|id|getent|pgrep|pidof|which|command) [\w -]*\b(etcd|imagegen)\b"
+)
+_WAITS = re.compile(r"\b(until|while|sleep|retry)\b")
+
+
+def has_late_steps(spec: Spec) -> bool:
+    """Tell whether first boot has to wait for cloud-init. Otherwise its start is the last step."""
+    return bool(spec.extra_user_data.keys() & _LATE_STEPS)
+
+
+def normalize_extra_user_data(spec: Spec, entry: MemberSpec) -> dict[str, Any]:
+    """Return the site's cloud-config for a member, in a form that every cloud-init accepts."""
+    values = {
+        "name": entry.name,
+        "fqdn": entry.get_full_name(spec.domain),
+        "address": str(entry.address),
+        "cluster": spec.cluster,
+    }
+    config: dict[str, Any] = fill_placeholders(spec.extra_user_data, values)
+    if files := config.get("write_files"):
+        config["write_files"] = [_normalize_file(file) for file in files]
+    return config
+
+
+def _normalize_file(file: Mapping[str, Any]) -> dict[str, Any]:
+    # cloud-init 22.4 stops writing files if a file's content is null.
+    entry = {key: value for key, value in file.items() if value is not None}
+    # YAML reads 0600 as 384, which looks like a mistake to readers and tools.
+    mode = entry.get("permissions")
+    return entry | {"permissions": f"{mode:04o}"} if isinstance(mode, int) else entry
+
+
+def list_private_files(spec: Spec, member: Member) -> Iterator[str]:
+    """Yield the operator's private files that etcd has to read.
+
+    They belong to root at first, because user etcd is created later.
+    """
+    named = {path for _, path in list_named_files(spec.etcd.settings)}
+    for file in normalize_extra_user_data(spec, member.plan).get("write_files", ()):
+        if file["path"] in named and str(file.get("permissions")).endswith("0"):
+            yield file["path"]
+
+
+def is_hosts_addition(file: Mapping[str, Any]) -> bool:
+    """Tell whether an entry of `write_files` only adds text to /etc/hosts."""
+    is_text = not file.keys() & {"encoding", "source"}
+    return file["path"] == guest.HOSTS and file.get("append") is True and is_text
+
+
+def divide_settings(
+    required: Mapping[str, Any], spec: Spec, member: Member
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return imagegen's cloud-config and the site's, so that only `APPENDED` keys are in both."""
+    config, extra = dict(required), normalize_extra_user_data(spec, member.plan)
+    for key in sorted(config.keys() & extra.keys() - {*APPENDED}):
+        config[key] = _merge_values(config[key], extra.pop(key))
+    config["manage_etc_hosts"] = False
+    if files := extra.get("write_files"):
+        extra["write_files"] = [file for file in files if not is_hosts_addition(file)]
+    if (index := find_wait_for_etcd(spec)) is not None:
+        extra["runcmd"].insert(index, f"touch {guest.SITE_READY}")
+    return config, extra
+
+
+def _merge_values(required: Any, extra: Any) -> Any:
+    """Merge the two values of one setting. The spec's checks have refused conflicts."""
+    if isinstance(required, dict):
+        return required | {key: _merge_values(required.get(key), extra[key]) for key in extra}
+    if isinstance(required, list):
+        return [*required, *extra]
+    return extra
+
+
+def merge_extra_user_data(required: Mapping[str, Any], extra: Mapping[str, Any]) -> dict[str, Any]:
+    """Join the results of :func:`divide_settings`."""
+    config = dict(required)
+    for key, value in extra.items():
+        if key not in APPENDED:
+            config[key] = value
+        elif value:
+            config[key] = [*required.get(key, ()), *value]
+    return config
+
+
+def list_commands(spec: Spec, key: str = "runcmd") -> list[str]:
+    """Return the text of each command, followed by that of the written scripts that it starts."""
+    texts = []
+    for command in spec.extra_user_data.get(key, ()):
+        text = " ".join(map(str, command)) if isinstance(command, list) else command or ""
+        for file in spec.extra_user_data.get("write_files", ()):
+            start = rf"(^|[;&|]|sh( -\w+)*|sudo|python3) *{re.escape(file['path'])}\b"
+            if file["path"] in text and re.search(start, text, re.MULTILINE):
+                text += f"\n{get_file_text(file)}"
+        texts.append(drop_comments(text))
+    return texts
+
+
+def drop_comments(text: str) -> str:
+    """Remove the lines of a script or a configuration that begin with #."""
+    return re.sub(r"(?m)^[ \t]*#.*", "", text)
+
+
+def find_wait_for_etcd(spec: Spec) -> int | None:
+    """Return the index of the first command that evidently waits for first boot."""
+    commands = [] if spec.is_plain else list_commands(spec)
+    for index, command in enumerate(commands):
+        if not _USES_ETCD.search(command):
+            continue
+        if _WAITS.search(command):
+            return index
+        if index and commands[index - 1].startswith("sleep "):
+            return index - 1
+    return None
+
+
+def list_etcd_directories(spec: Spec) -> list[str]:
+    """Return the data directory, and that of the WAL if it has its own."""
+    directories = (spec.etcd.get_data_directory(spec.data_disk), spec.etcd.wal_directory)
+    return list(filter(None, directories))
+
+
+def list_data_mounts(spec: Spec) -> list[str]:
+    """Return the site's mount points that hold etcd's data or its WAL, outer ones first."""
+    points = {posixpath.normpath(point) for point in _list_mount_points(spec.extra_user_data)}
+    directories = list_etcd_directories(spec)
+    return sorted(
+        point
+        for point in points
+        if re.fullmatch(r"/[\w./+@-]+", point) and holds_directory(point, directories)
+    )
+
+
+def _list_mount_points(config: Mapping[str, Any]) -> Iterator[str]:
+    mounts = config.get("mounts")
+    for entry in mounts if isinstance(mounts, list) else ():
+        if isinstance(entry, list) and len(entry) > 1:
+            yield str(entry[1])
+    for file in config.get("write_files", ()):
+        if file["path"] == "/etc/fstab":
+            yield from re.findall(r"(?m)^[^#\s]+[ \t]+(\S+)", get_file_text(file))
+        elif file["path"].endswith(".mount"):
+            yield from re.findall(r"(?m)^Where=(\S+)", get_file_text(file))

@@ -1,0 +1,164 @@
+"""Warn of a site's cloud-config that evidently keeps a cluster from working.
+
+The rules look for words, and do not interpret shell code. So they only warn.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from fnmatch import fnmatchcase
+from typing import NamedTuple
+
+from imagegen.base.problems import Problem, create_warning
+from imagegen.documents.cloud_config import needs_default_user
+from imagegen.documents.site_config import (
+    drop_comments,
+    find_wait_for_etcd,
+    list_commands,
+    list_etcd_directories,
+)
+from imagegen.media.encodings import get_file_text
+from imagegen.specification.cloud_config.accounts import list_user_names
+from imagegen.specification.cloud_config.disks import holds_directory
+from imagegen.specification.distributions import list_default_users
+from imagegen.specification.model import Spec
+from imagegen.targets.logins import creates_ssh_user
+
+_FIREWALL = re.compile(
+    r"\bufw( --force| -f)? enable|(-P|--policy) INPUT DROP|:INPUT DROP|hook input.*\s*policy drop"
+    r"|\bsystemctl (enable|start)( --now)? firewalld|\bfirewall-cmd "
+)
+#: Rules of a firewall that may admit the members without naming a port.
+_BROAD_RULE = re.compile(
+    r"(?m)ufw (default allow( incoming)?|allow (in on|from) \S+( to any)?)( comment .*)? *$"
+    r"|zone=trusted|etcd-server|(-s|saddr) \S+ (-j ACCEPT|accept)"
+)
+
+
+class _Rule(NamedTuple):
+    """A conflict. ``find`` yields the settings below `extra_user_data` that cause it."""
+
+    find: Callable[[Spec], Iterator[str]]
+    what: str
+    hint: str
+
+
+def check_site_rules(spec: Spec) -> Iterator[Problem]:
+    """Yield at most one warning for each rule."""
+    values = {"user": spec.ssh.user, "peers": spec.etcd.peer_port, "clients": spec.etcd.client_port}
+    for rule in _RULES if spec.extra_user_data else ():
+        if setting := next(rule.find(spec), None):
+            where = f"extra_user_data.{setting}"
+            yield create_warning(where, rule.what.format(**values), rule.hint.format(**values))
+
+
+def _list_texts(spec: Spec) -> Iterator[tuple[str, str]]:
+    """Yield the setting and the text of each command and each file."""
+    for key in ("bootcmd", "runcmd"):
+        for index, command in enumerate(list_commands(spec, key)):
+            yield f"{key}[{index}]", command
+    for index, file in enumerate(spec.extra_user_data.get("write_files", ())):
+        yield f"write_files[{index}]", drop_comments(get_file_text(file))
+
+
+def _search(spec: Spec, pattern: str | re.Pattern[str]) -> Iterator[str]:
+    return (setting for setting, text in _list_texts(spec) if re.search(pattern, text))
+
+
+def _find_removed_user(spec: Spec) -> Iterator[str]:
+    user, extra = spec.ssh.user, dict(spec.extra_user_data)
+    if not user or creates_ssh_user(spec) or user not in list_default_users(spec.distribution):
+        return
+    if spec.users or needs_default_user(spec):  # imagegen then lists the default user
+        extra.pop("users", None)
+    if user not in list_user_names(extra, default_names=[user]):
+        yield from (key for key in ("user", "users", "system_info") if key in extra)
+
+
+def _find_denied_login(spec: Spec) -> Iterator[str]:
+    user, text = spec.ssh.user, "\n".join(text for _, text in _list_texts(spec))
+
+    def is_listed(keyword: str) -> bool:
+        entries = " ".join(re.findall(rf"{keyword}[ \t]+([\w*?@.:/ -]+)", text)).split()
+        return any(fnmatchcase(str(user), re.split("[@/]", entry)[0]) for entry in entries)
+
+    if user and not is_listed("AllowUsers"):
+        yield from _search(spec, r"AllowUsers[ \t]+\w")
+    if user and is_listed("DenyUsers"):
+        yield from _search(spec, "DenyUsers")
+    if user == "root":
+        yield from _search(spec, r"PermitRootLogin[ \t]+no\b")
+        yield from filter(spec.extra_user_data.get, ["disable_root"])
+
+
+def _find_closed_ports(spec: Spec) -> Iterator[str]:
+    ports = (spec.etcd.peer_port, spec.etcd.client_port)
+    are_named = all(any(_search(spec, rf"\b{port}\b")) for port in ports)
+    if not are_named and not any(_search(spec, _BROAD_RULE)):
+        yield from _search(spec, _FIREWALL)
+
+
+def _find_missing_modules(spec: Spec) -> Iterator[str]:
+    """Find a list without the modules for plain members. The spec's checks require the others."""
+    modules = str(spec.extra_user_data.get("cloud_final_modules", "")).replace("-", "_")
+    needed = ("write_files_deferred", "package_update_upgrade_install")
+    if spec.is_plain and modules and not all(module in modules for module in needed):
+        yield "cloud_final_modules"
+
+
+def _find_wait(spec: Spec) -> Iterator[str]:
+    if (index := find_wait_for_etcd(spec)) is not None:
+        yield f"runcmd[{index}]"
+
+
+def _find_early_use(spec: Spec) -> Iterator[str]:
+    commands = [] if spec.is_plain else list_commands(spec)[: find_wait_for_etcd(spec)]
+    for index, command in enumerate(commands):
+        if re.search(r"(?m)^ *(\w+=\S+ )*etcdctl ", command):
+            yield f"runcmd[{index}]"
+
+
+def _find_late_mount(spec: Spec) -> Iterator[str]:
+    commands = list_commands(spec) if spec.is_plain else []
+    for index, command in enumerate(commands):
+        paths = re.findall(r"(?<=\s)/[\w./-]+", command)
+        names_data = any(holds_directory(path, list_etcd_directories(spec)) for path in paths)
+        if names_data and re.search(r"\bmount |/etc/fstab", command):
+            yield f"runcmd[{index}]"
+
+
+_USE_A_UNIT = "run it from a unit: see `imagegen docs sites commands-that-need-etcd`"
+_RULES = (
+    _Rule(
+        _find_removed_user,
+        "replaces the default user, so --ssh cannot log in as {user}",
+        "set ssh.user to a user that this cloud-config creates",
+    ),
+    _Rule(
+        _find_denied_login,
+        "makes sshd reject {user}, so --ssh cannot log in",
+        "allow {user}, or set ssh.user to an allowed user that has an SSH key and sudo",
+    ),
+    _Rule(
+        _find_closed_ports,
+        "enables a firewall without etcd's ports, so members and clients cannot connect",
+        "open TCP ports {clients} and {peers}: see `imagegen docs network firewalls-in-the-image`",
+    ),
+    _Rule(
+        _find_missing_modules,
+        "omits a module that installs etcd or its keys on plain members",
+        "list package_update_upgrade_install and then write_files_deferred, or remove this list",
+    ),
+    _Rule(
+        _find_wait,
+        "seems to wait for etcd, so first boot installs etcd during this and later commands",
+        _USE_A_UNIT,
+    ),
+    _Rule(_find_early_use, "uses etcd before first boot has installed it", _USE_A_UNIT),
+    _Rule(
+        _find_late_mount,
+        "mounts a file system after a plain member has started etcd, which would hide its data",
+        "list the file system in `mounts`, or remove `first_boot: plain`",
+    ),
+)

@@ -1,0 +1,42 @@
+"""Warnings of a site's cloud-config that keeps a cluster from working."""
+
+from __future__ import annotations
+
+import pytest
+
+from imagegen.inputs.site_rules import check_site_rules
+from imagegen.specification.read import parse_spec
+from tests.helpers.command import spec_of
+
+PLAIN = "\nfirst_boot: plain"
+
+
+@pytest.mark.parametrize(
+    ("base", "setting"),
+    [
+        ("{user: ops}", "user"),
+        ("{user: {shell: /bin/sh}}", None),
+        ("{system_info: {default_user: {name: ops}}}", "system_info"),
+        ("{users: [{name: ops, ssh_import_id: [a]}]}", "users"),
+        ("{users: [default, {name: ops, ssh_import_id: [a]}]}", None),
+        ("{runcmd: [echo AllowUsers ops >>c]}", "runcmd[0]"),
+        ("{runcmd: [echo AllowUsers ops >>c, echo AllowUsers deb*@10.* >>c]}", None),
+        ("{write_files: [{path: /c, content: DenyUsers debian}]}", "write_files[0]"),
+        ("{write_files: [{path: /c, content: '# AllowUsers ops'}]}", None),
+        ("{runcmd: [ufw allow 22, [ufw, --force, enable]]}", "runcmd[1]"),
+        ("{runcmd: [ufw allow 2379, ufw enable]}", "runcmd[1]"),
+        ("{runcmd: [ufw allow 2379:2380/tcp, ufw enable]}", None),
+        ("{runcmd: [ufw allow from 10.0.0.0/8, ufw enable]}", None),
+        ("{runcmd: [ufw allow from 10.0.0.0/8 to any port 22, ufw enable]}", "runcmd[1]"),
+        ("{bootcmd: [iptables -P INPUT DROP]}", "bootcmd[0]"),
+        ("{runcmd: [etcdctl put a b]}", "runcmd[0]"),
+        ("{runcmd: [etcdctl put a b]}" + PLAIN, None),
+        ("{runcmd: [mount /dev/vdb /var/lib/etcd]}", None),
+        ("{runcmd: [mount /dev/vdb /var/lib/etcd]}" + PLAIN, "runcmd[0]"),
+        ("{cloud_final_modules: [scripts-user]}" + PLAIN, "cloud_final_modules"),
+    ],
+)
+def test_only_evident_conflicts_are_reported(base, setting):
+    text = f"{spec_of('c')}ssh: {{user: debian}}\nextra_user_data: {base}"
+    places = [problem.where for problem in check_site_rules(parse_spec(text, source="c")[0])]
+    assert places == ([f"extra_user_data.{setting}"] if setting else [])
