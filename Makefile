@@ -188,7 +188,7 @@ boot-scenarios-%: venv
 	$(BOOT) --release $* attachments advertised source-down wrong-gateway power-cuts
 
 boot-netplan-%: venv
-	$(BOOT) --release $* rented
+	$(BOOT) --release $* rented existing
 
 boot-sites-%: venv
 	$(BOOT) --release $* $(addprefix site-,apt late-mount late-disk late-disk-plain reboot \

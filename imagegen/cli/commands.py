@@ -102,6 +102,7 @@ COMMANDS: dict[str, Command | Group] = {
             "add": Command(
                 "Add a new member from the spec to the cluster.", "cluster.yaml demo-6 --wait 10m"
             ),
+            "install": Command("Install members on machines that exist.", "cluster.yaml --ssh"),
             "send-keys": Command(
                 "Send private keys over SSH to newly booted machines.", "cluster.yaml"
             ),

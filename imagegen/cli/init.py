@@ -38,6 +38,7 @@ QUESTIONS = {
     "distribution": "Operating system of the VMs; the default is Debian stable",
     "for": "Program that will use the cluster (kubeadm or patroni; otherwise enter none)",
 }
+FOR_NEW_MACHINES = ("members", "first_address", "prefix", "gateway", "mac", "ssh_key")
 #: The default of the question. That of --cluster has to stay, because scripts rely on it.
 SUGGESTED_NAME = "etcd"
 #: Printed if the user has not said which program will use the cluster.
@@ -55,6 +56,13 @@ def init(
         str,
         typer.Option(help="IP address of the first member. The others get consecutive addresses."),
     ] = "10.240.0.11",
+    existing: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="ADDRESSES",
+            help="IP addresses of machines that are already running, separated by commas.",
+        ),
+    ] = None,
     prefix: Annotated[
         int | None,
         typer.Option(help="Prefix length of the members' network. Default: 24, or 64 for IPv6."),
@@ -95,6 +103,14 @@ def init(
         list[Path] | None,
         typer.Option(help="SSH public key file for logging in to the members; repeatable."),
     ] = None,
+    ssh_user: Annotated[
+        str,
+        typer.Option(
+            metavar="USER",
+            help="User for commands with --ssh. Default: the distribution's user; with --existing,"
+            " the one in your SSH configuration.",
+        ),
+    ] = "",
     output: Annotated[
         Path,
         typer.Option(
@@ -114,7 +130,13 @@ def init(
         "distribution": distribution.lower(),
     }
     arguments = _drop_option("--etcd", sys.argv[2:])
-    is_interactive = sys.stdin.isatty() and not _has_options(context)
+    given = _list_given_options(context)
+    is_interactive = sys.stdin.isatty() and not given
+    if existing and (unused := given.intersection(FOR_NEW_MACHINES)):
+        option = min(unused).replace("_", "-")
+        raise typer.BadParameter(
+            f"--{option} is for new machines, and has no effect with --existing"
+        )
     if is_interactive:
         site["cluster"] = SUGGESTED_NAME
         for name, question in QUESTIONS.items():
@@ -132,6 +154,10 @@ def init(
         raise ImagegenError(message, hint=_suggest_release("an etcd release", arguments))
     text = build_starter_spec(
         **site,
+        existing=[
+            address for text in existing or () for address in re.split(r"[\s,]+", text.strip())
+        ],
+        ssh_user=ssh_user,
         prefix=prefix,
         gateway=gateway,
         macs=mac or (),
@@ -150,8 +176,9 @@ def init(
         file.write(text.encode())
     program = ("--for", served) if served else ()
     print_message(f"wrote {output}")
-    print_message(_describe_guesses(text, has_prefix=bool(prefix), has_gateway=bool(gateway)))
-    if not ssh_key:
+    if not existing:
+        print_message(_describe_guesses(text, has_prefix=bool(prefix), has_gateway=bool(gateway)))
+    if not ssh_key and not existing:
         print_problems([_warn_of_missing_key(output)])
     if not served and not is_interactive:
         print_message(OTHER_PROGRAMS)
@@ -178,9 +205,9 @@ def _drop_option(name: str, arguments: Sequence[str]) -> list[str]:
     ]
 
 
-def _has_options(context: typer.Context) -> bool:
-    sources = map(context.get_parameter_source, context.params)
-    return any(source is not None and source.name != "DEFAULT" for source in sources)
+def _list_given_options(context: typer.Context) -> set[str]:
+    sources = {name: context.get_parameter_source(name) for name in context.params}
+    return {name for name, source in sources.items() if source and source.name != "DEFAULT"}
 
 
 def _ask(question: str, name: str, site: dict[str, Any]) -> Any:

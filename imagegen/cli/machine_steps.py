@@ -37,6 +37,7 @@ from imagegen.store.record import ClusterRecord
 from imagegen.targets.logins import suggest_ssh_user
 from imagegen.targets.needs import Need, describe_needs
 from imagegen.targets.target import (
+    EXISTING,
     Addressing,
     KeysDisk,
     Target,
@@ -86,6 +87,11 @@ class Build:
         """Tell whether none of the targets has a known way to a running cluster."""
         return all(target.dead_end for target in self.secrets_by_target)
 
+    @property
+    def has_machines(self) -> bool:
+        """Tell whether the machines exist, so that they are neither created nor powered on."""
+        return all(target.name == EXISTING for target in self.secrets_by_target)
+
     def format_path(self, name: str) -> str:
         """Return the path of a file in the cluster's output, quoted for a shell."""
         return quote(str(self.built.directory / name))
@@ -105,7 +111,7 @@ def format_creation(build: Build) -> str:
             (
                 *describe_needs(needs & ~target.provides, size_machine(build.spec)),
                 *_list_preparations(build, target),
-                _format_instructions(target.get_instructions(build.spec), build),
+                _format_delivery(build, target),
                 *_list_attachments(build, target, secrets),
             )
         )
@@ -119,8 +125,22 @@ def format_creation(build: Build) -> str:
     return LINE.join(parts)
 
 
+def _format_delivery(build: Build, target: Target) -> str:
+    instructions = target.get_instructions(build.spec)
+    if target.name != EXISTING:
+        return _format_instructions(instructions, build)
+    selection = "".join(f" --member {name}" for name in build.options.members)
+    command = build.format_command(f"member install SPEC --ssh{selection}")
+    if build.secrets_by_target[target] != Secrets.EMBED:
+        instructions += ". That script waits for the private keys"
+    by_hand = _format_instructions(f"or {instructions}", build)
+    return f"Check the machines, and install etcd on them:{command}{LINE}{by_hand}"
+
+
 def _describe_reuse(build: Build) -> str:
     """Return whether the machines of the old cluster can boot the new one."""
+    if build.has_machines:
+        return "A machine with etcd data refuses the new cluster, and keeps its data."
     # Other platforms choose the instance-id themselves, and plain members do not check their data.
     if build.spec.is_plain or not all(target.makes_seed for target in build.secrets_by_target):
         return (

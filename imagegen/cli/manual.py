@@ -31,7 +31,7 @@ FORMER_PAGES = {
     "automation": ("maintenance", "several-clusters-and-ci"),
     "benchmarks": ("tested", "benchmarks"),
     "change-settings": ("maintenance", "change-settings"),
-    "existing-vms": ("platforms", "use-vms-that-exist"),
+    "existing-vms": ("existing", ""),
     "health": ("monitoring", "check-health"),
     "lab": ("getting-started", "lab"),
     "members": ("maintenance", "members"),

@@ -13,13 +13,14 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.access import choose_caller, reach_members
 from imagegen.cli.build_report import summarize_notes
-from imagegen.cli.inputs import OUT, PKI, load_spec_and_options, parse_duration
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options, parse_duration
 from imagegen.cli.machine_steps import Build
 from imagegen.cli.next_steps import format_steps_for_new_member
 from imagegen.cli.output import DRY_RUN, print_message, print_notes, print_problems
 from imagegen.cli.rollout import open_rollout
 from imagegen.day2.member import send_keys as sending
 from imagegen.day2.member.change import JoinResult, add_member, remove_member, replace_member
+from imagegen.day2.member.install import install_members
 from imagegen.day2.member.planner import MembershipPlan, StepKind
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.load import LoadedSpec
@@ -175,6 +176,41 @@ def _print_steps(
         build, is_replacement=is_replacement, has_old_keys=has_old_keys, is_waiting=is_waiting
     )
     print_message(steps, flush=True)
+
+
+def install(
+    spec: parameters.Spec,
+    ssh: Annotated[bool, typer.Option("--ssh", help="Required: install over SSH.")] = False,
+    member: parameters.Members = None,
+    wait: Annotated[
+        str,
+        typer.Option(
+            metavar="DURATION", help="Wait up to this long for healthy members; 0s does not wait."
+        ),
+    ] = "15m",
+    yes: parameters.Yes = False,
+    dry_run: parameters.DryRun = False,
+    as_json: parameters.JsonEvents = False,
+    pki: parameters.Pki = PKI,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+) -> None:
+    """Install the members that were built with target `existing` on their machines.
+
+    This checks all machines before it changes one. Their host names, networks, users and package
+    sources stay as they are. You can repeat it: members whose etcd has started are not changed.
+    """
+    if not ssh:
+        raise typer.BadParameter("--ssh is required; without SSH, run each member's install.sh")
+    check_ssh_options(ssh, yes or dry_run, as_json)
+    seconds, members = parse_duration(wait), tuple(dict.fromkeys(member or ()))
+    loaded, options = load_spec_and_options(
+        spec, now, pki=pki, templates=templates, members=members, dry_run=dry_run
+    )
+    with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+        install_members(rollout, wait=seconds)
+    if dry_run:
+        print_message(DRY_RUN)
 
 
 def send_keys(

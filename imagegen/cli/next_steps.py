@@ -91,8 +91,8 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
 def _format_dead_end(build: Build) -> str:
     targets = ", ".join(target.name for target in build.secrets_by_target)
     return (
-        f"The files were written, but there is no known way to bring up a cluster on {targets}. "
-        "Choose a different platform."
+        f"The files were written, but user-data cannot bring up a cluster on {targets}. Create the"
+        " machines first, and then follow `imagegen docs existing`."
     )
 
 
@@ -103,11 +103,17 @@ def format_steps_for_new_member(
     if build.is_dead_end:
         return f"\n{_format_dead_end(build)}"
     [member] = (member for member in build.built.cluster.members if member.name in build.members)
-    steps = [
-        format_creation(build),
-        _join_lines("Power on the machine.", format_key_delivery(build)),
-    ]
-    if is_replacement:
+    steps, sign = [format_creation(build)], "Once the member is installed"
+    if not build.has_machines:
+        steps.append(_join_lines("Power on the machine.", format_key_delivery(build)))
+        sign = "When the new machine's console shows that the member is a learner or is healthy"
+    if is_replacement and build.has_machines:
+        steps.insert(
+            0,
+            "Keep the old data until the new member is healthy. If another machine now has this"
+            f" address, remove the old SSH host key:{COMMAND}{_format_keygen(build, member)}",
+        )
+    elif is_replacement:
         steps.insert(
             0,
             "Release the old machine's name and IP address, but keep its disks until the new "
@@ -116,8 +122,8 @@ def format_steps_for_new_member(
         )
     if not is_waiting:
         steps.append(
-            "When the new machine's console shows that the member is a learner or is healthy, run"
-            " the same command again. This promotes the member if it is still a learner."
+            f"{sign}, run the same command again. This promotes the member if it is still a"
+            " learner."
         )
     steps.append(format_key_removal(build))
     if has_old_keys:
@@ -175,6 +181,8 @@ def _number(steps: Iterable[str]) -> list[str]:
 
 
 def _format_power_on(build: Build) -> str:
+    if build.has_machines:
+        return f"Check the cluster:{build.format_command('status SPEC --wait 15m')}"
     is_alone = len(build.spec.members) == 1
     power_on = "Power on the machine." if is_alone else "Power on all machines, in any order."
     watch = f"Wait until {_describe_end(build)}."

@@ -52,6 +52,8 @@ class MachineSources:
     separates_programs: bool = False
     #: Whether user-data must be small: without comments, and with shortened programs.
     is_compact: bool = False
+    #: Whether the files are for install.sh, on a machine that may run other services.
+    is_existing: bool = False
 
     @property
     def seed_templates(self) -> Templates:
@@ -184,6 +186,13 @@ def render_hosts(sources: Sources) -> str:
 def render_hostname(sources: Sources) -> str:
     """Return /etc/hostname. Some images lack it, and then take their host name from DHCP."""
     return f"{sources.member.name}\n"
+
+
+def render_existing_mark(sources: Sources) -> str | None:
+    """Return the file that marks a machine which has not booted from a seed."""
+    if not sources.is_existing:
+        return None
+    return "imagegen has installed etcd here, and leaves the rest of this machine unchanged.\n"
 
 
 def render_stamp(sources: Sources) -> str | None:

@@ -33,6 +33,7 @@ def render_commands(template: str, sources: MachineSources) -> str:
         cluster=sources.cluster,
         member=sources.member,
         program="" if spec.is_plain else guest.PROGRAM,
+        is_existing=sources.is_existing,
         may_reboot=has_late_steps(spec),
         missing_users=spec.family.missing_users,
         download_options=_list_download_options(spec.install),

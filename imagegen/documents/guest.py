@@ -12,6 +12,8 @@ START_SCRIPT = "/usr/local/lib/imagegen/start-etcd.sh"
 CONFIG = "/etc/imagegen/member.json"
 #: The ID of the last change that has reached the member: see imagegen.store.stamps.
 STAMP = "/etc/imagegen/stamp"
+#: Marks a machine that install.sh has made a member. It keeps its host name and its cloud-init.
+EXISTING = "/etc/imagegen/existing"
 STATE_DIRECTORY = "/var/lib/imagegen"
 RESULT = f"{STATE_DIRECTORY}/result.json"
 SNAPSHOT = f"{STATE_DIRECTORY}/snapshot.db"

@@ -78,6 +78,13 @@ class MemberFile:
     ca: str = ""
 
     @property
+    def comment(self) -> str:
+        """Return the description as a sentence."""
+        if self.description.startswith("etcd"):  # this name is never capitalized
+            return f"{self.description}."
+        return f"{self.description[0].upper()}{self.description[1:]}."
+
+    @property
     def user(self) -> str:
         """Return the user that owns the file."""
         return self.owner.partition(":")[0]
@@ -277,6 +284,12 @@ def _list_system_files(cluster: Cluster) -> Iterator[MemberFile]:
         path=guest.HOSTS,
         description="the host names of all members",
         render=contents.render_hosts,
+        requires=Requires.NEW_MACHINE,
+    )
+    yield MemberFile(
+        path=guest.EXISTING,
+        description="the mark of a machine that keeps its host name and its cloud-init",
+        render=contents.render_existing_mark,
         requires=Requires.NEW_MACHINE,
     )
     yield MemberFile(

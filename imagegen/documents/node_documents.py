@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import field
 
 from imagegen.base.values import frozen
@@ -30,6 +30,8 @@ class NodeDocuments:
     network_config: str
     bundle: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     programs: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: Returns the same files as a script, which only target `existing` needs.
+    render_install_script: Callable[[], str] = field(default=str, repr=False, compare=False)
 
     @property
     def folder(self) -> str:

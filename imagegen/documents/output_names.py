@@ -27,6 +27,7 @@ SEED = "seed.iso"
 #: The folder to serve over HTTP, from which members download their documents.
 SERVED = "nocloud-dir"
 #: Names for a member's private keys outside of user-data: an ISO, or a folder of files.
+INSTALL_SCRIPT = "existing/install.sh"
 KEYS_DISC = "keys.iso"
 KEYS = "keys"
 

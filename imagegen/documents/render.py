@@ -8,6 +8,7 @@ cannot leave this package.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from pathlib import PurePosixPath
 
 from imagegen._version import __version__
@@ -19,6 +20,7 @@ from imagegen.documents.cloud_config import (
     compose_cloud_config,
 )
 from imagegen.documents.contents import Sources
+from imagegen.documents.install_script import render_install_script
 from imagegen.documents.member_files import RenderedFile, render_member_files
 from imagegen.documents.network_config import compose_member_network
 from imagegen.documents.node_documents import NodeDocuments
@@ -75,6 +77,7 @@ def render_node(
             if not item.file.is_secret
         },
         user_data=_render_user_data(sources, [item for item in files if item not in beside]),
+        render_install_script=partial(render_install_script, sources),
         meta_data=_render_meta_data(cluster, member, templates),
         network_config=_render_network_config(cluster, member, templates),
     )
@@ -105,7 +108,7 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
         version=__version__,
         secrets=sources.secrets,
         steps=steps,
-        descriptions={item.path: _format_comment(item.file.description) for item in files},
+        descriptions={item.path: item.file.comment for item in files},
         keys_label=guest.get_keys_label(member.instance_id),
         config={"users": [], "ssh_authorized_keys": [], "bootcmd": []} | config,
         extra={key: extra.get(key, []) for key in APPENDED}
@@ -117,12 +120,6 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
             hint="add this line to the template; without it, cloud-init ignores the whole document",
         )
     return user_data
-
-
-def _format_comment(description: str) -> str:
-    if description.startswith("etcd"):  # this name is never capitalized
-        return f"{description}."
-    return f"{description[0].upper()}{description[1:]}."
 
 
 def _render_meta_data(cluster: Cluster, member: Member, templates: Templates) -> str:

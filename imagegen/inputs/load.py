@@ -49,7 +49,7 @@ from imagegen.specification.openpgp import find_expiry
 from imagegen.specification.read import read_spec
 from imagegen.specification.yaml_nodes import format_path
 from imagegen.targets.logins import check_ssh_user
-from imagegen.targets.target import load_target
+from imagegen.targets.target import EXISTING, load_target
 
 #: Maximum size of a spec in bytes, ten times the size of a spec with 1,000 members.
 MAX_SPEC_SIZE = 2 * 1024 * 1024
@@ -252,6 +252,7 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
         or extra.keys() & {*FOR_DEFAULT_USER, "chpasswd"}
         or any(map(can_become_root, extra.get("users", ())))
         or spec.install.mode == "preinstalled"
+        or EXISTING in spec.targets
     ):
         yield create_note(
             str(loaded.path),

@@ -38,6 +38,7 @@ from imagegen.inspection.seed.source import (
 )
 from imagegen.inspection.site_check import check_extra_user_data
 from imagegen.output.draft import check_draft
+from imagegen.output.existing_machines import check_existing_machines
 from imagegen.output.member_packager import find_oversized_seeds
 from imagegen.output.session import Session
 from imagegen.output.store_guard import warn_of_shared_addresses
@@ -84,6 +85,7 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
 
 def _check_next_boot(session: Session) -> Iterator[Problem]:
     with suppress(ImagegenError):  # as below
+        yield from check_existing_machines(session, [m.name for m in session.spec.members])
         if not session.has_run:
             yield from warn_of_shared_addresses(session.spec, session.store)
             yield from check_draft(session, session.cluster, for_seeds=True)

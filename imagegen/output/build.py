@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
@@ -26,6 +26,7 @@ from imagegen.output.artifacts import (
 from imagegen.output.changes import Change, compare_member
 from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
+from imagegen.output.existing_machines import check_existing_machines
 from imagegen.output.manifest import read_manifest
 from imagegen.output.new_seeds import NewSeed, list_seeds, note_running_members
 from imagegen.output.packaging import (
@@ -188,7 +189,7 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
     )
 
 
-def check_choices(session: Session, names: Iterable[str]) -> None:
+def check_choices(session: Session, names: Sequence[str]) -> None:
     """Check the targets and the ways of keys that the seeds of these members would get."""
     problems = (
         problem
@@ -198,6 +199,7 @@ def check_choices(session: Session, names: Iterable[str]) -> None:
         )
     )
     raise_errors(dict.fromkeys(problems))
+    raise_errors(check_existing_machines(session, names))
 
 
 def _warn_of_read_only_store(session: Session, build: LastBuild) -> Iterator[Problem]:

@@ -16,6 +16,7 @@ from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import (
     BUNDLE_DISC,
+    INSTALL_SCRIPT,
     KEYS,
     KEYS_DISC,
     MANIFEST,
@@ -35,6 +36,7 @@ from imagegen.output.client_files import (
     list_shared_files,
     render_client_files,
 )
+from imagegen.output.existing_machines import check_existing_machines
 from imagegen.output.manifest import (
     build_manifest,
     describe_files,
@@ -113,6 +115,7 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
         warnings=[
             *problems,
             *_note_separate_programs(without_programs),
+            *check_existing_machines(session, built),
             *check_capabilities(cluster.spec, payloads),
             *check_module(session, cluster, built, artifacts),
         ],
@@ -279,6 +282,5 @@ def render_plain_files(documents: NodeDocuments) -> dict[str, bytes]:
 
 def create_artifact(name: str, data: bytes) -> Artifact:
     """Return a file for the cluster's directory. A script (``#!``) is made executable."""
-    return Artifact(
-        path=PurePosixPath(name), data=data, mode=0o700 if data.startswith(b"#!") else 0o600
-    )
+    is_executable = data.startswith(b"#!") and not name.endswith(INSTALL_SCRIPT)  # that has keys
+    return Artifact(path=PurePosixPath(name), data=data, mode=0o700 if is_executable else 0o600)

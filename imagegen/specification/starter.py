@@ -30,13 +30,22 @@ def build_starter_spec(
     data_disk: str = "",
     clients: Sequence[str] = (),
     ssh_keys: Sequence[str] = (),
+    ssh_user: str = "",
+    existing: Sequence[str] = (),
 ) -> str:
-    """Return a spec whose members have consecutive addresses, ready to edit.
+    """Return a spec whose members have consecutive addresses, or the ``existing`` ones.
 
     ``install`` is that section of the spec, as `imagegen pin` prints it. ``clients`` are names of
     programs that get their own certificates.
     """
-    addresses, lan, router = _plan_network(members, first_address, prefix, gateway)
+    addresses: Sequence[object] = existing
+    machines, keys = _EXISTING, ""
+    if not existing:
+        addresses, lan, router = _plan_network(members, first_address, prefix, gateway)
+        machines = _NETWORK.format(prefix=lan.prefixlen, gateway=_quote(str(router)))
+        lines = [f"- {_quote(key)}" for key in ssh_keys]
+        keys = _format_section("ssh_authorized_keys", lines) or _NO_KEY
+        ssh_user = ssh_user or get_default_user(distribution)
     if macs and len(macs) != members:
         given = format_count(len(macs), "address", "addresses")
         message = f"--mac: {given} for {format_count(members, 'member')}"
@@ -52,16 +61,15 @@ def build_starter_spec(
         "" if "kube-apiserver" in clients else _COMPACTION,
         _format_section("data_disk", disk),
         _format_section("clients", [_format_client(name) for name in clients]),
-        _format_section("ssh_authorized_keys", [f"- {_quote(key)}" for key in ssh_keys]) or _NO_KEY,
-        _SSH_USER.format(user=_quote(get_default_user(distribution))),
+        keys,
+        ssh_user and _SSH_USER.format(user=_quote(ssh_user)),
     )
     text = _TEXT.format(
         cluster=_quote(cluster),
         members="".join(blocks),
-        prefix=lan.prefixlen,
-        gateway=_quote(str(router)),
+        machines=machines,
         distribution=_quote(distribution),
-        mac_comment="" if macs else _MAC_COMMENT,
+        mac_comment="" if macs or existing else _MAC_COMMENT,
         sections="".join(f"\n{section.strip()}\n" for section in sections if section),
     )
     parse_spec(text, source="imagegen init")  # reports all other invalid options, such as --cluster
@@ -133,18 +141,24 @@ cluster: {cluster}
 # Each member needs a fixed address.{mac_comment}
 members:
 {members}
+{machines}
+# The operating system of the VMs. Members install its etcd package, unless
+# `install` is set. That package is often too old for Kubernetes: see
+# `imagegen docs kubernetes`.
+distribution: {distribution}
+{sections}"""
+_NETWORK = """\
 network:
   prefix: {prefix}
   gateway: {gateway}
   # Needed to resolve the package mirror's name. Often the gateway.
   dns:
     - {gateway}
-
-# The operating system of the VMs. Members install its etcd package, unless
-# `install` is set. That package is often too old for Kubernetes: see
-# `imagegen docs kubernetes`.
-distribution: {distribution}
-{sections}"""
+"""
+_EXISTING = """\
+# The machines are already running, and keep their host names, networks and users.
+targets: [existing]
+"""
 _MAC_COMMENT = """ If a VM has several network interfaces or
 # does not use netplan, add its MAC address: `mac: "52:54:00:12:34:56"`.
 # To list the MAC addresses, run `ip -brief link` on the VM."""

@@ -60,8 +60,10 @@ def _check_steps(spec: Spec, target: Target) -> Iterator[Problem]:
         "there is no known way to start this cluster on this platform",
     )
     if target.dead_end:
-        hint = "choose another platform: `imagegen targets` lists them"
-        yield create_warning(where, f"{no_way}: {target.dead_end}", hint)
+        hint = "create the machines first, and use target existing: see `imagegen docs existing`"
+        yield create_warning(
+            where, f"user-data cannot start a cluster here: {target.dead_end}", hint
+        )
     elif spec.install.bundled_files and not (target.makes_seed or target.attaches_disks):
         message = (
             f"{no_way}: the bundled files need an extra disk, and this target's instructions have"

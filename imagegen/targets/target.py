@@ -30,11 +30,14 @@ from imagegen.specification.suggestions import find_nearest
 from imagegen.targets.logins import fill_in_user
 from imagegen.targets.needs import Need, fill_in_size
 
+#: The target for machines that are already running.
+EXISTING = "existing"
 #: The targets that each module of this package defines, so that a build imports only its own.
 MODULES = {
     "clouds": ("azure", "cloudstack", "digitalocean", "gce", "hetzner", "linode", "nutanix", "oci"),
     "config_drive": ("config-drive",),
     "ec2": ("ec2",),
+    "existing": (EXISTING,),
     "generic": ("generic",),
     "incus": ("incus",),
     "kubevirt": ("kubevirt",),

@@ -15,6 +15,7 @@ LINUX_ONLY = {
         "tests/documents/test_cloud_config.py",
         "tests/documents/test_contents.py",
         "tests/documents/test_detached_seed.py",
+        "tests/documents/test_install_script.py",
         "tests/first_boot/",
         "tests/helpers/test_guest_root.py",
         "tests/on_member/",

@@ -32,6 +32,7 @@ from tests.helpers.quotations import not_prose, quote
 from . import drill
 from .backup import backed_up
 from .drill import require
+from .existing import existing
 from .golden import golden, golden_package, golden_release
 from .install import (
     bundle,
@@ -527,6 +528,7 @@ SCENARIOS: dict[str, Callable[[Testbed], str]] = {
     "attachments": attachments,
     "advertised": advertised,
     "rented": rented,
+    "existing": existing,
     "late": late,
     "twins": twins,
     "source-down": source_down,

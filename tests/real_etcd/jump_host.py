@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import shutil
 import sys
@@ -12,6 +13,13 @@ from tests.harness.namespaces.sshd import GROUP, Ssh
 
 ADDRESS = "192.0.2.200"
 SETTING = f"ssh: {{user: root, jump_host: root@{ADDRESS}}}\n"
+
+
+def find_command(output: str, words: str) -> str:
+    """Return a command that imagegen has printed."""
+    match = re.search(rf"imagegen {words} [^`(\n]*", output)
+    assert match, output
+    return match[0]
 
 
 class JumpHost(Machine):

@@ -18,20 +18,13 @@ from tests.helpers.command import Run
 from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import real_archive
 from tests.real_etcd import jump_host
-from tests.real_etcd.jump_host import JumpHost
+from tests.real_etcd.jump_host import JumpHost, find_command
 from tests.real_etcd.specs import spec_with
 
 #: The tests continue with the cluster of the first one.
 pytestmark = [pytest.mark.etcd, pytest.mark.xdist_group("jump-host")]
 
 SETTINGS = "secrets: external\nauthentication: true\nclients: [{name: patroni, for: patroni}]\n"
-
-
-def find_command(output: str, words: str) -> str:
-    """Return a command that imagegen has printed."""
-    match = re.search(rf"imagegen {words} [^`(\n]*", output)
-    assert match, output
-    return match[0]
 
 
 @pytest.fixture(scope="module")

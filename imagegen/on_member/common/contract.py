@@ -360,3 +360,18 @@ class ScriptResult(TypedDict):
     snapshot: NotRequired[str]
     position: NotRequired[LogPosition | None]
     report: NotRequired[MemberReport]
+
+
+class SuitabilityConfig(TypedDict):
+    """What install.sh expects of its machine."""
+
+    member: FirstBootConfig
+    #: The allowed distributions, such as debian-13, and their code names.
+    systems: list[str]
+    listeners: list[tuple[str, int]]
+    #: The files that the script would write.
+    paths: list[str]
+    stamp_path: str
+    known_stamps: Sequence[str]
+    #: What to print if the member's etcd has started on this machine.
+    installed: str

@@ -12,6 +12,8 @@ from typing import Any
 from imagegen.on_member.common.errors import FailedError
 
 CONFIG = "/etc/imagegen/member.json"
+#: Marks a machine that has not booted from a seed; for `locate`.
+EXISTING = "etc/imagegen/existing"
 
 
 def locate(config: Mapping[str, Any], path: str) -> Path:

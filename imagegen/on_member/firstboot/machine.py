@@ -9,7 +9,7 @@ import time
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import LostError
-from imagegen.on_member.common.files import locate, write_file
+from imagegen.on_member.common.files import EXISTING, locate, write_file
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import parse_time, run_program
 
@@ -46,7 +46,7 @@ def ignore_missing_seed(config: FirstBootConfig) -> None:
     host keys and the default network (canonical/cloud-init#3777). If two real datasources are
     listed, it looks for each of them, and stays off if it finds neither.
     """
-    if is_seed_detachable(config):
+    if is_seed_detachable(config) and not locate(config, EXISTING).exists():
         path = locate(config, "etc/cloud/cloud.cfg.d/zz-imagegen.cfg")
         write_file(path, "datasource_list: [ NoCloud, ConfigDrive ]\n")
 

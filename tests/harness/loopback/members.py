@@ -174,6 +174,8 @@ class Member:
             "bundle": f"{config['state_dir']}/bundle",
             "user": config["owner"],
             "missing_users": (),
+            "is_existing": False,
+            "may_reboot": False,
         }
         for template, path in ((INSTALL, guest.INSTALL_SCRIPT), (START, guest.START_SCRIPT)):
             write(self.root / path.lstrip("/"), Templates().render(template, **variables))

@@ -259,3 +259,17 @@ class PlainPackaged(Packaged, Plain):
     """The same, with its own apt and dpkg."""
 
     OWN = (*Packaged.OWN, "usr/local/bin")
+
+
+class Existing(Packaged):
+    """A machine with another host name, and without cloud-init or any file of a seed."""
+
+    def __init__(self, folder: Path, *arguments: Any) -> None:
+        super().__init__(folder, *arguments)
+        shutil.copy("/etc/os-release", folder / "etc")
+        (folder / "console").touch()
+        self.run("mount", "--bind", str(folder / "console"), guest.CONSOLE)
+        self.run("hostname", "rented")
+
+    def write_files(self, user_data: str) -> None:
+        pass

@@ -1,0 +1,192 @@
+"""install.sh on a machine that belongs to someone else."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import socket
+import sys
+from dataclasses import replace
+
+import pytest
+
+from imagegen.documents import guest
+from imagegen.documents.render import render_node
+from imagegen.documents.templates import Templates
+from imagegen.pki.issue import issue_pki
+from tests.conftest import NOW, make_cluster, require_program
+from tests.documents.rendered import files_in
+from tests.helpers.command import tree
+from tests.helpers.guest_root import GuestRoot
+
+#: Each process of the suite has its own address, because one test listens there.
+ADDRESS = f"127.9.{os.getpid() // 250 % 250}.{os.getpid() % 250 + 1}"
+SPEC = f"cluster: c\ndistribution: debian-13\nmembers: [{{name: a, address: {ADDRESS}}}]\n"
+WAL = "/var/lib/etcd/member/wal/0.wal"
+PROGRAMS = ("base64", "cat", "chmod", "mkdir", "mv", "rm", "sh", "sha256sum", "true")
+
+
+def render(spec=SPEC, **identity):
+    cluster = make_cluster(spec)
+    cluster = replace(
+        cluster, identity=replace(cluster.identity, stamps={"a": ("01",)}, **identity)
+    )
+    pki = issue_pki(cluster, stored=None, now=NOW).pki
+    return render_node(cluster, cluster.members[0], pki, Templates())
+
+
+@pytest.fixture(scope="module")
+def node():
+    return render()
+
+
+class Machine(GuestRoot):
+    def install(self, node, *arguments):
+        script = node.render_install_script().replace("/usr/bin/python3 -I -", "python3 -I -")
+        return self.run(script.replace('"root", "/")', '"root", os.getcwd())'), *arguments)
+
+    @property
+    def files(self):
+        return {name: tree(self.locate(name)) for name in ("etc", "usr", "var")}
+
+    @property
+    def calls(self):
+        return self.locate("/run/calls").read_text()
+
+    def assert_refuses(self, node, words):
+        before = self.files, self.calls
+        done = self.install(node)
+        assert (done.returncode, words in done.stderr) == (1, True), done.stderr
+        assert (self.files, self.calls) == before
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    machine = Machine(tmp_path)
+    machine.write("/etc/os-release", 'ID=debian\nVERSION_ID="13"\n')
+    for path in ("/run/systemd/system/a", "/run/calls", "/usr/a", "/var/a"):
+        machine.write(path, "")
+    for name, script in {"id": "echo 0", "ip": "", "sync": ""}.items():
+        machine.add_program(name, script)
+    machine.add_program(
+        "systemctl",
+        "case $1 in show) echo LoadState=not-found;; is-active) exit 3;;"
+        ' *) echo "$*" >>/run/calls; esac',
+    )
+    for name in PROGRAMS:
+        machine.locate(f"/bin/{name}").symlink_to(require_program(name))
+    machine.locate("/bin/python3").symlink_to(os.path.realpath(sys.executable))
+    monkeypatch.setenv("PATH", str(machine.locate("/bin")))
+    return machine
+
+
+def test_it_writes_the_files_of_user_data_except_those_of_the_owner(machine, node, tmp_path):
+    before = machine.files
+    assert machine.install(node, "check").returncode == 0
+    assert machine.files == before
+    assert machine.install(node).returncode == 0
+    for path, file in files_in(node.user_data).items():
+        written = machine.locate(path)
+        if path in (guest.HOSTS, guest.HOSTNAME):
+            assert not written.exists()
+            continue
+        assert written.stat().st_mode & 0o777 == int(file.get("permissions", "644"), 8)
+        if path not in (guest.CONFIG, guest.PROGRAM, guest.INSTALL_SCRIPT):
+            assert written.read_text().replace(str(tmp_path), "") == file["content"]
+    unit = "imagegen-firstboot.service"
+    assert machine.calls.splitlines() == [f"enable --quiet {unit}", f"restart {unit}"]
+
+
+@pytest.mark.parametrize(
+    ("path", "content", "words"),
+    [
+        ("/etc/os-release", "ID=ubuntu\nVERSION_ID=24.04", "ubuntu-24.04"),
+        ("/var/lib/etcd/default/member/snap/db", "", "adopt"),
+        ("/var/lib/etcd/notes", "", "not empty"),
+        ("/etc/default/etcd", "", "adopt"),
+        ("/etc/etcd/server-key.pem", "", "adopt"),
+        ("/etc/kubernetes/manifests/etcd.yaml", "", "adopt"),
+        ("/proc/7/comm", "etcd\n", "adopt"),
+    ],
+)
+def test_a_machine_with_this_file_is_refused(machine, node, path, content, words):
+    machine.write(path, content)
+    machine.assert_refuses(node, words)
+
+
+@pytest.mark.parametrize(
+    ("program", "script", "words"),
+    [
+        ("id", "echo 1000", "root"),
+        ("python3", "exit 1", "3.9"),
+        ("etcd", "", "adopt"),
+        ("systemctl", "echo LoadState=masked", "adopt"),
+    ],
+)
+def test_a_machine_with_this_program_is_refused(machine, node, program, script, words):
+    machine.locate(f"/bin/{program}").unlink(missing_ok=True)
+    machine.add_program(program, script)
+    machine.assert_refuses(node, words)
+
+
+def test_a_machine_without_systemd_is_refused(machine, node):
+    shutil.rmtree(machine.locate("/run/systemd"))
+    machine.assert_refuses(node, "systemd")
+
+
+def test_another_address_is_refused(machine):
+    machine.assert_refuses(render(SPEC.replace(ADDRESS, "203.0.113.77")), "203.0.113.77")
+
+
+def test_an_image_without_its_etcd_is_refused(machine):
+    machine.assert_refuses(render(SPEC + "install: {mode: preinstalled}"), "not installed")
+
+
+@pytest.mark.parametrize("port", [2379, 2380])
+def test_a_port_in_use_is_refused(machine, node, port):
+    with socket.create_server((ADDRESS, port)):
+        machine.assert_refuses(node, f"port {port}")
+
+
+def test_an_old_script_neither_undoes_a_renewal_nor_starts_an_empty_member(machine, node):
+    machine.install(node)
+    for path in (WAL, "/etc/etcd/server.pem", guest.get_finished_path(node.member.instance_id)):
+        machine.write(path, "newer")
+    before = machine.files, machine.calls
+    assert "already installed" in machine.install(node).stdout
+    assert (machine.files, machine.calls) == before
+    machine.assert_refuses(render(store_id="other", token="other"), "has the data")
+    shutil.rmtree(machine.locate("/var/lib/etcd"))
+    machine.assert_refuses(node, "has run before")
+
+
+def test_a_waiting_machine_keeps_its_newer_files(machine, node):
+    machine.install(node)
+    machine.write(guest.STAMP, "02\n")
+    machine.assert_refuses(node, "newer files")
+
+
+def test_a_machine_without_data_takes_a_new_cluster_but_does_not_go_back(machine, node):
+    machine.install(node)
+    for path in (guest.RESULT, guest.GATE, guest.get_finished_path(node.member.instance_id)):
+        machine.write(path, "{}")
+    new = render(store_id="other", token="other")
+    assert machine.install(new).returncode == 0
+    assert new.member.instance_id in machine.locate(guest.CONFIG).read_text()
+    assert "stop etcd.service" in machine.calls
+    assert not machine.locate(guest.GATE).exists()
+    machine.assert_refuses(node, "newer files")
+
+
+@pytest.mark.sampled(3)
+@pytest.mark.parametrize("step", range(1, 18))
+def test_an_interrupted_script_continues(machine, node, step):
+    count = f'printf x >>/run/steps; [ "$(cat /run/steps)" != {"x" * step} ] || kill -9 $PPID'
+    machine.add_program("sync", count)
+    assert machine.install(node).returncode == -9
+    assert machine.install(node).returncode == 0
+    assert not list(machine.locate("/").rglob("*.imagegen"))
+    config = json.loads(machine.locate(guest.CONFIG).read_text())
+    assert all(map(os.path.getsize, config["files"]))
+    assert machine.calls.count("restart") == 1

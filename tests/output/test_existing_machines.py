@@ -1,0 +1,69 @@
+"""Specs and builds for machines that exist."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.helpers.command import Run, append, edit
+from tests.helpers.kinds import list_kinds
+
+INIT = ("init", "--cluster", "c", "--existing", "10.0.0.7,10.0.3.1", "--existing", "10.9.0.2")
+
+
+@pytest.fixture
+def spec(tmp_path):
+    assert Run(*INIT, cwd=tmp_path).status == 0
+    return tmp_path / "cluster.yaml"
+
+
+def test_the_spec_of_init_builds_private_scripts(spec, tmp_path):
+    built = Run("build", cwd=tmp_path)
+    assert "imagegen member install cluster.yaml --ssh" in built.out
+    assert "warning" not in built.err
+    scripts = tmp_path.glob("out/c/members/*/existing/install.sh")
+    assert [path.stat().st_mode & 0o777 for path in scripts] == [0o600] * 3
+
+
+@pytest.mark.parametrize(("more", "status"), [(("--prefix", "8"), 2), (("--existing", "a: b"), 1)])
+def test_init_refuses_what_does_not_fit(tmp_path, more, status):
+    assert Run(*INIT, *more, cwd=tmp_path).status == status
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "network: {dhcp: true}",
+        "users: [{name: ops}]",
+        "install: {apt: {proxy: 'http://p.test'}}",
+        "extra_user_data: {packages: [jq]}",
+        "after_boot: scrub",
+        "first_boot: plain",
+    ],
+)
+def test_a_setting_without_effect_is_an_error(spec, tmp_path, setting):
+    append(spec, setting)
+    for command in ("check", "build"):
+        done = Run(command, spec, cwd=tmp_path)
+        assert (done.status, "target existing" in done.out + done.err) == (1, True)
+
+
+def test_a_mixed_cluster_keeps_such_a_setting_for_its_seeds(spec, tmp_path):
+    edit(spec, "targets: [existing]", "after_boot: scrub")
+    assert Run("build", cwd=tmp_path).status == 0
+    first = Run("build", "--force", "--member", "c-1", "--target", "existing", cwd=tmp_path)
+    assert "warning[machine-setting]" in first.err
+    assert Run("build", "--force", cwd=tmp_path).status == 0
+    [script] = tmp_path.glob("out/c/members/*/existing/install.sh")
+    assert '"after_boot": "keep"' in script.read_text()
+
+
+def test_a_replacement_prints_this_way(simulated):
+    name = simulated.names[-1]
+    assert "not-existing" in list_kinds(
+        simulated.imagegen("member", "install", "--ssh", "--yes", status=1)
+    )
+    simulated.power_off(name)
+    steps = simulated.imagegen("member", "replace", "cluster.yaml", name, "--target", "existing")
+    assert f"imagegen member install cluster.yaml --ssh --member {name}" in steps
+    assert "Power on" not in steps

@@ -1,0 +1,86 @@
+"""Members on machines that exist, behind a jump host, with real systemd, sshd, apt and etcd."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from imagegen.documents import guest
+from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
+from tests.harness.namespaces.packages import offer, package
+from tests.harness.namespaces.systemd import Existing
+from tests.helpers.command import Run, append, edit
+from tests.helpers.releases import real_archive
+from tests.real_etcd import jump_host
+from tests.real_etcd.jump_host import JumpHost, find_command
+from tests.real_etcd.specs import URL
+
+pytestmark = pytest.mark.etcd
+INIT = (
+    *("init", "--cluster", "small", "--distribution", "debian-12"),
+    *("--existing", "192.0.2.11,192.0.2.37,192.0.2.5"),
+)
+
+
+@contextmanager
+def rent_machines(folder, etcd):
+    """Build the folder's spec. Yield the jump host, and the printed command that installs."""
+    require_namespaces(etcd)
+    append(folder / "cluster.yaml", jump_host.SETTING)
+    built = Run("build", cwd=folder)
+    assert built.status == 0, built.err
+    with ExitStack() as closing:
+        closing.callback(shutil.rmtree, folder / "lab", ignore_errors=True)
+        cluster = NamespaceCluster(
+            folder / "out/small", etcd, folder / "lab", closing, machine=Existing
+        )
+        closing.enter_context(cluster.serving(folder))
+        jump = JumpHost(cluster)
+        closing.callback(jump.close)
+        yield jump, find_command(built.out, "member install") + " --yes"
+
+
+def test_installed_renewed_and_replaced(tmp_path):
+    offer(tmp_path, package("3.4"), package("3.4", "etcd-client"))
+    assert Run(*INIT, cwd=tmp_path).status == 0
+    with rent_machines(tmp_path, "3.4") as (jump, install):
+        cluster, last = jump.cluster, jump.cluster["small-3"]
+        old_script = shutil.copy(cluster.output / "members/small-3/existing/install.sh", tmp_path)
+        last.run("mkdir", "-p", "/var/lib/etcd/member")
+        jump.type(install, status=1)
+        assert all(
+            member.run("test", "-e", guest.EXISTING).returncode for member in cluster.members
+        )
+        last.run("rm", "-r", "/var/lib/etcd")
+        jump.type(install)
+        jump.type("imagegen diff cluster.yaml --ssh --exit-code")
+
+        with cluster.written_to():
+            jump.type("imagegen certs renew cluster.yaml --ssh --yes")
+            before = last.etcd, last.run("cat", "/etc/etcd/server.pem").stdout
+            assert last.run_script(old_script).returncode == 0
+            assert (last.etcd, last.run("cat", "/etc/etcd/server.pem").stdout) == before
+
+            last.stop()
+            last.run("rm", "-r", "/var/lib/etcd/member")
+            assert last.run_script(old_script).returncode == 1
+            replace = f"imagegen member replace cluster.yaml {last.name}"
+            jump.type(find_command(jump.type(replace), "member install") + " --yes")
+            jump.type(f"{replace} --wait 5m")
+        jump.type("imagegen diff cluster.yaml --ssh --exit-code")
+        jump.type("imagegen status cluster.yaml")
+        assert last.run("hostname").stdout == "rented\n"
+
+
+def test_a_release_after_a_wrong_url(tmp_path):
+    archive, _ = real_archive(tmp_path, "3.7")
+    assert Run(*INIT, "--etcd", archive, cwd=tmp_path).status == 0
+    edit(tmp_path / "cluster.yaml", "  release:\n", f"  release:\n    url: '{URL}.wrong'\n")
+    with rent_machines(tmp_path, "3.7") as (jump, install):
+        jump.type(f"{install} --wait 5s", status=1)
+        edit(tmp_path / "cluster.yaml", ".wrong", "")
+        jump.type(install)
+        jump.type("imagegen diff cluster.yaml --ssh --exit-code")
+        assert jump.cluster.etcdctl("put", "a", "b") == "OK"
