@@ -17,6 +17,7 @@ NEW_MEMBER = "members:\n  - {name: d, address: 192.0.2.14}\n"
 REVOCATION = imagegen.RevocationRequest(clients=("app",))
 #: The further arguments of each function.
 ARGUMENTS = {
+    "build_seeds": (),
     **dict.fromkeys(("build_cluster", "build_fleet", "prepare", "compare", "apply_settings"), ()),
     **dict.fromkeys(("renew", "plan_renewal"), (imagegen.RenewalRequest(new_keys=True),)),
     **dict.fromkeys(("revoke", "plan_revocation"), (REVOCATION,)),
@@ -44,6 +45,8 @@ def call(cluster: SimulatedCluster, name: str, *, dry_run: bool) -> None:
     who = {"who": cluster.who} if "who" in inspect.signature(function).parameters else {}
     if name == "build_fleet":
         list(function([loaded], options))
+    elif name == "build_seeds":
+        function(cluster.path, options)
     else:
         function(loaded, options, *ARGUMENTS[name], **who)
 

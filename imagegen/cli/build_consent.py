@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import typer
 
-from imagegen.base.problems import ImagegenError, ProblemsError, Severity
+from imagegen.base.problems import ImagegenError, Problem, ProblemsError, Severity
 from imagegen.cli.build_report import format_changed_files
 from imagegen.cli.output import print_message, print_problems
 from imagegen.cli.screen import SCREEN
@@ -18,6 +18,7 @@ from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import NEEDS_FORCE
 from imagegen.output.build import BuiltCluster, FailedBuild, build_cluster
+from imagegen.output.draft import NOT_BUILT, check_draft
 from imagegen.output.session import Session
 from imagegen.pki.issue import NEEDS_NEW_CAS, NEEDS_REISSUE
 
@@ -36,7 +37,7 @@ def ask_for_consent(
     if not (needs_reissue or kinds == {NEEDS_FORCE}):
         return failed
     if not (SCREEN.can_answer() and sys.stdout.isatty()):
-        return _replace_hints(failed, _suggest_command(needs_reissue=needs_reissue))
+        return _replace_hints(failed, _suggest_command(session, needs_reissue=needs_reissue))
     agreed = replace(options, force=True, reissue=options.reissue or needs_reissue)
     try:
         if not options.dry_run:
@@ -46,13 +47,27 @@ def ask_for_consent(
         return replace(failed, error=error)
 
 
-def _suggest_command(*, needs_reissue: bool) -> str:
+def _suggest_command(session: Session, *, needs_reissue: bool) -> str:
+    if reason := _find_need_to_start_over(session):
+        start_over = suggest_start_over(needs_token=session.spec.token is not None)
+        other_way = "run `imagegen certs renew SPEC`" if needs_reissue else "pass --force"
+        return f"{reason.where}: {reason.what}. {start_over}\nOtherwise, {other_way}"
     words = [word for word in sys.argv[1:] if word != "--force"]
-    advice = "`imagegen diff SPEC` shows the changes. To proceed, pass --force"
+    advice = "`imagegen diff SPEC` shows the changes. To proceed, run"
     if needs_reissue:
         words.append("--reissue")
         advice = "If the cluster is running, use `imagegen certs renew SPEC`. Otherwise run"
     return f"{advice}:\n  {shlex.join(('imagegen', *words, '--force'))}"
+
+
+def _find_need_to_start_over(session: Session) -> Problem | None:
+    """Return why a forced build would not give seeds that form the spec's cluster."""
+    if not (session.existing and session.is_draft) or session.options.new_cluster:
+        return None
+    problems = check_draft(session, session.cluster, for_seeds=True)
+    return next(
+        (p for p in problems if p.kind == NOT_BUILT or not session.spec.bootstrap_until), None
+    )
 
 
 def _replace_hints(failed: FailedBuild, hint: str) -> FailedBuild:

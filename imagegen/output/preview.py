@@ -17,10 +17,12 @@ from imagegen.pki.issue import issue_pki
 PLACEHOLDER = "PLACEHOLDER"
 #: Keys of cloud-config whose texts are secrets.
 _SECRET_KEY = re.compile(r"passw|secret|token|private|(activation|registration|validation).key")
-#: Each matches what precedes a secret, and then the secret: a PEM body, or the login in a URL.
+#: Each matches what precedes a secret, and then the secret: a PEM body, the login in a URL, or
+#: the digest of a PEM file in member.json.
 _SECRET_TEXTS = (
     re.compile(r"(-----BEGIN [A-Z ]*(?:KEY|CERTIFICATE)-----\s*).*?(?=\s*-----END )", re.DOTALL),
     re.compile(r"(://)[^/\s\"]+(?=@)"),
+    re.compile(r'(\.(?:pem|crt|key)": ?")[0-9a-f]{4}(?=")'),
 )
 
 

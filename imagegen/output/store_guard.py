@@ -69,7 +69,9 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
     if not store.is_empty:
         return
     if not options.new_cluster:
-        check_not_renamed(loaded.spec, store, partial(_is_separate, loaded.path, options.now))
+        check_not_renamed(
+            loaded.spec, store, partial(_is_separate, loaded.path, options.now), for_build=True
+        )
     if options.existing_store:
         store.load_existing()
     if built and not options.new_cluster:

@@ -34,7 +34,11 @@ def find_other_names(spec: Spec, store: Store) -> Iterator[ClusterRecord]:
 
 
 def check_not_renamed(
-    spec: Spec, store: Store, is_separate: Callable[[ClusterRecord], bool] = lambda _: False
+    spec: Spec,
+    store: Store,
+    is_separate: Callable[[ClusterRecord], bool] = lambda _: False,
+    *,
+    for_build: bool = False,
 ) -> None:
     """Raise an error if a store is missing, and another one beside it has the same members.
 
@@ -48,17 +52,19 @@ def check_not_renamed(
                 "no store found, but a sibling directory has the store of cluster"
                 f" {record.cluster}, which shares member addresses with this spec",
                 where=str(store.path),
-                hint=_suggest_after_rename(spec, Store(store.path.parent, record.cluster)),
+                hint=_suggest_after_rename(
+                    spec, Store(store.path.parent, record.cluster), for_build=for_build
+                ),
             )
 
 
-def _suggest_after_rename(spec: Spec, old: Store) -> str:
+def _suggest_after_rename(spec: Spec, old: Store, *, for_build: bool) -> str:
     hint = (
         f"{explain_old_name(old.cluster)}. If {spec.cluster} is a separate cluster, keep its store"
         " in a different directory with --pki DIR"
     )
     with suppress(ImagegenError):
-        if not old.load_existing().record.has_run:
+        if for_build and not old.load_existing().record.has_run:
             return f"{suggest_start_over()}\nOtherwise: {hint}"
     return hint
 

@@ -317,15 +317,12 @@ def test_the_first_hint_corrects_a_mistake_before_the_first_boot(tmp_path):
         assert corrected.status == 0, corrected.err
 
 
-def test_refused_build_does_not_change_the_store(workdir):
+def test_refused_build_does_not_change_the_store(simulated):
     """Check this with --new-cluster: a store with new IDs would not match the running members."""
-    edit(workdir / "icc-etcd.yaml", "token: etcd-cluster-0\n", "")
-    assert Run("build", "icc-etcd.yaml", cwd=workdir).status == 0
-    before = tree(workdir)
-    refused = Run("build", "icc-etcd.yaml", "--new-cluster", "--offline", cwd=workdir)
-    assert refused.status == 1
-    assert "--force" in refused.err
-    assert tree(workdir) == before
+    simulated.imagegen("status")
+    before = tree(simulated.folder)
+    assert "--force" in simulated.imagegen("build", "--new-cluster", "--offline", status=1)
+    assert tree(simulated.folder) == before
 
 
 def test_new_cluster_has_a_new_token_and_the_same_ca(workdir):

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.conftest import require_program
+from tests.conftest import EXAMPLES, require_program
 from tests.helpers.command import Run, all_commands, append, spec_of, tree
 
 BACKUP = "backup: {repository: 'rest:http://b/', password_file: word}\n"
@@ -106,3 +106,20 @@ def test_a_plain_build_does_not_import_the_code_for_running_clusters(folder):
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True)
     packages = set(re.findall(r"\| +imagegen\.(\w+)", done.stderr))
     assert packages & {"output", "live", "day2"} == {"output"}
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize(
+    "path",
+    sorted(
+        {*EXAMPLES.glob("*.yaml"), EXAMPLES / "site/east.yaml"}
+        - {EXAMPLES / "own-certificates.yaml"}
+    ),
+    ids=lambda path: path.stem,
+)
+def test_each_example_has_a_preview_that_is_always_the_same(path, tmp_path):
+    first, second = (
+        Run("render", path, "--preview", "--now", "2026-12-01T00:00:00Z", cwd=tmp_path)
+        for _ in range(2)
+    )
+    assert (first.status, first.out) == (0, second.out)

@@ -21,7 +21,7 @@ def spec(tmp_path: Path) -> Path:
 
 def test_changed_files_are_one_error(spec):
     spec.write_text(f"{spec.read_text()}etcd: {{quota: 4GiB}}\n")
-    _, error, hint = Run("build", spec.name, cwd=spec.parent).err.splitlines()
+    _, error, _, hint = Run("build", spec.name, cwd=spec.parent).err.splitlines()
     assert ("7 files" in error, "--force" in hint) == (True, True)
 
 

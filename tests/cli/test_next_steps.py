@@ -103,7 +103,7 @@ def test_a_cluster_that_may_be_running_gets_both_cases(here):
     assert "imagegen apply" not in build(here)
     change_spec(here)
     output = build(here, "--force")
-    otherwise = output.index("If it is not running yet")
+    otherwise = output.index("If no machine has booted yet")
     assert output.index("imagegen apply c.yaml") < otherwise < output.index("Power")
 
 
@@ -189,13 +189,13 @@ def test_each_cluster_of_a_fleet_gets_its_own_advice(here):
 
 
 def test_a_wrong_address_after_the_first_boot(here):
-    """The machines have booted, but never formed a cluster: they must be created again."""
+    """The machines have booted, but never formed a cluster: they take new seeds."""
     build(here)
     edit(here / "c.yaml", "10.0.0.2", "10.0.0.22")
     hint = Run("build", "c.yaml", cwd=here).err
-    assert "Correct a mistake" in hint
+    assert "start-over" in hint
     [flags] = re.findall(r"(?m)^  imagegen build c.yaml (.+)", hint)
-    assert "2. Create new machines" in build(here, *flags.split(), "--offline")
+    assert "replace its seed" in build(here, *flags.split(), "--offline")
 
 
 @pytest.mark.sampled(1)

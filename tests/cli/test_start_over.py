@@ -33,7 +33,7 @@ def change_mind(operator, chance: random.Random) -> None:
     """Make one random change to the spec or to the directory."""
     spec, number = yaml.safe_load(operator.path.read_text()), chance.randrange(20, 250)
     members = spec["members"]
-    address = next(a for n in range(number, 255) if (a := f"10.0.0.{n}") not in str(spec))
+    address = next(a for n in range(number, 255) if (a := f"192.0.2.{n}") not in str(spec))
     name = f"m{chance.getrandbits(24)}"
     changes = [
         lambda: chance.choice(members).update(address=address),
@@ -43,7 +43,7 @@ def change_mind(operator, chance: random.Random) -> None:
         lambda: spec.update(members=members[1:] or members),
         lambda: spec.update(cluster=f"c{name}"),
         lambda: spec.update(
-            network={"prefix": 16, "gateway": f"10.0.1.{number}", "dns": ["10.0.1.1"]}
+            network={"prefix": 16, "gateway": f"192.0.1.{number}", "dns": ["192.0.1.1"]}
         ),
         lambda: spec.update(etcd={"quota": f"{number % 7 + 1}GiB"}),
         lambda: spec.update(etcd={"peer_port": 3000 + number}),
@@ -71,7 +71,7 @@ def assert_seeds_match(operator, now: datetime) -> None:
         [certificate] = parse_certificates(files[settings["ETCD_CERT_FILE"]])
         assert {member.address, *member.dns_names} <= set(get_sans(certificate))
         assert datetime.fromisoformat(json.loads(files[guest.CONFIG])["bootstrap_until"]) > now
-        if spec.network.gateway:
+        if spec.network:
             assert str(spec.network.gateway) in (folder / "network-config").read_text()
 
 

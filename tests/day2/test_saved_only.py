@@ -69,7 +69,7 @@ def test_an_expired_client_is_only_a_warning(simulated, calendar):
     simulated.imagegen(*BUILD)
     calendar.skip(days=2)
     for command in (DIFF, (*APPLY, *SSH)):
-        assert "warning: client certificate brief" in simulated.imagegen(*command)
+        assert "warning[needs-reissue]: client certificate brief" in simulated.imagegen(*command)
 
 
 def test_members_are_compared_after_all_certificates_have_expired(simulated, calendar):

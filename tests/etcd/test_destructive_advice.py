@@ -17,6 +17,7 @@ ENOUGH: dict[Advice, list[set[Evidence]]] = {
     Advice.RESTORE: [{E.DATA_WENT_BACK}],
     Advice.INHERIT: [{E.MOST_EMPTY}],
     Advice.NEW_CLUSTER: [{E.NEVER_RAN}],
+    Advice.WITHOUT_STORE: [{E.NO_STORE}],
     Advice.REPLACE: [
         {E.OTHERS_SERVE, E.OTHER_CLUSTER},
         {E.OTHERS_SERVE, E.EMPTY},
@@ -80,6 +81,7 @@ def test_hints_need_evidence(advice: Advice) -> None:
 #: the disk as it is.
 NOTHING_TO_SAVE = {
     Advice.NEW_CLUSTER,
+    Advice.WITHOUT_STORE,
     Advice.REPLACE_LEARNER,
     Advice.TAKE_BACK,
     Advice.MOVE,
@@ -118,6 +120,7 @@ ALLOWED = {
     "imagegen/cli/backup.py": r"--from-snapshot $|^ --new-cluster --force$",
     "imagegen/cli/build.py": r".",
     "imagegen/cli/commands.py": r"^member (replace|remove) cluster.yaml ",
+    "imagegen/cli/help.py": r"^--from-snapshot$",
     "imagegen/documents/render.py": r"^--from-snapshot$",
     "imagegen/lab/drills.py": r".",
     "imagegen/on_member/firstboot/rule.py": r"^run: imagegen member replace ",

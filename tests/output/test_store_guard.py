@@ -48,7 +48,7 @@ def run_refused(folder: Path, *arguments: str) -> str:
     return run.err
 
 
-@pytest.mark.parametrize("flags", [(), ("--force",), ("--force", "--new-cluster"), ("--reissue",)])
+@pytest.mark.parametrize("flags", [(), ("--force",), ("--reissue",)])
 def test_a_lost_store_is_not_replaced(built, flags):
     """The client key in the output may be the last one that the running cluster accepts."""
     shutil.rmtree(built / "pki")
@@ -86,13 +86,10 @@ def test_another_store_stops_a_build_and_a_comparison(built, tmp_path_factory):
     assert Run(*BUILD, "--force", cwd=built).status == 0
 
 
-def test_another_layout_needs_a_new_store_and_output(built):
-    """The hint to a new layout names both directories that it needs."""
+def test_another_layout_needs_a_new_cluster(built):
     (built / SPEC).write_text((built / SPEC).read_text() + "pki: {layout: lab}\n")
-    stderr = run_refused(built, *BUILD)
-    assert "--pki" in stderr
-    assert "--output" in stderr
-    run = Run(*BUILD, "--pki", "pki-lab", "--output", "out-lab", cwd=built)
+    assert "--new-cluster" in run_refused(built, *BUILD)
+    run = Run(*BUILD, "--new-cluster", "--offline", cwd=built)
     assert run.status == 0, run.err
 
 

@@ -63,7 +63,7 @@ def test_every_difference_is_reported_with_a_hint():
     [problem] = caught.value.problems
     for difference in ("a has moved", "the store lists: b (", "other differs"):
         assert difference in problem.what
-    assert problem.hint.startswith("If no machine has booted yet (")
+    assert problem.hint.startswith("If the cluster does not have data that you need (")
     # A cluster that has run must not be replaced.
     event = ObservedStatus(
         at=NOW, cluster_id=1, members=(), **dict.fromkeys(ObservedStatus.COUNTERS, 1)

@@ -36,7 +36,7 @@ def test_commands_name_the_old_cluster(renamed: Path, command: tuple[str, ...]) 
     result = Run(*command, cwd=renamed)
     assert result.status == 1
     assert "Change the spec back to `cluster: old`" in result.err
-    assert "imagegen build" not in result.err
+    assert ("imagegen build" in result.err) is (command[0] == "build")
     assert tree(renamed) == before
 
 

@@ -108,8 +108,8 @@ def test_status_without_a_store_finds_the_running_members(built, tmp_path_factor
 def test_old_disks_are_saved_before_they_are_discarded(built):
     run = Run(*NEW_CLUSTER, cwd=built)
     assert run.status == 0
-    assert "warning: a, b: the old disks could not be checked" in run.err
-    assert "imagegen snapshot rescue c.yaml FILE --from NAME" in run.err
+    assert "warning: a, b: the old cluster has run" in run.err
+    assert "keep the old disks" in run.err
 
 
 def test_another_server_at_the_address_is_ignored(built, tmp_path_factory):
