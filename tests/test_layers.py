@@ -19,14 +19,6 @@ STAGES = (
     "documents", "targets", "inputs", "output", "inspection", "live", "day2", "lab", "cli",
     "__main__",
 )  # fmt: skip
-#: The adapters for old programs share one folder, so that they can be removed together. Two stages
-#: need them, so each module follows the rules of the stage that it serves.
-ADAPTER_STAGES = {
-    "imagegen.compatibility": "documents",
-    "imagegen.compatibility.old_programs": "documents",
-    "imagegen.compatibility.template_faults": "documents",
-    "imagegen.compatibility.old_scripts": "day2",
-}
 PUBLIC_API = "imagegen"
 CONTRIBUTING = (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8")
 
@@ -64,7 +56,7 @@ INTERNAL = sorted(SOURCES.keys() - {PUBLIC_API})
 
 
 def get_stage(module: str) -> str:
-    return ADAPTER_STAGES.get(module, module.split(".")[1])
+    return module.split(".")[1]
 
 
 def test_modules_do_not_import_from_later_packages():

@@ -31,9 +31,8 @@ FORMER_PAGES = {
     "automation": ("maintenance", "several-clusters-and-ci"),
     "benchmarks": ("tested", "benchmarks"),
     "change-settings": ("maintenance", "change-settings"),
-    "existing-vms": ("existing", ""),
+    "existing-vms": ("existing", "machines-that-exist"),
     "health": ("monitoring", "check-health"),
-    "lab": ("getting-started", "lab"),
     "members": ("maintenance", "members"),
     "offline": ("network", "offline"),
     "reboot": ("maintenance", "reboot"),
@@ -48,6 +47,14 @@ FORMER_PAGES = {
 MOVED_SECTIONS = {
     ("backups", "get-one-key-back"): ("restore", "get-one-key-back"),
     ("backups", "restore"): ("restore", "get-a-backup"),
+    ("changelog", "stores-of-030-or-earlier"): ("upgrade-imagegen", "stores-of-030-or-earlier"),
+    ("changelog", "upgrade-steps"): ("upgrade-imagegen", ""),
+    ("getting-started", "checklist"): ("production", "checklist"),
+    ("getting-started", "correct-a-mistake"): ("getting-started", "start-over"),
+    ("getting-started", "drills"): ("lab", "drills"),
+    ("getting-started", "go-into-production"): ("production", "go-into-production"),
+    ("getting-started", "lab"): ("lab", ""),
+    ("getting-started", "prepare-for-production"): ("production", "prepare-for-production"),
     ("kubernetes", "restore-a-snapshot"): ("restore", "kubernetes"),
     ("kubernetes", "what-is-tested"): ("tested", "kubernetes"),
     ("packer", "what-is-tested"): ("tested", "golden-images"),
@@ -205,6 +212,12 @@ def extract_text(node: SyntaxTreeNode) -> str:
     return (" | " if node.type == "tr" else "").join(map(extract_text, node.children))
 
 
+def describe_picture(block: SyntaxTreeNode) -> str:
+    """Return the description that a Mermaid diagram has for screen readers, or an empty text."""
+    match = block.info == "mermaid" and re.search(r"accDescr: (.*)", block.content)
+    return match[1] if match else ""
+
+
 def format_link_command(page: Page, link: str) -> str | None:
     """Return the command that prints the target of a link, or None if the manual lacks it."""
     file, _, anchor = link.partition("#")
@@ -217,23 +230,33 @@ def format_link_command(page: Page, link: str) -> str | None:
 
 
 def search_pages(pages: Iterable[Page], query: str) -> list[Match]:
-    """Return the sections that contain all words of the query, the most relevant first."""
-    phrase = " ".join(query.lower().split())
-    words = phrase.split()
+    """Return the sections that contain all words of the query, the most relevant first.
 
-    def rate(text: str) -> tuple[bool, int]:
-        return phrase in text.lower(), sum(word in text.lower() for word in words)
+    The whole phrase counts most, then whole words. The middle of a word matches only if no section
+    has words that begin like those of the query.
+    """
+    words, all_pages = [re.escape(word) for word in query.split()], list(pages)
+    phrase = r"(?<!\w)" + r"[\s-]".join(words)
 
-    def rate_match(match: Match) -> tuple[tuple[bool, int], ...]:
-        return rate(f"{match.page.name} {match.section.heading}"), rate(match.passage)
+    def count(patterns: Iterable[str], text: str) -> int:
+        return sum(bool(re.search(pattern, text, re.IGNORECASE)) for pattern in patterns)
 
-    matches = []
-    for page in pages:
-        for section in page.sections:
-            passages = [*_list_passages(section.blocks)]
-            text = " ".join((page.name, section.heading, *passages)).lower()
-            if all(word in text for word in words):
-                matches.append(Match(page, section, max(passages, key=rate, default="")))
+    def rate(text: str) -> tuple[int, int, int]:
+        whole_words = (rf"(?<!\w){word}(?!\w)" for word in words)
+        return count([phrase], text), count(whole_words, text), count(words, text)
+
+    def rate_match(match: Match) -> list[tuple[int, int]]:
+        heading = f"{match.page.name} {match.section.heading}"
+        return list(zip(rate(heading), rate(match.passage), strict=True))
+
+    def find(patterns: list[str]) -> Iterator[Match]:
+        for page in all_pages:
+            for section in page.sections:
+                passages = [*_list_passages(section.blocks)]
+                if count(patterns, " ".join((page.name, section.heading, *passages))) == len(words):
+                    yield Match(page, section, max(passages, key=rate, default=""))
+
+    matches = list(find([rf"(?<!\w){word}" for word in words])) or find(words)
     return sorted(matches, key=rate_match, reverse=True)
 
 
@@ -245,6 +268,6 @@ def _list_passages(nodes: Iterable[SyntaxTreeNode]) -> Iterator[str]:
         elif node.type == "tr":
             yield extract_text(node)
         elif node.type in ("fence", "code_block"):
-            yield from node.content.splitlines()
+            yield from (describe_picture(node) or node.content).splitlines()
         else:
             yield from _list_passages(node.children)

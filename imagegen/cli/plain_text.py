@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 from markdown_it.tree import SyntaxTreeNode
 
-from imagegen.cli.manual import Page, Section, extract_text, format_link_command
+from imagegen.cli.manual import Page, Section, describe_picture, extract_text, format_link_command
 
 #: Replaces the spaces in code while a paragraph is wrapped, so that a command stays on one line.
 _NO_BREAK = "\N{NO-BREAK SPACE}"
@@ -96,6 +96,8 @@ class _Layout:
             rows = [row for part in block.children for row in part.children]
             cells = [[self._format_text(cell.children) for cell in row.children] for row in rows]
             return format_table(cells, self.width, self.indent)
+        if block.type == "fence" and (description := describe_picture(block)):
+            return wrap(description, self.width, self.indent)
         if block.type in ("fence", "code_block"):
             # The content of a file starts in the first column, because YAML is pasted with its
             # indentation.

@@ -25,8 +25,8 @@ from imagegen.base.problems import (
 from imagegen.base.values import frozen
 from imagegen.cluster.adopted import note_skipped_members
 from imagegen.cluster.cluster import Cluster, Member
-from imagegen.compatibility.old_scripts import render_old_upgrade_script
 from imagegen.day2.rollout.health import check_health, list_errors
+from imagegen.day2.rollout.old_scripts import render_old_upgrade_script
 from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import firstboot_config, guest

@@ -12,9 +12,9 @@ from typing import Any
 
 from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster, Member
-from imagegen.compatibility.old_programs import render_old_firstboot
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources
+from imagegen.documents.old_programs import render_old_firstboot
 from imagegen.documents.program import OPTIONAL, join_program
 from imagegen.documents.site_config import has_late_steps, list_data_mounts, list_private_files
 from imagegen.etcd.ids import format_id

@@ -33,7 +33,7 @@ from imagegen.documents.released_templates import is_released
 _SHIPPED = find_shipped_directory(TEMPLATES)
 #: All shipped templates; a user's directory may replace any of them.
 NAMES = tuple(sorted(path.name for path in _SHIPPED.glob("*.j2")))
-#: The programs and scripts that imagegen 0.2.0 exported. See `imagegen.compatibility`.
+#: The programs and scripts that imagegen 0.2.0 exported. They are data: do not edit or import them.
 _FROZEN = find_shipped_directory("compatibility") / "frozen"
 OLD_PROGRAMS = tuple(
     sorted(path.name for path in _FROZEN.iterdir() if path.suffix in (".j2", ".py"))

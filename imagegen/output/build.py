@@ -17,7 +17,7 @@ from imagegen.base.problems import (
 )
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
-from imagegen.compatibility.template_faults import check_templates
+from imagegen.documents.template_faults import check_templates
 from imagegen.inputs.load import LoadedSpec, collect_notes
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import (

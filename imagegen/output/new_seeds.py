@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from imagegen.base.problems import Problem
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
-from imagegen.compatibility.template_faults import get_program_version
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources
 from imagegen.documents.member_files import (
@@ -15,6 +14,7 @@ from imagegen.documents.member_files import (
     Requires,
     list_member_files,
 )
+from imagegen.documents.template_faults import get_program_version
 from imagegen.output import unapplied
 from imagegen.output.changes import FIRST_START, Change
 from imagegen.output.packaging import PackagedMembers

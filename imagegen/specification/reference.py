@@ -33,6 +33,9 @@ This page lists every spec setting. Only `cluster` and `members` are required. `
 writes a spec to start from, `imagegen check SPEC` reports mistakes, and `imagegen schema` prints a
 JSON Schema for editors. Required settings are in bold.
 
+A spec may have up to 2 MiB, 20,000 values and 100 levels of nesting, and up to 16 MiB of text when
+its YAML aliases are expanded.
+
 A new release of imagegen may reject a spec that an earlier one accepted. Such a spec fails only in
 `check`, `build`, `render` and `lab up`. Commands for a running cluster, including `member add` and
 `member replace`, print a warning and continue.

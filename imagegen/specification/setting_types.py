@@ -232,7 +232,7 @@ HOST_LABEL = Text(
 CLIENT_NAME = Text(
     description="a client name",
     pattern=rf"(?=.{{1,63}}$){LABEL}(\.{LABEL})*",
-    hint="use a name such as kube-apiserver: at most 63 lower-case letters, digits, '-' and '.'",
+    hint="use a name such as app: at most 63 lower-case letters, digits, '-' and '.'",
 )
 DNS_NAME = Text(
     description="a DNS name",

@@ -115,8 +115,12 @@ TARGETS = (
         name="hyper-v",
         output=f"members/NAME/hyper-v/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=f"hyper-v/{SEED}"),
-        instructions="run: `Add-VMDvdDrive -VMName NAME -Path members/NAME/hyper-v/seed.iso`"
+        instructions="create a folder C:\\seeds that only you and the administrators can read."
+        " In WSL, run: `cp members/NAME/hyper-v/seed.iso /mnt/c/seeds/NAME.iso`. In PowerShell, run:"
+        " `Add-VMDvdDrive -VMName NAME -Path C:\\seeds\\NAME.iso`"
         "[[. Give each machine a blank data disk]]",
+        seed_removal="in PowerShell, run: `Get-VMDvdDrive -VMName NAME | Set-VMDvdDrive -Path"
+        " $null; Remove-Item C:\\seeds\\NAME.iso`",
         source="https://learn.microsoft.com/en-us/powershell/module/hyper-v/add-vmdvddrive",
         unverified="booting on this platform",
         data_disk_device="/dev/sdb",

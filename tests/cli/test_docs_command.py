@@ -185,3 +185,15 @@ def test_mistakes_are_explained(
     run = Run("docs", *arguments, cwd=tmp_path)
     assert (run.status, run.out) == (status, "")
     assert advice in run.err
+
+
+def test_the_search_prefers_phrases_and_whole_words():
+    matches = manual.search_pages(map(manual.load_page, manual.find_pages()), "start over")
+    assert matches[0].section.anchor == "start-over"
+    assert all("start over" in match.passage.lower() for match in matches[1:6])
+    assert "unsafe-restarts" not in [match.section.anchor for match in matches[:10]]
+
+
+def test_a_picture_is_printed_as_its_description(tmp_path):
+    text = Run("docs", "concepts", cwd=tmp_path).out
+    assert ("-->" in text, "Only the refusal is final" in " ".join(text.split())) == (False, True)

@@ -11,12 +11,12 @@ import pytest
 import yaml
 
 from imagegen import Options, Software, apply_settings, build_cluster, load_spec
-from imagegen.compatibility.old_programs import load_script_programs
-from imagegen.compatibility.old_scripts import UPGRADE_PROGRAMS as PROGRAMS
-from imagegen.compatibility.template_faults import check_templates, find_template_faults
+from imagegen.day2.rollout.old_scripts import UPGRADE_PROGRAMS as PROGRAMS
 from imagegen.day2.upgrade import render_upgrade_script
 from imagegen.documents import guest
+from imagegen.documents.old_programs import load_script_programs
 from imagegen.documents.readback import drop_file_defaults
+from imagegen.documents.template_faults import check_templates, find_template_faults
 from imagegen.documents.templates import OLD_PROGRAMS, Templates
 from imagegen.media.encodings import decode_file_content
 from tests.conftest import EXAMPLES, FROZEN, NOW, TEMPLATES

@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -15,12 +16,13 @@ import yaml
 import imagegen
 from tests.conftest import require_program
 from tests.docs.pages import list_blocks, list_inline_code, list_shell_lines, read, split_sections
+from tests.harness.simulation.cluster import SimulatedCluster
 
 README = read(Path("README.md"))
-SPEC, FILES, USER_DATA = [block for _, block in list_blocks(README)][:3]
+_, _, SPEC, BUILD, FILES, USER_DATA, STATUS = (block for _, block in list_blocks(README))
 
 
-def type_in_new_home(home: Path, commands: Sequence[str]) -> None:
+def type_in_new_home(home: Path, commands: Sequence[str]) -> str:
     """Create an SSH key, and run commands that must succeed without a warning."""
     (home / ".ssh").mkdir()
     create_key = (require_program("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f")
@@ -31,6 +33,7 @@ def type_in_new_home(home: Path, commands: Sequence[str]) -> None:
         cwd=home, env=os.environ | {"HOME": str(home)}, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert (done.returncode, "warning" in done.stderr) == (0, False), done.stderr
+    return done.stdout
 
 
 @pytest.fixture(scope="module")
@@ -42,14 +45,26 @@ def demo(tmp_path_factory: pytest.TempPathFactory) -> Path:
     home = tmp_path_factory.mktemp("home")
     install, *commands = list_shell_lines(README)
     assert install.endswith("pip install .")
-    type_in_new_home(home, commands)
+    (home / "printed").write_text(type_in_new_home(home, commands))
     return home / "demo"
 
 
 def test_the_spec_is_that_of_the_quick_start(demo: Path) -> None:
     written = yaml.safe_load((demo / "cluster.yaml").read_text())
-    assert written.pop("ssh_authorized_keys")
-    assert written == yaml.safe_load(SPEC)
+    shown = yaml.safe_load(SPEC)
+    assert len(written.pop("ssh_authorized_keys")) == len(shown.pop("ssh_authorized_keys"))
+    assert written == shown
+
+
+def hide_ids(output: str) -> str:
+    return " ".join(re.sub(r"[0-9a-f]{10,}", "ID", output).removesuffix("...\n").split())
+
+
+def test_the_output_is_real(demo: Path, tmp_path: Path) -> None:
+    assert hide_ids(BUILD) in hide_ids((demo.parent / "printed").read_text())
+    built = datetime.now(UTC) - timedelta(minutes=10)
+    cluster = SimulatedCluster(tmp_path, (demo / "cluster.yaml").read_text(), now=built)
+    assert hide_ids(STATUS) in hide_ids(cluster.install_seeds().imagegen("status"))
 
 
 def test_the_files_exist(demo: Path) -> None:
@@ -68,9 +83,11 @@ def test_the_python_page_has_every_public_name() -> None:
 
 
 def test_getting_started_builds_a_cluster_for_production(tmp_path: Path) -> None:
-    """Follow the page up to the build. tests/lab/getting_started.py boots its trial cluster."""
+    """Follow both pages up to the build. tests/lab/getting_started.py boots its trial cluster."""
     require_program("openssl")
-    sections = split_sections(read(Path("docs/getting-started.md")))
+    sections = split_sections(
+        read(Path("docs/getting-started.md")) + read(Path("docs/production.md"))
+    )
     commands: list[str] = []
     for heading in ("Write the spec", "Prepare for production", "Build"):
         for language, block in list_blocks(sections[heading]):

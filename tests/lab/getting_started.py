@@ -1,6 +1,6 @@
 """Follow docs/getting-started.md as typed, from a checkout to a healthy cluster.
 
-Every command comes from the page, which offers the lab instead of a hypervisor. The commands for
+Every command comes from the page, or from that of the lab, its hypervisor. The commands for
 a running cluster are typed in the lab's network. The others do not have a network, unless they
 install packages.
 """
@@ -29,7 +29,9 @@ _LASTING = re.compile(r"(?:^|&& )((?:\.|cd) \S+)$")
 
 def list_commands(members: int) -> list[str]:
     """Return the commands of the page, for a cluster with this many members."""
-    lines = list_shell_lines(read(PAGE))
+    before, _, after = read(PAGE).partition("## Start over")[0].partition("## New VMs")
+    *lab_up, lab_down = list_shell_lines(read(Path("docs/lab.md")))
+    lines = (*list_shell_lines(before), *lab_up, *list_shell_lines(after), lab_down)
     return [re.sub(r"--members \d+", f"--members {members}", line) for line in lines]
 
 

@@ -13,7 +13,7 @@ import pytest
 from imagegen import __version__
 from imagegen.documents import guest
 from tests.conftest import FROZEN, ROOT, require_program
-from tests.docs.pages import list_inline_code, read, split_sections
+from tests.docs.pages import list_inline_code, read
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
@@ -88,9 +88,9 @@ def export(commit: str, folder: Path) -> Path:
     ["457a81a", "ad013b90", "0efb2293", "ae87d2e8"],
     ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0"],
 )
-def test_the_upgrade_steps_of_the_changelog(commit, releases, tmp_path):
+def test_the_upgrade_steps_of_the_manual(commit, releases, tmp_path):
     """The user has exported all templates, and has added a variable to one of them."""
-    steps = split_sections(read(Path("CHANGELOG.md")))["Upgrade steps"]
+    steps = read(Path("docs/upgrade-imagegen.md"))
     source, templates = export(commit, tmp_path), tmp_path / "templates"
     command = (sys.executable, "-m", "imagegen", "templates", "export", str(templates))
     subprocess.run(command, cwd=tmp_path, env={"PYTHONPATH": str(source)}, check=True)

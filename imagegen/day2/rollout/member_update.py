@@ -8,7 +8,6 @@ from pathlib import PurePosixPath
 
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member, format_url_host
-from imagegen.compatibility.template_faults import get_program_version
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources, render_settings
 from imagegen.documents.env_file import parse_env, quote_env
@@ -21,6 +20,7 @@ from imagegen.documents.member_files import (
     list_member_files,
     render_member_files,
 )
+from imagegen.documents.template_faults import get_program_version
 from imagegen.output.session import Session
 from imagegen.pki import pem
 from imagegen.pki.model import Pki

@@ -11,8 +11,8 @@ from pathlib import Path, PurePosixPath
 
 from imagegen.cluster.cluster import TOKEN_KEY, Cluster, Member
 from imagegen.cluster.identity import MemberAdopted
-from imagegen.compatibility.old_scripts import render_old_apply_script
 from imagegen.day2.rollout.member_update import MemberUpdate
+from imagegen.day2.rollout.old_scripts import render_old_apply_script
 from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES

@@ -13,12 +13,12 @@ from typing import Any
 
 from imagegen._version import __version__
 from imagegen.cluster.cluster import TOKEN_KEY
-from imagegen.compatibility.old_programs import load_script_programs
 from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.documents import guest
 from imagegen.documents.contents import MachineSources
 from imagegen.documents.firstboot_config import compose_tls_config
 from imagegen.documents.member_files import TIMER_SECTIONS, FileKind, RenderedFile
+from imagegen.documents.old_programs import load_script_programs
 from imagegen.pki.pem import KEY_ENDING
 
 #: The programs that a script runs, besides the first-boot program.

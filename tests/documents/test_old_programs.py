@@ -1,4 +1,4 @@
-"""Test imagegen.compatibility.old_programs: programs that users exported from imagegen 0.2.0."""
+"""Test imagegen.documents.old_programs: programs that users exported from imagegen 0.2.0."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.compatibility.old_programs import load_script_programs, prepare_firstboot
-from imagegen.compatibility.old_scripts import UPGRADE_PROGRAMS
+from imagegen.day2.rollout.old_scripts import UPGRADE_PROGRAMS
+from imagegen.documents.old_programs import load_script_programs, prepare_firstboot
 from imagegen.documents.templates import Templates
 from tests.conftest import FROZEN
 
