@@ -22,6 +22,7 @@ from tests.helpers.network_guard import install_network_guard
 
 pytest_plugins = [
     "tests.helpers.linux_only",
+    "tests.helpers.shared_results",
     "tests.helpers.skip_summary",
     "tests.harness.simulation.fixtures",
     "tests.harness.versions",
@@ -76,12 +77,16 @@ def require_namespace(*options: str) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Move tests to `make test-programs` if they need root or servers, or are not in a sample."""
+    """Move tests to `make test-programs` if they are slow, or need root or servers."""
     cases: dict[str, list[pytest.Item]] = defaultdict(list)
     for item in items:
         if any(map(item.get_closest_marker, _OWN_SUITES)):
             continue
-        if "starts_servers" in getattr(item, "fixturenames", ()) or _needs_root(item):
+        if (
+            "starts_servers" in getattr(item, "fixturenames", ())
+            or _needs_root(item)
+            or item.get_closest_marker("slow")
+        ):
             item.add_marker("programs")
         elif item.get_closest_marker("sampled"):
             cases[item.nodeid.partition("[")[0]].append(item)
@@ -90,6 +95,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         [size] = ordered[0].get_closest_marker("sampled").args
         sample = {ordered[number * len(ordered) // size] for number in range(size)}
         for item in set(ordered) - sample:
+            item.add_marker("slow")
             item.add_marker("programs")
 
 
@@ -97,7 +103,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def _skip_syncs(request: pytest.FixtureRequest) -> Iterator[None]:
     """Keep `make test` from waiting for the disk. The other suites cut the power."""
     with pytest.MonkeyPatch.context() as patch:
-        if not any(map(request.node.get_closest_marker, ("programs", *_OWN_SUITES))):
+        is_marked = request.node.get_closest_marker
+        if is_marked("slow") or not any(map(is_marked, ("programs", *_OWN_SUITES))):
             patch.setattr(os, "fsync", lambda _: None)
         yield
 

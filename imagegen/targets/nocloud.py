@@ -116,8 +116,8 @@ TARGETS = (
         output=f"members/NAME/hyper-v/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=f"hyper-v/{SEED}"),
         instructions="create a folder C:\\seeds that only you and the administrators can read."
-        " In WSL, run: `cp members/NAME/hyper-v/seed.iso /mnt/c/seeds/NAME.iso`. In PowerShell, run:"
-        " `Add-VMDvdDrive -VMName NAME -Path C:\\seeds\\NAME.iso`"
+        " In WSL, run: `cp members/NAME/hyper-v/seed.iso /mnt/c/seeds/NAME.iso`."
+        " In PowerShell, run: `Add-VMDvdDrive -VMName NAME -Path C:\\seeds\\NAME.iso`"
         "[[. Give each machine a blank data disk]]",
         seed_removal="in PowerShell, run: `Get-VMDvdDrive -VMName NAME | Set-VMDvdDrive -Path"
         " $null; Remove-Item C:\\seeds\\NAME.iso`",

@@ -13,6 +13,7 @@ import sys
 import tempfile
 import traceback
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
 from importlib import import_module
@@ -77,7 +78,10 @@ def _prepare_forks() -> None:
         spec = Path(folder, "c.yaml")
         spec.write_text(spec_of("c"))
         options = imagegen.Options(now=now, output=Path(folder, "out"), pki=Path(folder, "pki"))
-        imagegen.build_cluster(imagegen.load_spec(spec, now=now), options)
+        options = replace(options, targets=("nocloud-iso", "generic"))  # both forms of user-data
+        loaded = imagegen.load_spec(spec, now=now)
+        imagegen.build_cluster(loaded, options)
+        imagegen.apply_settings(loaded, options)
 
 
 def _become_command(

@@ -11,14 +11,14 @@ from imagegen.lab.machine import create_disk
 from tests.harness.virtual.cluster import FIRST_BOOT
 from tests.harness.virtual.container import INTERFACE, Container
 from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
-from tests.helpers.quotations import not_prose, quote
+from tests.helpers.quotations import quote
 
 from . import drill
 from .drill import require
 from .logins import prepare_ssh
 
 ROUNDS = int(os.environ.get("IMAGEGEN_ROUNDS", "5"))
-HEALTHY, ETCD_STARTED = ": healthy:", not_prose("Started \x1b[0;1;39metcd.service")
+HEALTHY, ETCD_IS_READY = ": healthy:", "systemctl is-active etcd"
 #: Leaves two traces each time that cloud-init does its work.
 _COUNTED = """
 write_files: [{path: /root/runs, append: true, content: "file\\n"}]
@@ -61,12 +61,12 @@ def _check_packages(machine: Container) -> None:
 
 
 def _check_volume(machine: Container) -> None:
-    machine.wait_for_text(ETCD_STARTED)
+    machine.wait_for_success(ETCD_IS_READY)
     machine.sh(
         "test -d /srv/volume/member; mount --bind / /mnt; test ! -e /mnt/var/lib/etcd/member"
     )
     machine.sh("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
-    machine.wait_for_text(ETCD_STARTED, count=2)
+    machine.wait_for_success(ETCD_IS_READY, boot=2)
 
 
 def _attach_disk(machine: Container) -> None:
@@ -84,7 +84,7 @@ def _check_late_disk(machine: Container) -> None:
 
 
 def _check_late_disk_of_plain(machine: Container) -> None:
-    machine.wait_for_text("cloud-init.target")
+    machine.wait_for_success("test -e /run/cloud-init/result.json")
     _attach_disk(machine)
     machine.sh("systemctl start etcd")
     _check_volume(machine)
@@ -98,7 +98,7 @@ def _check_one_reboot(machine: Container) -> None:
 
 def _check_recipe(machine: Container) -> None:
     machine.wait_for_text(HEALTHY)
-    machine.sh("until test -e /var/lib/etcd-setup.done; do sleep 1; done")
+    machine.wait_for_success("test -e /var/lib/etcd-setup.done")
 
 
 def _read_recipe() -> str:

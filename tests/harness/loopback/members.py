@@ -94,7 +94,8 @@ class Member:
         except FileNotFoundError:
             return {}
         schema = load_schema("documents/result")
-        jsonschema.validate(result, {**schema, "additionalProperties": False})
+        # jsonschema.validate would also check the schema itself, at each poll.
+        jsonschema.Draft202012Validator({**schema, "additionalProperties": False}).validate(result)
         return result
 
     @property

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 from random import Random
 from statistics import mode
@@ -139,9 +139,7 @@ class Server:
     def locate(self, path: str | Path) -> Path:
         """Return where an absolute path of this machine is. Other paths do not change."""
         assert self.disk, f"{self.name} has no disk"
-        path = Path(path)
-        is_located = not path.is_absolute() or path.is_relative_to(self.disk)
-        return path if is_located else self.disk.joinpath(*path.parts[1:])
+        return _locate(self.disk, path)
 
     def read_startup_files(self) -> None:
         """Read the files that etcd reads only when it starts."""
@@ -503,3 +501,10 @@ class RefusalError(Exception):
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
         self.code, self.message = code, message
+
+
+@lru_cache(maxsize=1024)
+def _locate(disk: Path, name: str | Path) -> Path:
+    path = Path(name)
+    is_located = not path.is_absolute() or path.is_relative_to(disk)
+    return path if is_located else disk.joinpath(*path.parts[1:])

@@ -4,6 +4,8 @@ import os
 import shutil
 import signal
 import subprocess
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
@@ -93,12 +95,25 @@ class Container:
             chain += Path(f"/proc/{chain[-1]}/task/{chain[-1]}/children").read_text().split()[:1]
         return chain
 
-    def wait_for_text(self, text: str, *, count: int = 1) -> None:
-        """Wait until the console has shown a text this often."""
+    def wait_for_text(self, text: str) -> None:
+        """Wait until the console has shown a text."""
+        self._wait(lambda: text in self.console, text)
+
+    def wait_for_success(self, script: str, *, boot: int = 1) -> None:
+        """Wait until a shell script succeeds during this boot."""
+
+        def succeeds() -> bool:
+            with suppress(BootError, OSError, ValueError):  # the container may be rebooting
+                if self.console.count(" login: ") >= boot:  # before that, its init may not be ready
+                    self.sh(script)
+                    return True
+            return False
+
+        self._wait(succeeds, script)
+
+    def _wait(self, condition: Callable[[], bool], what: str) -> None:
         try:
-            wait_for(
-                lambda: self.console.count(text) >= count, what=text, timeout=600, alive=self._check
-            )
+            wait_for(condition, what=what, timeout=300, alive=self._check)
         except BootError as error:
             raise BootError(f"{error}\n{self.console[-3000:]}") from None
 
