@@ -166,7 +166,7 @@ boot-platforms: venv  ## boot each kind of target, or TARGETS="ec2 gce"; install
 PARTS := $(foreach part,drills losses scenarios disks payloads install faults upgrade life timers plain golden,boot-$(part)-trixie boot-$(part)-bookworm)
 # With Debian testing, run only the parts that a new distribution release could break.
 PARTS += boot-drills-forky boot-install-forky boot-life-forky boot-arm64-trixie boot-next-bookworm \
-  boot-netplan-trixie boot-sites-trixie boot-base-trixie
+  boot-netplan-trixie boot-sites-trixie boot-reboots-trixie boot-base-trixie
 boot-test-full: $(PARTS)  ## run every drill, with five machines, and every scenario on Debian 12 and 13
 
 lab-up: venv  ## start and stop a lab with one member; needs root
@@ -185,14 +185,16 @@ boot-losses-%: venv
 	$(BOOT) --release $* form wiped wiped-alone exchanged late twins
 
 boot-scenarios-%: venv
-	$(BOOT) --release $* attachments advertised source-down wrong-gateway power-cuts
+	$(BOOT) --release $* attachments advertised source-down wrong-gateway start-over power-cuts
 
 boot-netplan-%: venv
 	$(BOOT) --release $* rented existing
 
 boot-sites-%: venv
-	$(BOOT) --release $* $(addprefix site-,apt late-mount late-disk late-disk-plain reboot \
-	  power-state early-reboot late-reboot recipe)
+	$(BOOT) --release $* site-apt site-late-mount site-late-disk site-late-disk-plain site-recipe
+
+boot-reboots-%: venv
+	$(BOOT) --release $* site-reboot site-power-state site-early-reboot site-late-reboot
 
 boot-base-%: venv
 	$(BOOT) --release $* shared-base

@@ -57,6 +57,7 @@ def pytest_configure() -> None:
 def pytest_collection_finish() -> None:
     """Keep the garbage collector from visiting all tests again and again, also in forks."""
     gc.freeze()
+    gc.set_threshold(50_000)
 
 
 def require_program(name: str) -> str:

@@ -104,6 +104,7 @@ adopt other --endpoint https://127.0.0.9:2379 --ca pki/embed/client-ca-key.pem -
 schema
 status embed.yaml
 member send-keys external.yaml --wait 1s
+member install external.yaml --ssh --dry-run
 status embed.yaml --json
 member replace embed.yaml a
 member add changed.yaml b

@@ -108,10 +108,18 @@ def _list_other_forms(parent: ast.AST, ignored: Container[ast.AST] = ()) -> Iter
     for node in ast.walk(parent):
         if node in ignored or isinstance(node, ast.ExceptHandler):
             continue
-        if isinstance(node, ast.Global | ast.Nonlocal):
+        if isinstance(node, ast.FormattedValue) and not _is_simple_field(node):
+            yield from (use.id for use in _list_uses(node))
+        elif isinstance(node, ast.Global | ast.Nonlocal):
             yield from node.names
         elif name := getattr(node, "asname", None) or getattr(node, "name", None):
             yield name
+
+
+def _is_simple_field(field: ast.FormattedValue) -> bool:
+    """Tell whether a field of an f-string is without further braces, colons and keywords."""
+    kinds = (ast.FormattedValue, ast.Dict, ast.Set, ast.Slice, ast.Lambda, ast.keyword)
+    return not any(isinstance(node, kinds) for node in ast.walk(field) if node is not field)
 
 
 def _list_globals(scope: symtable.SymbolTable) -> Iterator[str]:

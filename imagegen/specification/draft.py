@@ -49,7 +49,9 @@ def create_seed_error(path: Path, what: str, hint: str) -> SettingProblem:
 class Draft:
     """The valid values of a spec, by path. A setting that the user left out has its default."""
 
-    def __init__(self) -> None:
+    def __init__(self, text: str = "") -> None:
+        #: The whole spec, with its comments.
+        self.text = text
         #: All paths in the file, including those of invalid values.
         self.places: dict[Path, yaml.Node] = {}
         #: Values by the first key and the length of their path, so that patterns match quickly.

@@ -86,6 +86,7 @@ CHECKS: tuple[Callable[[Draft], Iterator[SettingProblem]], ...] = (
     user_data.check_module_lists,
     user_data.check_extra_commands,
     user_data.check_placeholders,
+    user_data.check_pasted_headers,
     user_data.check_shell_syntax,
     user_data.check_formatted_disks,
     user_data.check_extra_files,
@@ -132,8 +133,6 @@ def read_spec(text: str, *, source: str, reads_files: bool = True) -> tuple[Spec
         raise_errors(reader.problems)
     # The members share some settings, whose problems are the same for each of them.
     for problem in dict.fromkeys(problem for check in CHECKS for problem in check(reader.draft)):
-        reader.add_problem(problem)
-    for problem in user_data.check_pasted_headers(reader.draft, text):
         reader.add_problem(problem)
     raise_errors(reader.problems)
     return replace(spec, user_data_files=tuple(parts.names)), reader

@@ -80,7 +80,7 @@ class SpecReader:
     def __init__(self, source: str, text: str = "", rewrite: Rewriter | None = None) -> None:
         self.source, self.text = source, text
         self._rewrite = rewrite or (lambda _path, _node: "")
-        self.draft = Draft()
+        self.draft = Draft(text)
         self._root: SettingType[Any] | None = None
         self._characters = 0
         #: The problems with their lines and columns.

@@ -399,7 +399,7 @@ def test_dry_run_reports_the_build_and_writes_nothing(workdir):
         spec.write("\nssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAAA== me]\n")
     refused = dry()
     assert refused.status == 1
-    assert "pass --force" in refused.err
+    assert "--dry-run --force" in refused.err
     changed = dry("--force").out.splitlines()
     assert "  changed: members/icc-etcd-5/user-data" in changed
     assert changed[-1] == DRY_RUN

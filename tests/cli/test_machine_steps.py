@@ -47,7 +47,7 @@ def test_keys_go_over_ssh_only_without_a_disk(target, is_named, tmp_path):
 def test_a_platform_without_a_known_way_gets_no_steps(tmp_path):
     run = build(tmp_path, "digitalocean")
     assert "a droplet's address is not known" in run.err
-    assert "there is no known way to bring up a cluster on digitalocean" in run.out
+    assert "imagegen docs existing" in run.out
     assert "Next:" not in run.out
 
 

@@ -49,7 +49,14 @@ def test_every_field_is_described(document: SchemaName) -> None:
 
 def test_each_json_output_has_a_schema() -> None:
     """Look for it under the command's name. Some commands print the same as others."""
-    rollouts = ("apply", "reboot", "certs renew", "certs revoke", "certs rotate-ca")
+    rollouts = (
+        "apply",
+        "reboot",
+        "certs renew",
+        "certs revoke",
+        "certs rotate-ca",
+        "member install",
+    )
     same = {"lab up": "status", "lab status": "status"} | dict.fromkeys(rollouts, "rollout")
     context = typer.Context(typer.main.get_command(app))
     for words in all_commands():

@@ -25,10 +25,12 @@ def test_etcd_is_installed_after_cloud_init_even_if_that_has_failed(alone: Membe
     alone.run()
     eventually(lambda: alone.result.get("step") == "site")
     assert not alone.gate.exists()
-    write(alone.root / "run/cloud-init/result.json", json.dumps({"v1": {"errors": ["no jq"]}}))
+    write(
+        alone.root / "run/cloud-init/result.json", json.dumps({"v1": {"errors": ["scripts_user"]}})
+    )
     job.write_text("")
     eventually(alone.gate.exists)
-    assert "no jq" in alone.console
+    assert "scripts_user" in alone.console
 
 
 @pytest.mark.parametrize(("seconds", "file"), [(0, "/other"), (900, guest.SITE_READY)])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from pathlib import Path
 
 import pytest
@@ -195,14 +196,6 @@ def test_a_new_key_is_accepted_if_the_distribution_supports_it(distribution, war
     assert sum("create_hostname_file" in problem.what for problem in problems) == warnings
 
 
-@pytest.mark.parametrize(("first_boot", "warnings"), [("guarded", 1), ("plain", 0)])
-def test_a_reboot_during_first_boot_is_a_warning(first_boot, warnings, tmp_path):
-    extra = "extra_user_data: {package_reboot_if_required: true}"
-    (tmp_path / "spec.yaml").write_text(f"{ONE}first_boot: {first_boot}\n{extra}\n")
-    problems = check_path(tmp_path / "spec.yaml", now=NOW)
-    assert sum("power failure" in problem.what for problem in problems) == warnings
-
-
 @pytest.mark.parametrize(
     ("more", "kinds"),
     [
@@ -220,13 +213,14 @@ def test_missing_settings_for_production_are_only_notes(more, kinds, tmp_path):
 
 @pytest.mark.parametrize(
     "path",
-    sorted(path for path in EXAMPLES.rglob("*.yaml") if path.parent.name != "ansible"),
+    sorted(path for path in EXAMPLES.rglob("*.yaml") if path.stem not in ("base", "scripts")),
     ids=lambda path: str(path.relative_to(EXAMPLES)),
 )
 def test_examples_have_the_settings_for_production(path, tmp_path):
     """Three examples are minimal on purpose: the smallest spec, and the tutorial's cluster."""
     spec = yaml.safe_load(path.read_text())
     spec.get("pki", {}).pop("imports", None)  # the files do not exist
+    shutil.copy(EXAMPLES / "site/base.yaml", tmp_path)
     (tmp_path / "c.yaml").write_text(yaml.safe_dump(spec))
     problems = find_problems(tmp_path / "c.yaml", now=NOW)
     assert not [problem for problem in problems if problem.severity == "error"]

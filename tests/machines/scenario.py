@@ -24,6 +24,7 @@ from tests.harness.virtual.cluster import (
     Member,
     VirtualCluster,
 )
+from tests.harness.virtual.container import INTERFACE, Container
 from tests.harness.virtual.machine import Machine
 from tests.harness.virtual.network import WebServer, router, serve_dhcp
 from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
@@ -252,6 +253,24 @@ def wrong_gateway(testbed: Testbed) -> str:
         cluster.wait_for_state("healthy")
         cluster.imagegen("status", "spec.yaml")
     return f"healthy after `imagegen {command}` and one boot"
+
+
+def start_over(testbed: Testbed) -> str:
+    """Give new seeds to a container: first while it waits for other members, then with data."""
+
+    def build(members: int, *flags: str) -> Path:
+        spec = example(members, token=None)
+        spec["members"][0].update(interface=INTERFACE, mac=None)
+        return testbed.build("start-over", spec, *flags) / "members" / spec["members"][0]["name"]
+
+    with Container(testbed, build(3)) as machine:
+        machine.wait_for_success("grep start-check /var/lib/imagegen/result.json")
+        machine.reboot(build(1, "--new-cluster", "--offline"))
+        machine.wait_for_text(": healthy:")
+        machine.reboot(build(1, "--new-cluster", "--offline"))
+        machine.wait_for_text(": refused:")
+        machine.sh("test -s /var/lib/etcd/member/snap/db; ! pidof etcd")
+    return "took the new seed without data, and refused the next one with data"
 
 
 def _wait_for_apt_error(member: Member) -> None:
@@ -533,6 +552,7 @@ SCENARIOS: dict[str, Callable[[Testbed], str]] = {
     "twins": twins,
     "source-down": source_down,
     "wrong-gateway": wrong_gateway,
+    "start-over": start_over,
     "power-cuts": power_cuts,
     "data-disk": data_disk,
     "scrub": scrub,

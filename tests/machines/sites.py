@@ -8,6 +8,7 @@ from functools import partial
 import yaml
 
 from imagegen.lab.machine import create_disk
+from tests.docs.pages import list_blocks, read_section
 from tests.harness.virtual.cluster import FIRST_BOOT
 from tests.harness.virtual.container import INTERFACE, Container
 from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
@@ -65,7 +66,7 @@ def _check_volume(machine: Container) -> None:
     machine.sh(
         "test -d /srv/volume/member; mount --bind / /mnt; test ! -e /mnt/var/lib/etcd/member"
     )
-    machine.sh("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
+    machine.reboot()
     machine.wait_for_success(ETCD_IS_READY, boot=2)
 
 
@@ -102,8 +103,8 @@ def _check_recipe(machine: Container) -> None:
 
 
 def _read_recipe() -> str:
-    page = (EXAMPLE.parents[1] / "docs/sites.md").read_text()
-    return page.partition("## Commands that need etcd")[2].split("```")[1].partition("data:\n")[2]
+    [(_, recipe)] = list_blocks(read_section("sites", "Commands that need etcd"))
+    return recipe.removeprefix("extra_user_data:")
 
 
 def _boot(base: str, check: Callable[[Container], None], testbed: Testbed, **settings: str) -> str:

@@ -950,6 +950,7 @@ members:
   - {name: large-1, address: 10.0.0.11}
   - {name: large-2, address: 10.0.0.12}
 pki: {layout: lab, algorithm: rsa-2048}
+extra_user_data: {runcmd: [sync]}
 """
 
 

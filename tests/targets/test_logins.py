@@ -37,7 +37,7 @@ def print_steps(folder, spec: str, target: str) -> str:
 def test_every_cloud_with_steps_is_listed():
     targets = list_targets().values()
     clouds = {t.name for t in targets if t.addressing is Addressing.BY_PLATFORM and not t.dead_end}
-    assert clouds - {"generic", "terraform"} == set(USERS)
+    assert clouds - {"existing", "generic", "terraform"} == set(USERS)
 
 
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)

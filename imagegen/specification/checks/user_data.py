@@ -168,9 +168,9 @@ def check_placeholders(draft: Draft) -> Iterator[SettingProblem]:
                 yield create_seed_error(path, f"{match[0]} is unknown", PLACEHOLDER_HINT)
 
 
-def check_pasted_headers(draft: Draft, text: str) -> Iterator[SettingProblem]:
+def check_pasted_headers(draft: Draft) -> Iterator[SettingProblem]:
     """Report a header of cloud-init that was pasted into the spec, where it is only a comment."""
-    path = ("extra_user_data",)
+    path, text = ("extra_user_data",), draft.text
     comments = r"(?m)^(extra_user_data:| *-)\s+(#.*\n\s*)*?"
     if path not in draft.places:
         return

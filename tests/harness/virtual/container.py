@@ -41,11 +41,9 @@ class Container:
         self._image = testbed.work / "container-image"
         if not self._image.exists():
             self._unpack_image()
-        target = self._folder / "upper/var/lib/cloud/seed/nocloud"
-        for folder in (target, self._folder / "work", self._folder / "root"):
-            folder.mkdir(parents=True)
-        for name in ("user-data", "meta-data", "network-config"):
-            shutil.copy(seed / name, target)
+        _copy_seed(seed, self._folder / "upper")
+        for name in ("work", "root"):
+            (self._folder / name).mkdir()
 
     def _unpack_image(self) -> None:
         self._image.mkdir()
@@ -88,6 +86,12 @@ class Container:
         _, _, _, init = self._list_ancestors()
         return run("nsenter", f"--target={init}", "--all", "/bin/sh", "-ec", script, timeout=300)
 
+    def reboot(self, seed: Path | None = None) -> None:
+        """Begin a reboot, optionally with another seed."""
+        if seed:
+            _copy_seed(seed, Path(f"/proc/{self._list_ancestors()[3]}/root"))
+        self.sh("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
+
     def _list_ancestors(self) -> list[str]:
         """Return the processes of unshare, the shell, systemd-nspawn and the container's init."""
         chain = [str(self._process.pid)]
@@ -120,3 +124,10 @@ class Container:
     def _check(self) -> None:
         if self._process.poll() is not None:
             raise BootError("the container has ended")
+
+
+def _copy_seed(seed: Path, root: Path) -> None:
+    folder = root / "var/lib/cloud/seed/nocloud"
+    folder.mkdir(parents=True, exist_ok=True)
+    for name in ("user-data", "meta-data", "network-config"):
+        shutil.copy(seed / name, folder)

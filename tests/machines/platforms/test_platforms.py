@@ -9,11 +9,11 @@ from .libvirt import read_walkthrough
 
 
 def test_only_targets_that_boot_are_called_booted() -> None:
-    """Compare the manual's table with this suite. The other suites boot the NoCloud targets."""
+    """Compare the manual's table with this suite. The other suites boot three more targets."""
     rows = [row for row in read_section("tested", "Targets").splitlines() if "| booted" in row]
     booted = set(list_inline_code("\n".join(rows)))
     assert booted == {name for name, t in list_targets().items() if t.proof is Proof.BOOTED}
-    assert booted == {*TARGETS, "nocloud-dir", "nocloud-iso"} - {"lab", "libvirt-steps"}
+    assert booted == {*TARGETS, "existing", "nocloud-dir", "nocloud-iso"} - {"lab", "libvirt-steps"}
 
 
 def test_the_libvirt_page_needs_no_checkout() -> None:

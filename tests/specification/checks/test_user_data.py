@@ -51,7 +51,7 @@ FAULTS = {
         PLAIN + "extra_user_data: {network: {}}\n", ("extra_user_data.network: ", "`network`")
     ),
     "extra_user_data against install.apt": Fault(
-        PLAIN + "install: {apt: {proxy: 'http://p'}}\nextra_user_data: {apt: {}}\n",
+        PLAIN + "install: {apt: {proxy: 'http://p'}}\nextra_user_data: {apt: {proxy: q}}\n",
         ("extra_user_data.apt", "install.apt"),
     ),
     "commands that are not a list": Fault(

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.documents.cloud_config import compose_system_settings, merge_extra_user_data
+from imagegen.documents.cloud_config import compose_system_settings
 from imagegen.documents.plain_config import compose_plain_config
+from imagegen.documents.site_config import merge_extra_user_data
 from tests.conftest import make_cluster, require_program
 from tests.helpers.cloud_init import RELEASES, run_in
 from tests.helpers.releases import install_section
