@@ -55,6 +55,7 @@ def describe(cluster: SimulatedCluster) -> object:
     return tree(cluster.pki), tree(cluster.output), cluster.etcd.state.members
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", list_functions_with_options())
 def test_a_dry_run_changes_nothing(simulated, name):
     """The same call without the option shows that there was something to change."""

@@ -237,6 +237,7 @@ def test_every_dependency_is_pinned():
             assert pins[requirement.name.lower()] in requirement.specifier
 
 
+@pytest.mark.slow
 def test_editable_install_uses_the_templates_of_the_checkout(tmp_path):
     run("-m", "imagegen", "templates", "export", "mine", cwd=tmp_path)
     for name in NAMES:

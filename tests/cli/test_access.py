@@ -56,6 +56,7 @@ def test_a_cluster_out_of_reach_has_an_unknown_health(remote):
     assert (report["healthy"], report["health"]) == (False, "unknown")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "command", ["member remove cluster.yaml c", "snapshot save cluster.yaml x"]
 )
@@ -72,6 +73,7 @@ def test_a_stopped_member_is_not_healthy_and_its_hint_keeps_ssh(remote):
     assert re.search(r"imagegen member replace cluster\.yaml .*--ssh", output)
 
 
+@pytest.mark.slow
 def test_a_jump_host_is_used_without_the_option(remote):
     add_jump_host(remote)
     remote.imagegen("certs", "revoke", "cluster.yaml", "--client", "app", "--ssh", "--yes")

@@ -253,7 +253,7 @@ def read_modes(root: Path) -> dict[str, str]:
     return {str(p.relative_to(root)): oct(p.stat().st_mode) for p in root.rglob("*")}
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("case", ELSEWHERE)
 def test_builds_are_reproducible(case, all_targets, tmp_path):
     """Compare every file of every target and its mode, built in another environment."""
@@ -302,6 +302,7 @@ def test_changed_member_address_is_refused(workdir):
     assert tree(workdir) == before
 
 
+@pytest.mark.slow
 def test_the_first_hint_corrects_a_mistake_before_the_first_boot(tmp_path):
     """Change an address, then use three members instead of five. Run the commands as printed."""
     assert Run("init", "--cluster", "c", "-o", "my c.yaml", cwd=tmp_path).status == 0
@@ -344,6 +345,7 @@ def test_new_cluster_has_a_new_token_and_the_same_ca(workdir):
     assert len(json.loads((workdir / "out/icc-etcd/manifest.json").read_text())["members"]) == 3
 
 
+@pytest.mark.slow
 def test_build_of_single_members(workdir):
     """Check that only their directories are written, and that the manifest lists them all."""
     assert (
@@ -378,6 +380,7 @@ def test_failed_cluster_does_not_stop_the_others(workdir):
     assert (workdir / "pki/b/cluster.json").read_text() == "nonsense"
 
 
+@pytest.mark.slow
 def test_dry_run_reports_the_build_and_writes_nothing(workdir):
     """Check it for a new, an unchanged and a changed cluster, and for a refused build."""
 
@@ -436,6 +439,7 @@ def test_two_specs_cannot_have_the_same_cluster_name(workdir):
     assert "already defined by icc-etcd.yaml" in run.err
 
 
+@pytest.mark.slow
 def test_the_first_build_prints_a_table_and_four_steps(workdir):
     """Check also that later builds are short, and that --verbose prints the rest."""
     run = Run("build", "icc-etcd.yaml", cwd=workdir)
@@ -461,6 +465,7 @@ def test_an_unchanged_build_repeats_notes_on_the_cluster(workdir):
     assert "up to date" in run.out
 
 
+@pytest.mark.slow
 def test_git_work_tree_that_does_not_ignore_keys_causes_a_warning(workdir):
     git = require_program("git")
     subprocess.run([git, "init", "--quiet", str(workdir)], check=True)
@@ -550,6 +555,7 @@ def test_encrypted_ca_key(workdir):
     assert (workdir / "out/icc-etcd/client/backup-key.pem").is_file()
 
 
+@pytest.mark.slow
 def test_reissue_keeps_the_key(workdir):
     """Check also that a build without --reissue refuses certificates that no longer match."""
     assert Run("build", "icc-etcd.yaml", cwd=workdir).status == 0
@@ -576,6 +582,7 @@ def test_reissue_keeps_the_key(workdir):
 # --- render --------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_render_prints_the_built_document(built):
     """Compare every document, and user-data in every encoding."""
     base = built / "out/icc-etcd/members/icc-etcd-3"
@@ -611,6 +618,7 @@ def test_render_hides_keys_on_a_terminal(built):
     assert status == 1
 
 
+@pytest.mark.slow
 def test_render_hides_keys_from_extra_user_data(workdir):
     """Check a key on a single line, as YAML writes it."""
     with (workdir / "icc-etcd.yaml").open("a") as spec:
@@ -636,6 +644,7 @@ def test_render_of_an_unknown_member(built):
 # --- check, inspect, init, schema ---------------------------------------------------
 
 
+@pytest.mark.slow
 def test_check_accepts_spec_output_and_seed(built):
     for path in (
         "icc-etcd.yaml",
@@ -762,6 +771,7 @@ def test_init_writes_a_spec_that_builds(tmp_path):
     assert yaml.safe_load(printed.out)["cluster"] == "icc-etcd"
 
 
+@pytest.mark.slow
 def test_init_asks_questions_on_a_terminal(tmp_path):
     """Check that an empty answer selects the default, and that options prevent questions."""
     (tmp_path / ".ssh").mkdir()
@@ -855,6 +865,7 @@ def test_unknown_target_is_wrong_usage(workdir):
     assert "did you mean proxmox?" in Run("build", "x", "--target", "proxmx", cwd=workdir).err
 
 
+@pytest.mark.slow
 def test_full_standard_output_is_reported(workdir):
     """Check that the cluster is built in spite of it."""
     with Path("/dev/full").open("wb") as full:

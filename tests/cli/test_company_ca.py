@@ -64,6 +64,7 @@ def test_members_trust_the_intermediate_and_clients_the_chain(project, company, 
     assert read_trust(project) == (company.intermediate.pem, company.chain_pem)
 
 
+@pytest.mark.slow
 def test_only_the_operator_ends_the_trust_of_a_running_cluster(project, company):
     project.succeed("build cluster.yaml")
     store = project.store
@@ -97,6 +98,7 @@ def test_another_key_does_not_sign(project):
     )
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("company", "digest"),
     [
@@ -189,6 +191,7 @@ def test_the_first_request_needs_a_key_or_a_signer_with_its_public_key(project, 
     assert (project.directory / "calls").read_text() == "c peer-ca sha256\n"
 
 
+@pytest.mark.slow
 def test_the_question_of_a_signer_is_shown(project):
     use_signer(project, f"[ -e calls ] || {{ printf 'PIN: ' >&2; read -r _ </dev/tty; }}\n{SIGN}")
     with Terminal("imagegen build cluster.yaml --ca-signer ./signer", project.directory) as tty:

@@ -28,7 +28,7 @@ def complete(words: str, cwd: Path = ROOT) -> set[str]:
     return set(done.stdout.split())
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
@@ -48,6 +48,7 @@ def test_names_are_completed(words, expected):
     assert all(name.startswith(words.split(" ")[-1]) for name in names)
 
 
+@pytest.mark.slow
 def test_invalid_spec_completes_nothing(tmp_path):
     (tmp_path / "bad.yaml").write_text("members: [\n")
     assert not complete("imagegen build bad.yaml --member ", tmp_path)

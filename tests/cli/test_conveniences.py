@@ -70,6 +70,7 @@ extra_user_data:
     assert tree(folder) == before
 
 
+@pytest.mark.slow
 def test_secret_files_are_kept_out_of_git(folder):
     def list_warned():
         return re.findall(r"(\S+): is inside a git", Run("build", cwd=folder).err)
@@ -101,6 +102,7 @@ def test_a_huge_file_is_not_read(folder, command):
     assert "larger than 2 MiB" in Run(*command.split(), cwd=folder).err
 
 
+@pytest.mark.slow
 def test_a_plain_build_does_not_import_the_code_for_running_clusters(folder):
     command = (sys.executable, "-X", "importtime", "-m", "imagegen", "build")
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True)

@@ -58,6 +58,7 @@ runpy.run_module("imagegen", run_name="__main__")
     assert (done.returncode, done.stdout, done.stderr) == (130, b"", b"")
 
 
+@pytest.mark.slow
 def test_unreadable_output_is_not_reported_as_missing(workdir):
     (workdir / "out/c").mkdir(parents=True)
     (workdir / "out/c/manifest.json").write_text("{}")
@@ -88,6 +89,7 @@ def test_closed_standard_streams(closed, workdir):
     assert Run("check", "new.yaml", cwd=workdir).status == 0
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "specs", [("slow.yaml",), ("c.yaml", "slow.yaml", "file", "--jobs", "2")], ids=["one", "fleet"]
 )

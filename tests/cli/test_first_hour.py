@@ -37,6 +37,7 @@ def test_apply_warns_of_a_new_client_port(spec):
     assert "the client URL will change" in Run("apply", spec.name, cwd=spec.parent).err
 
 
+@pytest.mark.slow
 def test_a_terminal_does_not_get_the_encoded_program(spec):
     arguments = ("render", spec.name, "--member", "demo-1")
     assert "shortened" not in Run(*arguments, cwd=spec.parent).out

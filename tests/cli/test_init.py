@@ -14,6 +14,7 @@ from tests.helpers.command import Run, run_on_terminal, tree
 from tests.helpers.releases import archive, elf
 
 
+@pytest.mark.slow
 def test_invalid_answer_is_asked_again(tmp_path):
     """Check that each error is shown at once, and that earlier valid answers are kept."""
     answers = {
@@ -125,6 +126,7 @@ def test_one_member_is_not_plural(tmp_path):
     assert not re.search(r" 1 [a-z]+[^si]s\b", built.out + built.err + inspected.out)
 
 
+@pytest.mark.slow
 def test_each_error_is_about_its_own_question(tmp_path):
     answers = ("", "4", "n", "4", "y", "10.0.0.254", "", "debian13", "debian-13", "")
     status, output = run_on_terminal("init", cwd=tmp_path, typed="\n".join((*answers, "")))

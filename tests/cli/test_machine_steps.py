@@ -25,6 +25,7 @@ def list_commands(output: str) -> list[str]:
     return re.findall(r"(?m)^ {7}(\S.*)", output)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("target", ["azure", "gce", "hetzner", "linode", "oci"])
 def test_each_machine_gets_its_address_its_data_disk_and_its_keys(target, tmp_path):
     disk = f"data_disk: {{device: {load_target(target).data_disk_device}}}\n"
@@ -59,6 +60,7 @@ def test_multipass_gets_the_address_on_a_second_nic(tmp_path):
     assert nic["addresses"] == [f"{yaml.safe_load(spec_of('c'))['members'][0]['address']}/24"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("target", "step"),
     [
@@ -73,6 +75,7 @@ def test_a_platform_has_its_own_step(target, step, tmp_path):
     assert step in build(tmp_path, target).out
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("target", "more", "warning"),
     [
@@ -92,6 +95,7 @@ def test_a_setting_that_fails_on_the_platform_causes_a_warning(target, more, war
     assert warning in build(tmp_path, target, more=f"{more}\n").err
 
 
+@pytest.mark.slow
 def test_a_replaced_member_gets_the_steps_of_its_platform(simulated):
     simulated.imagegen(
         "build", "cluster.yaml", "--force", "--target", "hetzner", "--forget", "target"
@@ -111,6 +115,7 @@ def test_a_replaced_member_gets_the_steps_of_its_platform(simulated):
     assert all("--member b" in command for command in commands[-3:])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("target", "command"),
     [("libvirt", "virsh autostart --disable b"), ("proxmox", 'qm set "$OLD_VMID" --onboot 0')],
@@ -121,6 +126,7 @@ def test_a_replaced_machine_no_longer_starts_with_its_host(target, command, simu
     assert command in list_commands(simulated.imagegen("member", "replace", "cluster.yaml", "b"))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("target", ["nocloud-iso", "nocloud-dir", "libvirt", "proxmox", "vsphere"])
 def test_the_steps_name_every_file_with_private_keys_of_members(target, tmp_path):
     removal = build(tmp_path, target).out.partition("contain private keys: ")[2]
@@ -147,6 +153,7 @@ def test_the_reservation_has_the_mac_address_of_the_script(target, script, tmp_p
     assert f"macs=({mac})" in (tmp_path / "out/c/members/c-2" / target / script).read_text()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("target", "network", "count"),
     [

@@ -56,6 +56,7 @@ def list_commands(output: str) -> list[str]:
     return re.findall(r"(?m)^ {7}(\S.*)", output)
 
 
+@pytest.mark.slow
 def test_every_target_names_files_that_exist(here):
     """Use a directory with a blank, which each command must quote."""
     targets = [f"--target={name}" for name in list_targets()]
@@ -116,6 +117,7 @@ def test_a_running_cluster_is_not_booted_again(here):
     assert "imagegen apply c.yaml --ssh --output 'my out'" in list_commands(output)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "flags", [(), ("--secrets", "external"), ("--target", "vsphere", "--target", "proxmox")]
 )
@@ -133,6 +135,7 @@ def test_keys_that_are_written_back_are_named(flags, here):
     build(here, *flags)
 
 
+@pytest.mark.slow
 def test_keys_are_found_in_every_encoding(here):
     """With embedded keys, each target has a file with keys; otherwise only keys.iso has them."""
     targets = [f"--target={name}" for name in list_targets()]
@@ -198,7 +201,7 @@ def test_a_wrong_address_after_the_first_boot(here):
     assert "replace its seed" in build(here, *flags.split(), "--offline")
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "later"),
     [

@@ -96,6 +96,7 @@ def test_an_old_script_is_refused_by_hand(simulated, kind):
     assert tree(simulated["b"].server.disk) == before
 
 
+@pytest.mark.slow
 def test_a_return_to_an_earlier_setting_gets_a_new_stamp(simulated):
     append(simulated, QUOTA)
     simulated.imagegen(*APPLY, *SSH, "--directory", "out/made/older")
@@ -125,6 +126,7 @@ def test_no_member_is_replaced_from_an_old_copy(simulated, old, change, option, 
     assert evidence in refuse(old, *REPLACE, *option)
 
 
+@pytest.mark.slow
 def test_a_spec_with_an_ssh_user_is_checked_without_the_option(simulated, old):
     simulated.imagegen("certs", "revoke", "cluster.yaml", "--serial", "7", *SSH)
     lose(simulated, "c")
@@ -140,6 +142,7 @@ def test_status_says_if_it_could_not_check(simulated):
     }
 
 
+@pytest.mark.slow
 def test_certificates_without_a_stamp_are_evidence_too(simulated, old):
     simulated.imagegen(*NEW_KEYS, *SSH)
     for server in simulated.etcd.servers:  # as after a renewal by 0.4.0
@@ -163,6 +166,7 @@ def test_a_store_from_before_a_restore(simulated, old):
 # --- what keeps working ---------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_pipeline_repeats_its_apply_without_saving_the_store(simulated, tmp_path):
     append(simulated, QUOTA)
     for _ in range(2):
@@ -190,6 +194,7 @@ def test_a_read_only_store_applies_different_settings(simulated, monkeypatch):
     assert tree(simulated.pki) == before
 
 
+@pytest.mark.slow
 def test_a_store_and_members_without_stamps_get_them(simulated, old):
     for path in (
         *(s.locate(guest.STAMP) for s in simulated.etcd.servers),
@@ -201,6 +206,7 @@ def test_a_store_and_members_without_stamps_get_them(simulated, old):
     refuse(old, *APPLY, *SSH)
 
 
+@pytest.mark.slow
 def test_an_old_backup_is_enough_for_a_restore(simulated, old):
     certificate = parse_leaf((simulated.output / "client/app.pem").read_bytes())
     old.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
@@ -218,6 +224,7 @@ def test_an_old_backup_is_enough_for_a_restore(simulated, old):
 # --- catching up ----------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_replacement_has_the_revocations_and_none_of_the_replaced_keys(simulated, old):
     certificate = parse_leaf((simulated.output / "client/app.pem").read_bytes())
     replaced = Store(old.pki, "made").load_existing().pki.members
@@ -252,18 +259,21 @@ def test_a_replaced_key_for_tokens_does_not_return(tmp_path):
     assert keys == {(old.pki / "made/jwt-key.pem").read_text()} != {replaced}
 
 
+@pytest.mark.slow
 def test_renewed_certificates_and_cas_are_taken_over(simulated, old):
     simulated.imagegen("certs", "renew", "cluster.yaml", "--before", "9999", *SSH)
     assert "create " not in old.imagegen(*CATCH_UP)
     old.imagegen(*DIFF)
 
 
+@pytest.mark.slow
 def test_a_revoked_certificate_of_imagegen_is_replaced(simulated, old):
     simulated.imagegen("certs", "revoke", "cluster.yaml", "--client", "client", *SSH)
     old.imagegen(*CATCH_UP)
     old.imagegen(*STATUS)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("has_quorum", [True, False])
 def test_the_id_of_a_replaced_member_is_taken_over(simulated, old, has_quorum):
     lose(simulated, "c")
@@ -274,6 +284,7 @@ def test_the_id_of_a_replaced_member_is_taken_over(simulated, old, has_quorum):
     assert old.record.current_members == simulated.record.current_members
 
 
+@pytest.mark.slow
 def test_a_reverted_setting_is_shown_and_can_be_removed(simulated, old):
     append(simulated, "etcd: {auto_compaction: 5m}\n")
     simulated.imagegen(*APPLY, *SSH)
@@ -293,6 +304,7 @@ def test_backups_are_not_removed_silently(simulated, old):
     assert f"remove from a, b, c: {guest.BACKUP_TIMER}" in shown
 
 
+@pytest.mark.slow
 def test_a_rotation_is_advanced_to_the_step_of_the_members(simulated, tmp_path):
     rotate = ("certs", "rotate-ca", "cluster.yaml", "--client", *SSH)
     simulated.imagegen(*rotate)

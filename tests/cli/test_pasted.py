@@ -34,6 +34,7 @@ def list_texts(path: Path) -> Iterator[str]:
             yield str(node.value)
 
 
+@pytest.mark.slow
 def test_suggested_commands_are_complete() -> None:
     """Parse each command in a message with the command line itself."""
     context = typer.Context(typer.main.get_command(app))
@@ -66,6 +67,7 @@ def run_suggested(output: str, text_before: str, workdir: Path, **words: str) ->
     return Run(*(words.get(word, word) for word in shlex.split(command)), cwd=workdir)
 
 
+@pytest.mark.slow
 def test_suggested_commands_quote_paths_and_keep_the_store(workdir):
     arguments = ("my c.yaml", "--pki", "my keys")
     built = Run("build", *arguments, cwd=workdir)

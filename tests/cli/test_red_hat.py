@@ -34,6 +34,7 @@ def read_files(path: Path) -> dict[str, str]:
     }
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("distribution", "user"),
     [("rocky-9", "rocky"), ("AlmaLinux-10", "almalinux"), ("rhel-9", "cloud-user")],
@@ -53,6 +54,7 @@ def test_init_leads_to_a_spec_with_a_release_and_the_user_of_the_image(
     assert Run("check", "--strict", "cluster.yaml", "out/icc-etcd", cwd=tmp_path).status == 0
 
 
+@pytest.mark.slow
 def test_init_keeps_the_answers_when_it_asks_for_a_release(tmp_path):
     typed = "db\n3\n10.0.0.11\nrocky-10\npatroni\n"
     status, output = run_on_terminal("init", cwd=tmp_path, typed=typed)
@@ -95,6 +97,7 @@ def test_a_user_who_cannot_log_in_on_this_family_is_reported(tmp_path):
     assert warning not in run(tmp_path, f"{SPEC}users: [{{name: operator}}]", "check").err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["nocloud-iso", "ec2"])
 def test_units_start_each_program_through_python(tmp_path, target):
     """SELinux would confine a program that systemd starts directly. EC2 adds the loader."""

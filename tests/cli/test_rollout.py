@@ -32,6 +32,7 @@ def test_planned_members_are_left_out(tmp_path: Path, monkeypatch: pytest.Monkey
     assert sorted(plan_upgrade(loaded, options, who=cluster.who).order) == names
 
 
+@pytest.mark.slow
 def test_check_accepts_the_output_of_an_interrupted_renewal(simulated, monkeypatch):
     monkeypatch.setattr(SimulatedHost, "run_script", Mock(side_effect=KeyboardInterrupt))
     renew = ("certs", "renew", "cluster.yaml", "--ssh", "--yes")
@@ -40,6 +41,7 @@ def test_check_accepts_the_output_of_an_interrupted_renewal(simulated, monkeypat
     simulated.imagegen("check", "out")
 
 
+@pytest.mark.slow
 def test_the_kinds_of_a_script_reach_the_operator(simulated, monkeypatch):
     restart = ("apply", "cluster.yaml", "--restart", "--ssh", "--yes")
     assert "restarting" not in list_kinds(simulated.imagegen(*restart))

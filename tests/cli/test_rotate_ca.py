@@ -23,6 +23,7 @@ def read_step(folder: Path) -> int:
     return Store(folder / "pki", "c").load_existing().pki.rotation.step
 
 
+@pytest.mark.slow
 def test_each_step_names_the_files_of_the_api_server_before_the_next_step(built):
     for option, task in (
         ("--client", "copy ca.crt, and restart the API server."),
@@ -44,6 +45,7 @@ def test_on_a_terminal_the_next_step_waits_for_the_clients(built):
     assert read_step(built) == 3
 
 
+@pytest.mark.slow
 def test_the_ca_of_peers_needs_nothing_from_clients(built):
     assert "ca.crt" not in Run(*ROTATE, "--peer", cwd=built).out
     status, output = run_on_terminal(*ROTATE, "--next", cwd=built, typed="n\n")

@@ -25,6 +25,7 @@ def encrypted(tmp_path):
     return tmp_path
 
 
+@pytest.mark.slow
 def test_the_passphrase_is_asked_for_once_and_only_to_sign(encrypted):
     with Terminal("imagegen build c.yaml && imagegen certs renew c.yaml --debug", encrypted) as tty:
         tty.answer("Passphrase of the CA key:", "mistyped")
@@ -36,6 +37,7 @@ def test_the_passphrase_is_asked_for_once_and_only_to_sign(encrypted):
     assert not any(SECRET.encode() in file.read_bytes() for file in files)
 
 
+@pytest.mark.slow
 def test_without_a_terminal_the_passphrase_is_not_asked_for(encrypted):
     with Terminal("imagegen certs renew c.yaml </dev/null", encrypted) as tty:
         assert "--ca-passphrase-file" in tty.finish(status=1)
@@ -44,6 +46,7 @@ def test_without_a_terminal_the_passphrase_is_not_asked_for(encrypted):
         assert "saved the certificates" in tty.finish()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("option", ["", "--new-passphrase-file -"])
 def test_the_present_passphrase_comes_before_the_new_one(encrypted, option):
     with Terminal(f"imagegen store passphrase c.yaml {option}", encrypted) as tty:
@@ -54,6 +57,7 @@ def test_the_present_passphrase_comes_before_the_new_one(encrypted, option):
     assert parse_private_key((encrypted / "pki/c/peer-ca-key.pem").read_text(), b"another")
 
 
+@pytest.mark.slow
 def test_a_new_ca_gets_the_typed_passphrase(encrypted):
     with Terminal("imagegen certs rotate-ca c.yaml --peer --offline", encrypted) as tty:
         tty.answer("Passphrase of the CA key:", SECRET)
@@ -63,6 +67,7 @@ def test_a_new_ca_gets_the_typed_passphrase(encrypted):
     assert parse_private_key(key, SECRET.encode())
 
 
+@pytest.mark.slow
 def test_a_backup_leaves_the_question_of_the_next_program_alone(encrypted):
     ask = "printf 'Enter passphrase: '; cat >backup; printf '> '; read -r _ </dev/tty"
     with Terminal(f"imagegen store backup - | {{ {ask}; }}", encrypted) as tty:

@@ -61,6 +61,7 @@ def copy_with(built: Path, folder: Path, name: str) -> str:
     return word
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", ACCEPTED_BEFORE)
 def test_the_python_api_warns_and_continues(name: str, built: Path, tmp_path: Path) -> None:
     word = copy_with(built, tmp_path, name)
@@ -95,7 +96,7 @@ def test_the_seed_that_replaces_a_member_is_built(built: Path, tmp_path: Path) -
     assert any(word in problem.what for problem in result.warnings)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BLOCKING)
 def test_commands_for_a_running_cluster_warn_once(name, built, tmp_path, monkeypatch) -> None:
     word = copy_with(built, tmp_path, name)

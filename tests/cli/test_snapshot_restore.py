@@ -34,6 +34,7 @@ def list_restored(cluster: SimulatedCluster) -> list[str]:
     return [name for name in cluster.names if cluster[name].database == SNAPSHOT]
 
 
+@pytest.mark.slow
 def test_all_members_get_the_snapshot_and_form_the_new_cluster(cluster):
     old_id = cluster.record.cluster_id
     done = cluster.try_imagegen(*RESTORE, "--ssh", typed="y\n")
@@ -78,6 +79,7 @@ def test_nothing_changes_without_machines_for_a_quorum(simulated, members, lost,
     assert tree(cluster.folder) == before
 
 
+@pytest.mark.slow
 def test_a_machine_that_was_down_is_restored_by_the_same_command(cluster):
     cluster.power_off("c")
     assert "c: Connection timed out" in cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
@@ -128,6 +130,7 @@ def get_bump(cluster: SimulatedCluster) -> int:
     return int(bump)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("sign", ["none", "client", "build", "keys"])
 def test_the_revision_is_raised_above_the_present_one_for_kubernetes(cluster, sign):
     """The keys are the only sign after `imagegen adopt`, or if the store was lost."""
@@ -142,6 +145,7 @@ def test_the_revision_is_raised_above_the_present_one_for_kubernetes(cluster, si
     assert get_bump(cluster) == (0 if sign == "none" else DEFAULT_BUMP + revision - 3)
 
 
+@pytest.mark.slow
 def test_the_revision_rises_with_each_restore_even_if_nobody_answers(cluster):
     (cluster.folder / "saved.db").write_bytes(make_snapshot("/registry/pods/a"))
     cluster.imagegen(*RESTORE, "--ssh", "--yes")
@@ -355,6 +359,7 @@ def test_a_job_that_has_not_saved_the_store_does_not_restore_again(cluster):
     check_insisting_saves_first(cluster)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("restored", "version"), [("", "today"), ("ab", "today"), ("a", "0.4.0")])
 def test_an_old_copy_does_not_continue_its_restore_on_a_later_cluster(cluster, restored, version):
     cluster.imagegen(*RESTORE, "--yes")
@@ -385,6 +390,7 @@ def test_the_members_of_a_stopped_unknown_cluster_refuse(cluster):
     cluster.imagegen(*RESTORE, "--ssh", "--yes", *way_on.split())
 
 
+@pytest.mark.slow
 def test_replacing_one_stray_member_keeps_the_writes_of_the_restored_ones(cluster):
     cluster.power_off("c")
     cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
@@ -396,6 +402,7 @@ def test_replacing_one_stray_member_keeps_the_writes_of_the_restored_ones(cluste
     assert (cluster.record.cluster_id, list_restored(cluster)) == (new_id, ["a", "b", "c"])
 
 
+@pytest.mark.slow
 def test_a_member_that_has_missed_one_restore_takes_the_next(cluster):
     cluster.power_off("c")
     cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)

@@ -86,7 +86,7 @@ def draft(simulated):
 SEEDS = range(int(os.environ.get("IMAGEGEN_DRAFTS", "6")))
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_after_any_edit_the_build_or_its_one_command_gives_the_seeds(draft, seed):
     chance, now = random.Random(seed), datetime.now(UTC)
@@ -164,6 +164,7 @@ def test_a_build_says_what_reaches_machines_that_have_booted(draft):
     assert list_builds(output) == [["build", "cluster.yaml", "--new-cluster", "--target", "qemu"]]
 
 
+@pytest.mark.slow
 def test_seeds_past_their_deadline_get_a_warning_instead_of_steps(draft, calendar):
     calendar.skip(days=40)
     shutil.rmtree(draft.output)
@@ -178,6 +179,7 @@ def test_diff_reports_members_that_the_seeds_lack(draft):
     assert "not-built" in list_kinds(draft.imagegen("diff", "--exit-code", status=2))
 
 
+@pytest.mark.slow
 def test_on_a_terminal_the_build_shows_the_change_and_asks(draft):
     edit(draft.path, "name: a,", "name: a, dns_names: [a.example.org],")
     before = tree(draft.folder)

@@ -10,6 +10,7 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from unittest.mock import patch
 
+import pytest
 from cryptography import x509
 
 from imagegen.day2.rollout.ssh import LockedError
@@ -24,6 +25,7 @@ from tests.helpers.releases import install_section
 from tests.live.builders import SPEC
 
 
+@pytest.mark.slow
 def test_status_fails_if_a_member_answers_without_a_certificate(simulated):
     edit(simulated["b"].server.locate("/etc/default/etcd"), "ETCD_CLIENT_CERT_AUTH=true\n", "")
     simulated["b"].restart()
@@ -59,6 +61,7 @@ def test_conflict_markers_are_recognised(simulated):
     assert "git merge --abort" in simulated.imagegen("status", "cluster.yaml", status=1)
 
 
+@pytest.mark.slow
 def test_a_passphrase_does_not_protect_earlier_commits(simulated):
     (simulated.folder / "new").write_text("a passphrase")
     subprocess.run((require_program("git"), "init", "--quiet", simulated.folder), check=True)
@@ -88,6 +91,7 @@ def test_the_crl_of_an_older_version_is_published_with_a_name(simulated):
     assert x509.load_der_x509_crl(published).get_revoked_certificate_by_serial_number(7)
 
 
+@pytest.mark.slow
 def test_looking_changes_nothing_that_git_tracks(simulated, tmp_path):
     operator = simulated.share_with(tmp_path / "operator")
     operator.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
@@ -123,6 +127,7 @@ def test_an_old_observation_does_not_contradict_a_pulled_record(simulated, tmp_p
     assert other.record.current_members["c"].member_id == other.etcd.listed["c"]
 
 
+@pytest.mark.slow
 def test_a_run_that_was_finished_by_hand_is_over(simulated):
     simulated.write_spec(simulated.path.read_text() + "etcd: {quota: 4GiB}\n")
     simulated["b"].server.fails_with = frozenset({"ETCD_QUOTA_BACKEND_BYTES"})
@@ -134,6 +139,7 @@ def test_a_run_that_was_finished_by_hand_is_over(simulated):
         assert "unfinished" not in simulated.imagegen("status", "cluster.yaml", *options)
 
 
+@pytest.mark.slow
 def test_a_member_is_lost_during_an_upgrade(tmp_path):
     old, new = (SPEC + install_section(release) for release in ("3.5.36", "3.6.17"))
     yesterday = datetime.now(UTC) - timedelta(days=1)
@@ -173,6 +179,7 @@ def follow_recipe(operator, page: str, heading: str) -> list[int]:
     return statuses
 
 
+@pytest.mark.slow
 def test_the_recipes_for_a_team_and_for_a_nightly_check(simulated, tmp_path):
     first, remote = simulated.share_with(tmp_path / "first"), tmp_path / "remote"
     (tmp_path / "word").write_text("a passphrase")

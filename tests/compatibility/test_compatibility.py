@@ -29,6 +29,7 @@ def read(version: Path, name: str) -> dict[str, Any]:
     return dict(json.loads((version / f"{name}.json").read_text()))
 
 
+@pytest.mark.sampled(1)
 def test_python_api(version: Path) -> None:
     today = python_api.describe_python_api(depth=2 * python_api.DEPTH)
     assert list(python_api.find_breaks(read(version, "python"), today)) == []
@@ -39,6 +40,7 @@ def test_commands_and_options(version: Path) -> None:
     assert list(command_line.find_breaks(read(version, "commands"), today)) == []
 
 
+@pytest.mark.sampled(1)
 def test_exit_statuses_and_documents(
     version: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

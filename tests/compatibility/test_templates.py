@@ -39,7 +39,7 @@ def exported(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return folder
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("example", RENDERED)
 def test_seeds_are_rendered(exported: Path, example: str) -> None:
     templates = Templates(exported)
@@ -47,7 +47,7 @@ def test_seeds_are_rendered(exported: Path, example: str) -> None:
         assert documents(example, templates=templates, secrets=secrets).user_data
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.slow
 def test_client_files_and_scripts_are_rendered(exported: Path, tmp_path: Path) -> None:
     options = Options(
         now=NOW, output=tmp_path / "out", pki=tmp_path / "pki", templates=exported,
@@ -64,7 +64,7 @@ def test_client_files_and_scripts_are_rendered(exported: Path, tmp_path: Path) -
     assert render_upgrade_script(cluster, cluster.members[0], Templates(exported)).data
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(1)
 @with_programs
 @pytest.mark.parametrize("names", [ALL_PROGRAMS, *((name,) for name in ALL_PROGRAMS)], ids=len)
 def test_programs_of_scripts_find_each_other(
@@ -111,6 +111,7 @@ def test_unchanged_templates_do_not_hold_back_fixes(released: Path) -> None:
     assert Templates(released).replacements.keys() <= set(OLD_PROGRAMS)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("exported", [p for p in VERSIONS if (p / PLAIN).exists()], indirect=True)
 @pytest.mark.parametrize("names", [[GUARDED], [PLAIN], [GUARDED, PLAIN]], ids=" ".join)
 @pytest.mark.parametrize("example", ["icc-etcd", "icc-etcd-plain"])

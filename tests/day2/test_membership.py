@@ -658,6 +658,7 @@ def test_a_disk_with_unique_data_is_not_discarded(
         assert "imagegen snapshot rescue SPEC FILE --from c" in warning.hint
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("refusal", ["its data directory is empty", ""])
 def test_a_learner_whose_machine_was_created_again(place: SimulatedCluster, refusal: str) -> None:
     """It is replaced if it reports its empty disk. Otherwise the error has the command for it."""
@@ -719,6 +720,7 @@ def replace_and_boot(place: SimulatedCluster, name: str) -> None:
     join_and_boot(place, replace_member, FIVE, name)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("etcd", "adds"), [("3.4.44", False), ("3.5.16", False), ("3.5.30", True)])
 def test_two_of_five_members_are_lost(tmp_path: Path, etcd: str, adds: bool) -> None:
     """The plan says that older etcd accepts no new member while one is down; its advice works."""
@@ -870,6 +872,7 @@ def test_down_member_blocks_additions_only_in_older_etcd(
         assert add_member(loaded, place.options, "f", who=place.who).built
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("started", [True, False])
 def test_address_taken_over_by_another_member(place: SimulatedCluster, started: bool) -> None:
     """`member add` also updates an old record that still has the removed member."""

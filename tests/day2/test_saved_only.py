@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from imagegen.documents import guest
 from tests.harness.simulation.operator import (
     APPLY,
@@ -21,6 +23,7 @@ from tests.helpers.command import Run, append, edit
 from tests.helpers.kinds import list_kinds
 
 
+@pytest.mark.slow
 def test_a_member_from_render_is_accepted_by_the_only_store(simulated):
     append(simulated.path, QUOTA)
     rendered = Run("render", "cluster.yaml", "--member", "a", cwd=simulated.folder)
@@ -31,6 +34,7 @@ def test_a_member_from_render_is_accepted_by_the_only_store(simulated):
     simulated.imagegen(*RENEW, *SSH)
 
 
+@pytest.mark.slow
 def test_members_from_a_frozen_build_are_accepted_by_the_only_store(simulated, tmp_path):
     append(simulated.path, QUOTA)
     job = simulated.share_with(tmp_path / "job")
@@ -56,6 +60,7 @@ def test_a_new_backup_client_needs_a_build_first(simulated):
     assert "imagegen build" in refuse(simulated, *APPLY, *SSH)
 
 
+@pytest.mark.slow
 def test_the_steps_after_a_revocation_do_not_need_the_key_of_the_ca(simulated):
     (simulated.folder / "word").write_text("a long passphrase")
     simulated.imagegen("store", "passphrase", "cluster.yaml", "--new-passphrase-file", "word")
@@ -64,6 +69,7 @@ def test_the_steps_after_a_revocation_do_not_need_the_key_of_the_ca(simulated):
     simulated.imagegen(*DIFF)
 
 
+@pytest.mark.slow
 def test_an_expired_client_is_only_a_warning(simulated, calendar):
     edit(simulated.path, "{name: app}", "{name: app}, {name: brief, days: 1}")
     simulated.imagegen(*BUILD)

@@ -231,7 +231,7 @@ class Life:
         self.check_snapshot()
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("start", range(0, COUNT, CHUNK))
 def test_member_changes_under_random_faults(places: dict[int, Place], start: int) -> None:
     for seed in range(start, start + CHUNK):
@@ -246,6 +246,7 @@ def test_member_changes_under_random_faults(places: dict[int, Place], start: int
                 raise
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(12))
 def test_member_changes_without_faults(places: dict[int, Place], seed: int, tmp_path: Path) -> None:
     """One run is enough before the new machine boots, and one after that."""

@@ -9,6 +9,7 @@ from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import Run, tree
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "command", ["renew", "revoke --client client", "rotate-ca --peer --offline"]
 )

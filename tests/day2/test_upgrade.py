@@ -100,6 +100,7 @@ def test_releases_in_between(tmp_path):
         split_upgrade(loaded, [older, target])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("word", ["Back", "--help", "back now"])
 def test_script_rejects_unknown_arguments(word, tmp_path):
     cluster = make_changed_cluster()

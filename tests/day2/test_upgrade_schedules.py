@@ -90,7 +90,7 @@ class Life:
         return {server.version for server in self.etcd.servers} == {self.wanted}
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("IMAGEGEN_SCHEDULES", "20"))))
 def test_upgrade_under_random_faults(tmp_path: Path, seed: int) -> None:
     life = Life(tmp_path, seed)

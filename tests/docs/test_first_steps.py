@@ -82,6 +82,7 @@ def test_the_python_page_has_every_public_name() -> None:
     assert set(imagegen.__all__) - set(words) == {"__version__"}
 
 
+@pytest.mark.slow
 def test_getting_started_builds_a_cluster_for_production(tmp_path: Path) -> None:
     """Follow both pages up to the build. tests/lab/getting_started.py boots its trial cluster."""
     require_program("openssl")

@@ -87,6 +87,7 @@ def test_a_program_needs_only_the_library_of_python_3_10(entry):
     assert {name.partition(".")[0] for name in imported} <= sys.stdlib_module_names
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.parametrize(
     ("entry", "optional"),
     [

@@ -324,6 +324,7 @@ def test_feature_gates(value: str, version: Version, is_valid: bool) -> None:
     assert (check_variable("ETCD_FEATURE_GATES", value, version) == []) == is_valid
 
 
+@pytest.mark.slow
 @given(st.sampled_from(sorted(SETTINGS)), st.text(max_size=60), st.sampled_from([BOOKWORM, TRIXIE]))
 def test_any_value_can_be_checked(name: str, value: str, version: Version) -> None:
     check_variable(name, value, version)

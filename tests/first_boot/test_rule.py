@@ -35,6 +35,7 @@ def grown(**conditions: bool) -> tuple[Model, State]:
     return model, state
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("model", "events"),
     [

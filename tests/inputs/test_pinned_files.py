@@ -169,6 +169,7 @@ def test_the_section_for_unusual_arguments(bundle, tmp_path):
         format_install_section([pin_file(path), pin_file(another)], bundle=bundle)
 
 
+@pytest.mark.slow
 def test_the_pin_command(tmp_path):
     """Every invalid file is reported. If there is one, nothing is printed to stdout."""
     make_archive(tmp_path)
@@ -297,6 +298,7 @@ def test_a_bundle_is_on_every_seed(tmp_path):
     assert not (output / BUNDLE_DISC).exists()
 
 
+@pytest.mark.slow
 def test_other_programs_read_the_bundle(tmp_path):
     """Rock Ridge and Joliet preserve long names with dots and special characters."""
     program = require_program("bsdtar")
@@ -314,6 +316,7 @@ def test_other_programs_read_the_bundle(tmp_path):
     assert f"{server.name}: {server.stat().st_size} bytes, not read by cloud-init" in report.stdout
 
 
+@pytest.mark.slow
 def test_targets_without_a_seed_get_a_bundle_iso(tmp_path):
     """One ISO serves all machines, with the label that first boot looks for."""
     path = make_archive(tmp_path)
@@ -380,6 +383,7 @@ def test_a_bundle_that_is_too_large_for_a_seed(tmp_path):
         build(tmp_path, format_bundle(path))
 
 
+@pytest.mark.slow
 def test_memory_for_a_large_bundle(tmp_path):
     """Building a seed with the largest possible bundle needs less than five times its size."""
     path = make_package(tmp_path)
@@ -446,6 +450,7 @@ def test_an_upgrade_that_cannot_be_prepared(tmp_path):
     assert not (tmp_path / "there/out/pinned/upgrade").exists()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("count", [1, 3])
 def test_the_upgrade_script(count, tmp_path):
     """Shellcheck accepts the script, and its embedded JSON and Python files are valid."""

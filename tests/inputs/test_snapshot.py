@@ -80,6 +80,7 @@ def test_an_interrupted_download_leaves_no_file(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_the_snapshot_iso_is_part_of_the_output(tmp_path: Path) -> None:
     """`check` knows the ISO, a later build keeps it, and the next new cluster removes it."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)

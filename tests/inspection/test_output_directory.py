@@ -677,6 +677,7 @@ def test_parallel_jobs_find_the_same_problems(trees: dict[str, Path], tmp_path: 
     assert check_output(tmp_path / "out", now=NOW, jobs=2) == problems
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "more",
     [

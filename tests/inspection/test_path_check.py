@@ -35,7 +35,7 @@ CLEAN = {
 }
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("name", "secrets"),
     [

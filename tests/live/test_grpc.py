@@ -160,6 +160,7 @@ def test_errors_contain_the_message_of_etcd(caller: Caller) -> None:
     assert error.value.is_temporary
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(sent=some.binary(max_size=300))
 def test_random_data_causes_an_unreachable_error(caller: Caller, sent: bytes) -> None:

@@ -500,7 +500,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., SimulatedCl
     return build
 
 
-@pytest.mark.sampled(10)
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SITUATIONS)
 def test_every_hint_works(built, name: str, tmp_path: Path) -> None:
     situation = SITUATIONS[name]

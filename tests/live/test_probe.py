@@ -765,6 +765,7 @@ def test_a_wrong_duration_is_a_usage_error(cluster):
     assert "90s, 5m, 1h" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_spec_without_a_store(tmp_path):
     """Suggest building the cluster, and create no directory."""
     spec = tmp_path / "c.yaml"

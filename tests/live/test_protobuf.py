@@ -81,7 +81,7 @@ def convert_to_google(message: Any) -> Any:
     return converted
 
 
-@pytest.mark.sampled(6)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", MESSAGES)
 @settings(suppress_health_check=[HealthCheck.too_slow], deadline=None)
 @given(data=some.data())

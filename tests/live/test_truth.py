@@ -83,7 +83,7 @@ def check(cluster: Simulated, report: StatusReport) -> str:
     return str(facts.quorum.known)
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("start", range(0, COUNT, 200))
 def test_reports_are_true(start: int) -> None:
     """Good, bad and unknown quorums must all occur, so that each is tested."""

@@ -43,6 +43,7 @@ def append(built: Path, text: str) -> None:
         spec.write(text)
 
 
+@pytest.mark.slow
 def test_an_unchanged_spec_has_no_differences(built):
     """The same spec and store never differ, even at a later date."""
     assert diff_effects(built) == {}
@@ -51,6 +52,7 @@ def test_an_unchanged_spec_has_no_differences(built):
         assert "would change nothing" in Run("diff", SPEC, directory, cwd=built).out
 
 
+@pytest.mark.slow
 def test_a_build_notes_settings_that_running_members_lack(built):
     """A build notes settings that running members do not receive. New instances receive all."""
     build = ("build", SPEC, "--force")
@@ -92,6 +94,7 @@ EFFECTS = {
 }
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", EFFECTS)
 def test_effect_of_a_setting(built, name):
     """Each setting is reported with the effect that its reader gives it."""
@@ -110,6 +113,7 @@ def test_one_change_has_one_effect(built):
     }
 
 
+@pytest.mark.slow
 def test_backups_reach_running_members_by_apply(built):
     """Say so, and never show the repository's password."""
     (built / "password").write_text("correct horse")
@@ -120,6 +124,7 @@ def test_backups_reach_running_members_by_apply(built):
     assert "correct horse" not in Run("diff", SPEC, cwd=built).out
 
 
+@pytest.mark.slow
 def test_comments_in_units_do_not_matter(built):
     """Another version's comments are no reason to restart etcd, but settings are."""
     (built / "own").mkdir()
@@ -140,6 +145,7 @@ def test_a_new_generation_repeats_first_boot(built):
     assert {member for member, _ in effects} == {"icc-etcd-1"}
 
 
+@pytest.mark.slow
 def test_an_additional_name_needs_a_new_certificate(built):
     """An additional name needs a new certificate for the same key, but no restart."""
     edit(built / SPEC, "address: 10.240.0.12", "address: 10.240.0.12\n    dns_names: [db.example]")
@@ -150,6 +156,7 @@ def test_an_additional_name_needs_a_new_certificate(built):
     assert "db.example" in shown
 
 
+@pytest.mark.slow
 def test_a_new_ca_needs_a_restart(built):
     """A new private key is reported without its content."""
     rotate = ("certs", "rotate-ca", SPEC, "--offline")
@@ -165,6 +172,7 @@ def test_a_new_ca_needs_a_restart(built):
     assert KEY not in run.out
 
 
+@pytest.mark.slow
 def test_possible_secrets_are_not_shown(built):
     """Users copy the output to tickets and CI logs."""
     append(
@@ -199,6 +207,7 @@ def test_a_change_of_the_secrets_setting(built):
     assert ("icc-etcd-1", "/etc/systemd/system/imagegen-keys.path") in effects
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("secrets", ["split", "external"])
 def test_the_secrets_flag_of_a_build_is_repeated(tmp_path, secrets):
     """The `--secrets` flag of a build need not be repeated."""
@@ -216,6 +225,7 @@ def test_a_cluster_that_was_never_built(tmp_path):
     assert sorted(path.name for path in tmp_path.iterdir()) == [SPEC]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deleted", ["out", "out/icc-etcd/members"])
 def test_deleted_seeds_do_not_change_the_result(built, deleted):
     shutil.rmtree(built / deleted)
@@ -234,6 +244,7 @@ def test_without_any_record_of_the_last_build_the_changes_are_not_known(built):
     assert set(diff_effects(built).values()) == {"unknown"}
 
 
+@pytest.mark.slow
 def test_a_damaged_document_is_listed_as_a_file_to_write(built):
     (built / "out/icc-etcd/members/icc-etcd-1/user-data").write_text("a: [")
     assert diff_effects(built) == {}
@@ -252,6 +263,7 @@ def diff_files(built: Path) -> dict[str, list[str]]:
     return files
 
 
+@pytest.mark.slow
 def test_adding_and_removing_a_client(built):
     """Only the client's files and the manifest change. A removed client must be revoked."""
     append(built, "clients: [{name: backup}]\n")
@@ -287,7 +299,7 @@ def test_adding_and_removing_a_client(built):
     assert "client backup" not in Run("build", SPEC, "--force", cwd=built).err
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "flags",
     [
@@ -332,6 +344,7 @@ def test_the_seed_url_of_a_build_is_repeated(tmp_path):
     assert (run.status, "change nothing" in run.out) == (0, True)
 
 
+@pytest.mark.slow
 def test_the_exit_code_option(built):
     """With --exit-code: 0 for no changes, 2 for changes, 1 for errors."""
     assert Run("diff", SPEC, "--exit-code", cwd=built).status == 0

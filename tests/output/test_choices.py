@@ -56,6 +56,7 @@ def has_changes(folder: Path) -> bool:
     return run.status == 2
 
 
+@pytest.mark.slow
 def test_options_are_recorded_for_each_member(folder):
     """Members of one cluster can be built for different targets."""
     build(folder, "--target", "generic", "--encoding", "gzip+base64", "--limit", "40000")
@@ -94,6 +95,7 @@ BUILDS: dict[str, list[dict[str, Any]]] = {
 }
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", BUILDS)
 def test_options_are_derived_if_they_were_not_recorded(folder, name):
     """Earlier versions recorded no options. They are derived from the files."""
@@ -111,6 +113,7 @@ def test_options_are_derived_if_they_were_not_recorded(folder, name):
     assert compare_cluster(loaded, options).files == FileChanges(changed=("manifest.json",))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("change", [{"encoding": "rot13"}, {"secrets": 1}, {"targets": None}])
 def test_damaged_records_are_reported(folder, change):
     manifest = build(folder)
@@ -126,6 +129,7 @@ def list_targets(manifest: dict[str, Any]) -> list[str]:
     return manifest["members"][0]["options"]["targets"]
 
 
+@pytest.mark.slow
 def test_a_later_build_keeps_the_targets_and_does_not_add_one(folder):
     build(folder, "--target", "hetzner")
     before = tree(folder / OUTPUT)
@@ -135,6 +139,7 @@ def test_a_later_build_keeps_the_targets_and_does_not_add_one(folder):
     assert tree(folder / OUTPUT) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "flags"),
     [
@@ -157,6 +162,7 @@ def test_each_choice_can_be_dropped(folder, name, flags):
     assert tree(folder / OUTPUT) == before
 
 
+@pytest.mark.slow
 def test_render_prints_what_a_build_would_write(folder):
     write_templates(folder)
     build(folder, "--target", "hetzner", "--templates", "own")
@@ -174,6 +180,7 @@ EMBED = ("--secrets", "embed")
 CONSENT = "--allow-secrets-over-network"
 
 
+@pytest.mark.slow
 def test_consent_is_remembered_only_for_its_targets(folder):
     build(folder, "--target", "hetzner", *EMBED, CONSENT)
     shutil.rmtree(folder / "out")
@@ -216,6 +223,7 @@ def has_own_lines(output: Path, name: str = "a") -> bool:
     return "ETCD_MAX_REQUEST_BYTES" in (output / "members" / name / "user-data").read_text()
 
 
+@pytest.mark.slow
 def test_apply_keeps_the_variables_of_a_template(simulated):
     write_templates(simulated.folder)
     simulated.imagegen("build", "cluster.yaml", "--templates", "own", "--force")
@@ -225,6 +233,7 @@ def test_apply_keeps_the_variables_of_a_template(simulated):
     assert OWN_LINES in simulated["a"].server.locate(guest.ETCD_DEFAULTS).read_text()
 
 
+@pytest.mark.slow
 def test_apply_installs_the_variables_of_a_template_and_remembers_it(simulated):
     write_templates(simulated.folder)
     simulated.imagegen("apply", "cluster.yaml", "--templates", "own", "--ssh", "--yes")
@@ -232,6 +241,7 @@ def test_apply_installs_the_variables_of_a_template_and_remembers_it(simulated):
     assert OWN_LINES in simulated["a"].server.locate(guest.ETCD_DEFAULTS).read_text()
 
 
+@pytest.mark.slow
 def test_later_seeds_have_the_templates_until_they_are_dropped(simulated):
     write_templates(simulated.folder)
     simulated.imagegen("build", "cluster.yaml", "--templates", "own", "--force")
@@ -247,6 +257,7 @@ def test_later_seeds_have_the_templates_until_they_are_dropped(simulated):
     assert not has_own_lines(simulated.output)
 
 
+@pytest.mark.slow
 def test_a_backup_has_the_templates_that_the_spec_names(folder, tmp_path_factory):
     write_templates(folder)
     edit(folder / SPEC, "members:", "templates: own\nmembers:")
@@ -289,6 +300,7 @@ def test_a_new_spec_for_kubeadm_says_so():
     assert [client.for_ for client in spec.clients] == ["kube-apiserver"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("flags", "pattern"),
     [((), "members"), ((), "members/*/[us]*"), (("--target", "ec2"), "members/*/keys.iso")],

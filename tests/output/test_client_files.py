@@ -76,6 +76,7 @@ def test_kubeadm_accepts_its_configuration(folder):
     assert validate_with_kubeadm(broken).returncode != 0
 
 
+@pytest.mark.slow
 def test_each_program_has_its_own_certificate(folder):
     """A program uses the client with its name in the spec, or else the operator's certificate."""
     stderr = build(folder, "--for", "kubeadm", "--for", "patroni").err
@@ -110,6 +111,7 @@ def test_kubeadm_reads_the_version_over_http(folder):
     assert validated.returncode == 0, validated.stderr
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("settings", "reason"),
     [

@@ -50,6 +50,7 @@ def test_other_networks_keep_the_portable_version(network):
     assert not identifies_by_mac(config)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", ["0.3.0", "0.5.0"])
 def test_members_of_an_earlier_version_keep_their_identifier(version, tmp_path):
     previous = older.put_in_place(version, "shared", tmp_path)
@@ -63,6 +64,7 @@ def test_members_of_an_earlier_version_keep_their_identifier(version, tmp_path):
     assert list_identified(previous.output) == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 def test_only_a_replacement_gets_the_new_identifier(tmp_path):
     cluster = SimulatedCluster(tmp_path, now=datetime.now(UTC)).install_seeds()
     cluster.write_spec(SPEC + DHCP)

@@ -30,6 +30,7 @@ def test_init_refuses_what_does_not_fit(tmp_path, more, status):
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     "setting",
     [

@@ -87,6 +87,7 @@ def test_an_existing_seed_is_kept(tmp_path: Path) -> None:
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
 
 
+@pytest.mark.slow
 def test_the_packer_seed_command(tmp_path: Path) -> None:
     """The command lists the files that it wrote. A second call explains why it fails."""
     command = [sys.executable, "-m", "imagegen", "packer", "seed", "seed"]
@@ -197,6 +198,7 @@ def test_the_vsphere_plugin_is_vmwares() -> None:
     assert plugin == {"source": "github.com/vmware/vsphere", "version": ">= 2.0.0"}
 
 
+@pytest.mark.slow
 def test_a_release_archive_is_added_to_the_seed(exported: Path, tmp_path: Path) -> None:
     """A tarball is added to the CD. A digest with the wrong length is rejected."""
     tarball = tmp_path / "etcd-v3.5.16-linux-amd64.tar.gz"
@@ -281,6 +283,7 @@ def test_every_variable_is_in_the_readme() -> None:
 # --- the scripts ----------------------------------------------------------------------
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda p: p.name)
 def test_shellcheck(script: Path) -> None:
     done = subprocess.run(

@@ -57,7 +57,7 @@ def build(folder: Path, spec: str, *flags: str) -> Run:
     return Run("build", "c.yaml", *flags, cwd=folder)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("target", LIMITED)
 def test_the_largest_spec_fits_every_platform(target, tmp_path):
     run = build(tmp_path, LARGE, "--target", target)
@@ -75,6 +75,7 @@ def test_a_small_spec_stays_one_document(target, tmp_path):
     assert {path.name for path in keys} == {"peer-key.pem", "server-key.pem"}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("secrets", ["split", "external"])
 def test_user_data_has_the_digests_of_the_programs_next_to_the_keys(secrets, tmp_path):
     run = build(tmp_path, SMALL + BACKUP, "--target", "linode", "--secrets", secrets)
@@ -95,6 +96,7 @@ def test_user_data_has_the_digests_of_the_programs_next_to_the_keys(secrets, tmp
     assert not digests.keys() & member.files.keys()
 
 
+@pytest.mark.slow
 def test_an_operator_who_asks_for_embedded_keys_gets_one_document_or_an_error(tmp_path):
     run = build(tmp_path, LARGE, "--target", "nutanix", "--secrets", "embed")
     assert run.status == 1

@@ -158,6 +158,7 @@ def build(folder: Path, extra: str) -> Run:
     return run
 
 
+@pytest.mark.slow
 def test_the_folder_comes_and_goes_with_the_settings(tmp_path):
     """Use Prometheus's own certificate, and leave no key behind."""
     run = build(tmp_path, "renewal: {}\n")
@@ -173,6 +174,7 @@ def test_the_folder_comes_and_goes_with_the_settings(tmp_path):
     assert not (tmp_path / FOLDER).exists()
 
 
+@pytest.mark.slow
 def test_a_build_records_the_number_of_the_crl(tmp_path):
     build(tmp_path, "renewal: {}\n")
     assert Run("certs", "revoke", "cluster.yaml", "--client", "client", cwd=tmp_path).status == 0
@@ -219,6 +221,7 @@ def test_another_user_can_read_a_copy_except_for_the_key(monitoring):
     assert monitoring.parent.stat().st_mode & 0o777 == 0o700
 
 
+@pytest.mark.slow
 def test_check_reports_only_a_readable_key(tmp_path):
     build(tmp_path, "renewal: {}\n")
     assert Run("check", "out", cwd=tmp_path).status == 0

@@ -15,6 +15,7 @@ from tests.conftest import NOW, ROOT, TEMPLATES
 from tests.helpers.command import KEY, append, spec_of
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("target", "file"), [("nocloud-iso", "seed.iso"), ("ec2", "ec2/user-data.gz")]
 )

@@ -93,6 +93,7 @@ def test_another_layout_needs_a_new_cluster(built):
     assert run.status == 0, run.err
 
 
+@pytest.mark.slow
 def test_a_new_cluster_keeps_its_store(built):
     """Builds before and after --new-cluster can share an output directory."""
     assert Run(*BUILD, "--new-cluster", "--offline", "--force", cwd=built).status == 0
@@ -140,6 +141,7 @@ def test_render_does_not_sign_certificates(built):
     assert "imagegen build" in stderr
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("layout", ["separate", "lab", "shared"])
 def test_outputs_without_a_store_id(layout, tmp_path):
     """Version 0.1.0 did not record the store ID. Its outputs are matched by instance-id."""

@@ -782,6 +782,7 @@ def cfssl(tmp_path: Path) -> Cfssl:
     return cfssl
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("key", [RSA_KEY, ECDSA_KEY], ids=["rsa", "ecdsa"])
 def test_the_labs_certificates_with_all_addresses_are_accepted(key, cfssl, tmp_path):
     """cfssl writes them as ca.pem, kubernetes.pem and kubernetes-key.pem."""
@@ -805,6 +806,7 @@ def test_the_message_lists_the_missing_addresses(cfssl, tmp_path):
     assert "kubernetes.default, 10.32.0.1, 10.240.0.20, 127.0.0.1" in error.hint
 
 
+@pytest.mark.slow
 def test_several_addresses_in_one_name_are_not_accepted(cfssl, tmp_path):
     """The lab's script does this, because it quotes a variable."""
     cfssl.leaf("kubernetes", RSA_KEY, [" ".join(LAB_ADDRESSES), "localhost"])
@@ -812,6 +814,7 @@ def test_several_addresses_in_one_name_are_not_accepted(cfssl, tmp_path):
     assert any("is missing 10.240.0.11, 10.240.0.12" in message for message in messages)
 
 
+@pytest.mark.slow
 def test_a_profile_without_client_auth_is_not_sufficient(cfssl, tmp_path):
     cfssl.leaf("kubernetes", RSA_KEY, LAB_ADDRESSES, profile="serving")
     _, problems = read(LAB_SHARED, tmp_path, now=datetime.now(UTC))

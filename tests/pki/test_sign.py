@@ -63,7 +63,7 @@ def test_every_credential_is_valid_for_its_role(layout, algorithm):
         assert len(keys) == 1 + len(cluster.members) * (2 if layout == "separate" else 1)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 @pytest.mark.parametrize("layout", ["separate", "lab"])
 def test_openssl_accepts_the_certificates(layout, algorithm, tmp_path):
@@ -113,6 +113,7 @@ def test_lifetimes():
     assert leaf.not_before == NOW - timedelta(hours=1)
 
 
+@pytest.mark.slow
 def test_the_passphrase_encrypts_ca_keys_and_is_only_needed_to_sign():
     cluster = create_cluster()
     stored = issue(cluster, passphrase=b"correct horse").pki

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -84,25 +85,40 @@ def test_unsafe_settings_are_refused_by_every_command(tmp_path):
             rollouts.run("apply", "cluster.yaml")
 
 
-@pytest.mark.parametrize("options", [(), ("--new-keys",)], ids=["same-keys", "new-keys"])
-def test_expired_certificates_after_a_restart(tmp_path, options):
+@contextmanager
+def expired_after_writes(tmp_path):
+    """Yield members that have restarted with expired certificates. Check their data at the end."""
     archive, _ = real_archive(tmp_path, "3.6")
     spec = spec_with(archive) + "\npki: {leaf_days: 1}\n"
     expiry = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=100)
     with booted(spec, "3.6", tmp_path, tmp_path, now=expiry - timedelta(days=1)) as cluster:
         rollouts = Rollouts(cluster, tmp_path)
         with cluster.written_to() as writer:
-            cluster.etcdctl("put", "before", "kept")
+            cluster.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
         eventually(lambda: datetime.now(UTC) > expiry, "the certificates have expired", seconds=200)
         for member in rollouts.members:
             member.run("systemctl", "restart", "--no-block", "etcd")
+        yield rollouts
+        cluster.imagegen("build", "cluster.yaml", "--force")
+        keys = cluster.etcdctl("get", PREFIX, "--prefix", "--keys-only").split()
+        assert {f"{PREFIX}{number}" for number in writer.writes().acknowledged} <= set(keys)
+
+
+@pytest.mark.parametrize("options", [(), ("--new-keys",)], ids=["same-keys", "new-keys"])
+def test_expired_certificates_after_a_restart(tmp_path, options):
+    with expired_after_writes(tmp_path) as rollouts:
         for command in RESTARTS[:4] if options else ():  # these cannot help, and must do no harm
             rollouts.run(*command.split(), status=1)
         output = rollouts.run("certs", "renew", "cluster.yaml", *options)
         assert "waiting-for-members" in list_kinds(output)
-        cluster.imagegen("build", "cluster.yaml", "--force")
-        keys = cluster.etcdctl("get", PREFIX, "--prefix", "--keys-only").split()
-        assert {f"{PREFIX}{number}" for number in writer.writes().acknowledged} <= set(keys)
+
+
+@pytest.mark.parametrize("command", [RESTARTS[4], RESTARTS[6]], ids=["rotate-ca", "restore"])
+def test_expired_certificates_and_a_larger_change(tmp_path, command):
+    """The change refuses or stops, and a renewal still brings back all acknowledged writes."""
+    with expired_after_writes(tmp_path) as rollouts:
+        rollouts.run(*command.split(), status=1)
+        rollouts.run("certs", "renew", "cluster.yaml")
 
 
 def test_a_rescue_shows_that_the_store_is_old(tmp_path):

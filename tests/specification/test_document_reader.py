@@ -33,6 +33,7 @@ def test_aliases_that_expand_to_many_values_are_an_error():
     assert any("aliases" in problem for problem in find_problems(text))
 
 
+@pytest.mark.slow
 def test_too_many_values_are_an_error():
     files = "".join(f"    - {{path: /a/{n}, content: x}}\n" for n in range(7000))
     [problem] = find_problems(f"{PLAIN}extra_user_data:\n  write_files:\n{files}")
@@ -44,6 +45,7 @@ LENGTH = 100_000
 BEGIN_KEY = "-----BEGIN PGP PUBLIC KEY BLOCK-----"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "text",
     [
@@ -81,6 +83,7 @@ def test_hints_do_not_repeat_endless_aliases(text):
     assert any("expected a" in problem for problem in find_problems(text))
 
 
+@pytest.mark.slow
 def test_expanding_aliases_do_not_use_much_memory():
     tracemalloc.start()
     try:

@@ -65,7 +65,7 @@ def generate_invalid(value: Any) -> Iterator[Any]:
             yield changed
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["hardened", "own-certificates", "release"])
 def test_sections_in_a_draft_have_fields_of_the_declared_types(name):
     for text in map(

@@ -16,7 +16,7 @@ from tests.conftest import EXAMPLES
 from tests.specification.specs import PLAIN, find_problems, list_settings_with
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "path", sorted((*EXAMPLES.glob("*.yaml"), *EXAMPLES.glob("*/cluster.yaml"))), ids=str
 )

@@ -33,6 +33,7 @@ def run_shell(project: Project, command: str) -> None:
     subprocess.run(command, shell=True, cwd=project.directory, check=True)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("before", ["true", "rm pki/c/.lock"])
 def test_a_read_only_store_can_be_read(before, project):
     project.succeed("certs rotate-ca cluster.yaml --client")

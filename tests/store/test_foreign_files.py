@@ -13,6 +13,7 @@ from tests.conftest import EXAMPLES, NOW
 from tests.helpers.command import Run
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("original", "name"),
     [

@@ -186,6 +186,7 @@ def test_old_private_keys_are_deleted(store, monkeypatch):
     restore_generation(store, 3, now=NOW)
 
 
+@pytest.mark.slow
 def test_history_commands(tmp_path):
     """Find a mistaken build in the history, undo it and rebuild the output."""
     (tmp_path / "c.yaml").write_text(TWO.replace("10.0.0.", "127.99.8."))

@@ -56,7 +56,7 @@ def list_links(project: Project) -> dict[str, Path]:
     return {p.name: p.readlink() for p in project.store.path.iterdir() if p.is_symlink()}
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("how", COPIES)
 def test_a_copy_works_as_the_original(how, original, tmp_path):
     """Reading does not change it. The first write restores its links."""
@@ -88,6 +88,7 @@ def test_a_copy_works_as_the_original(how, original, tmp_path):
     assert list_links(restored) == list_links(original)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("how", ["cp -rL", "git without links"])
 def test_every_kind_of_write_restores_the_links(how, original, tmp_path):
     copy = copy_project(original, tmp_path / "1", how)
@@ -142,6 +143,7 @@ def test_generations_of_failed_attempts_do_not_become_current(original, tmp_path
     assert list_links(copy) == list_links(original)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "names", [["client-ca.pem"], ["current/peer-ca.pem", "members/c-1/notes.txt"]]
 )
@@ -159,6 +161,7 @@ def test_copies_that_differ_are_named_at_once_and_kept(names, original, tmp_path
         assert "only here" in (copy.directory / "pki/.c.copies-1" / name).read_text()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("how", ["cp -rL", "git without links"])
 def test_an_interrupted_repair_is_completed(how, original, tmp_path, monkeypatch):
     """The repair is stopped before each of its renames and links in turn."""
@@ -191,6 +194,7 @@ def test_a_renamed_cluster_is_recognised_in_a_copy(original, tmp_path):
     assert "cannot be renamed" in copy.refuse("build cluster.yaml --now 2099-01-01T00:00:00Z")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("code", [errno.ENOSYS, errno.EPERM])
 def test_a_file_system_without_links(code, original, tmp_path, monkeypatch):
     """exFAT answers with ENOSYS through FUSE, and with EPERM in the kernel."""

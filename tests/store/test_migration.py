@@ -29,6 +29,7 @@ def read_script(older: Older) -> dict[str, Any]:
     return json.loads(text.partition("<<'END'\n")[2].partition("\nEND\n")[0])
 
 
+@pytest.mark.sampled(1)
 @every_version
 def test_the_first_change_takes_over_the_options_and_the_settings(version, tmp_path):
     older = put_in_place(version, "lab", tmp_path)
@@ -48,6 +49,7 @@ def test_the_first_change_takes_over_the_options_and_the_settings(version, tmp_p
     assert (older.output / "client/patroni/patroni.yaml").exists()
 
 
+@pytest.mark.sampled(1)
 @every_version
 def test_without_the_output_the_settings_are_not_known(version, tmp_path):
     older = put_in_place(version, "lab", tmp_path)
@@ -99,6 +101,7 @@ def test_reading_takes_over_nothing(tmp_path, command):
     assert not list_state_files(older.store)
 
 
+@pytest.mark.slow
 def test_consent_is_taken_over_only_if_a_build_must_have_had_it(tmp_path):
     (tmp_path / "c.yaml").write_text(spec_of("c"))
     exposed = ("--target", "hetzner", "--secrets", "embed", "--allow-secrets-over-network")

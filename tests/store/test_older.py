@@ -166,6 +166,7 @@ def test_old_store_loads_without_changes(older):
     assert stored.pki.crl_pem is not None
 
 
+@pytest.mark.sampled(1)
 def test_build_reproduces_the_old_output(older):
     """Only documents and comments change, and of the store only the records of the build."""
     before = tree(older.store)
@@ -203,13 +204,14 @@ def test_build_reproduces_the_old_output(older):
     assert new_manifest | {"imagegen_version": older.version.partition("+")[0]} == manifest
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(1)
 def test_old_output_passes_the_check(built):
     run = Run("check", "out", "--now", NOW, cwd=built.folder)
     assert [line for line in run.err.splitlines() if line.startswith("error: ")] == []
     assert run.status == 0
 
 
+@pytest.mark.slow
 def test_check_and_compare_the_original_output(tmp_path):
     """Only the lab's output is complete in the fixtures, because its files contain no keys."""
     for version in VERSIONS:
@@ -229,7 +231,7 @@ def test_check_and_compare_the_original_output(tmp_path):
         assert changed == expected
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 def test_diff_after_a_build_is_empty(built):
     run = Run("diff", "cluster.yaml", "--json", "--now", NOW, cwd=built.folder)
     assert run.status == 0, run.err
@@ -256,6 +258,7 @@ def test_list_certificates_of_an_old_store(built):
     assert all(item["in_output"] for item in leaves)
 
 
+@pytest.mark.slow
 def test_rotation_started_by_an_old_version_continues(tmp_path):
     for version in VERSIONS:
         older = put_in_place(version, "separate", tmp_path / version)
@@ -267,6 +270,7 @@ def test_rotation_started_by_an_old_version_continues(tmp_path):
         assert rotation.step == 2
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", VERSIONS_WITH_BACKUP)
 def test_an_old_backup_restores_the_store_and_the_spec(version, tmp_path):
     older = put_in_place(version, "shared", tmp_path / "older")

@@ -52,6 +52,7 @@ def test_set_change_and_remove(project):
     assert read_keys(project) == keys
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("written", range(4))
 def test_the_same_command_finishes_an_interrupted_change(project, written, monkeypatch):
     keys, replace_file, calls = read_keys(project), files.replace_file, iter(range(written))
@@ -70,18 +71,21 @@ def test_the_same_command_finishes_an_interrupted_change(project, written, monke
     assert read_keys(project, b"two") == keys
 
 
+@pytest.mark.slow
 def test_a_damaged_key_of_an_old_generation_is_only_reported(project):
     (project.store.path / "generations/1/peer-ca-key.pem").write_text("lost")
     warnings = project.succeed(f"{COMMAND} --new-passphrase-file one").err
     assert "generations/1/peer-ca-key.pem: was not changed" in warnings
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("command", ["build --force", "certs renew"])
 def test_a_passphrase_for_unencrypted_keys_causes_a_warning(project, command):
     warnings = project.succeed(f"{command} cluster.yaml --ca-passphrase-file one").err
     assert "imagegen store passphrase" in warnings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", ["ecdsa-p256", "rsa-2048"])
 def test_openssl_reads_the_key_after_600000_rounds(algorithm):
     key = KEY_MAKERS[algorithm]()
@@ -95,6 +99,7 @@ def test_openssl_reads_the_key_after_600000_rounds(algorithm):
     assert openssl("pkey", "-passin", "pass:secret") == encode_private_key(key)
 
 
+@pytest.mark.slow
 def test_the_second_ca_of_a_rotation_gets_the_passphrase(project):
     project.succeed("certs rotate-ca cluster.yaml --peer --offline")
     keys = read_keys(project)

@@ -41,7 +41,7 @@ def add_section(folder: Path, section: str) -> None:
         spec.write(section)
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("section", SECTIONS, ids=["backup", "renewal"])
 @pytest.mark.parametrize("version", FAULTY_VERSIONS)
 def test_an_older_store_warns_until_each_member_has_an_apply(version, section, tmp_path):

@@ -48,6 +48,7 @@ def test_an_item_keeps_all_possible_values_until_one_is_confirmed():
     assert item.add("3", Certainty.CONFIRMED) == Item(value="3", confirmed=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("between", ["nothing", "build", "build and delete", "unused script"])
 def test_apply_removes_a_setting_whatever_happened_in_between(running, between):
     add(running, SETTING)
@@ -64,6 +65,7 @@ def test_apply_removes_a_setting_whatever_happened_in_between(running, between):
     assert "ETCD_MAX_WALS" not in read_defaults(running)
 
 
+@pytest.mark.slow
 def test_a_setting_that_is_added_by_hand_after_its_removal_stays(running):
     add(running, SETTING)
     running.imagegen(*APPLY)
@@ -74,6 +76,7 @@ def test_a_setting_that_is_added_by_hand_after_its_removal_stays(running):
     assert "ETCD_MAX_WALS=9" in read_defaults(running)
 
 
+@pytest.mark.slow
 def test_a_build_names_the_members_without_a_setting_until_they_have_it(running):
     add(running, SETTING)
     running.imagegen(*APPLY, "--member", "a", "--member", "c")
@@ -86,6 +89,7 @@ def test_a_build_names_the_members_without_a_setting_until_they_have_it(running)
     assert "old values" not in running.imagegen(*BUILD)
 
 
+@pytest.mark.slow
 def test_a_script_for_the_operator_is_only_written(running):
     add(running, SETTING)
     running.imagegen("apply", "cluster.yaml")
@@ -106,6 +110,7 @@ def test_a_setting_that_cannot_change_is_named_without_the_seeds(running):
     assert note in running.imagegen(*BUILD)
 
 
+@pytest.mark.slow
 def test_keys_are_sent_until_the_member_confirms_them_and_again_after_store_use(running):
     def list_keys() -> list[str]:
         running.imagegen("certs", "renew", "cluster.yaml", "--before", "0")
@@ -119,6 +124,7 @@ def test_keys_are_sent_until_the_member_confirms_them_and_again_after_store_use(
     assert list_keys() == ["b"]
 
 
+@pytest.mark.slow
 def test_the_records_do_not_use_up_generations(running):
     add(running, SETTING)
     running.imagegen(*APPLY, "--restart")
@@ -126,6 +132,7 @@ def test_the_records_do_not_use_up_generations(running):
     assert list(Store(running.pki, "made").list_generations()) == [1]
 
 
+@pytest.mark.slow
 def test_a_mistaken_new_cluster_does_not_erase_what_the_machines_have(running):
     add(running, SETTING)
     running.imagegen(*APPLY)
@@ -137,6 +144,7 @@ def test_a_mistaken_new_cluster_does_not_erase_what_the_machines_have(running):
     assert "ETCD_MAX_WALS" not in read_defaults(running)
 
 
+@pytest.mark.slow
 def test_machines_keep_their_record_in_a_restore(running):
     add(running, SETTING)
     running.imagegen(*APPLY)
@@ -169,7 +177,7 @@ def test_the_store_does_not_keep_the_secrets_of_seeds(tmp_path):
         assert path.stat().st_mode & 0o777 == 0o600
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "text", ["", "[]", '{"members": {"a": {}}, "runs": [7]}', "[" * 9999], ids=len
 )

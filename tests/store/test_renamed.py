@@ -40,6 +40,7 @@ def test_commands_name_the_old_cluster(renamed: Path, command: tuple[str, ...]) 
     assert tree(renamed) == before
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "options",
     [EARLIER, (*LATER, "--pki", "other"), (*LATER, "--new-cluster", "--offline")],

@@ -50,6 +50,7 @@ def list_unfinished(cluster: SimulatedCluster) -> list[str]:
     return [str(run.task) for run in Session(cluster.loaded, cluster.options).runs.runs]
 
 
+@pytest.mark.slow
 def test_the_same_restart_continues_a_year_and_another_change_later(simulated):
     first = interrupt(simulated, *RESTART)
     simulated.imagegen("apply", "cluster.yaml", *SSH)
@@ -60,6 +61,7 @@ def test_the_same_restart_continues_a_year_and_another_change_later(simulated):
     assert list_restarted(simulated, *RESTART) == {*"abc"}
 
 
+@pytest.mark.slow
 def test_a_restart_from_before_a_revocation_does_not_count(simulated):
     simulated.imagegen(*REVOKE, "1", *SSH)
     interrupt(simulated, *RESTART)
@@ -67,6 +69,7 @@ def test_a_restart_from_before_a_revocation_does_not_count(simulated):
     assert list_restarted(simulated, *RESTART) == {*"abc"}
 
 
+@pytest.mark.slow
 def test_a_restart_from_before_the_delivery_of_a_revocation_does_not_count(simulated):
     simulated.imagegen(*REVOKE, "1", *SSH)
     simulated.imagegen(*REVOKE, "2")
@@ -75,18 +78,21 @@ def test_a_restart_from_before_the_delivery_of_a_revocation_does_not_count(simul
     assert list_restarted(simulated, *RESTART) == {*"abc"}
 
 
+@pytest.mark.slow
 def test_a_restart_from_before_any_change_of_the_store_does_not_count(simulated):
     interrupt(simulated, *RESTART)
     simulated.imagegen("certs", "renew", "cluster.yaml", "--client", "app")
     assert list_restarted(simulated, *RESTART) == {*"abc"}
 
 
+@pytest.mark.slow
 def test_a_run_for_other_members_neither_continues_nor_ends_it(simulated):
     first = interrupt(simulated, *RESTART)
     assert list_restarted(simulated, *RESTART, "--member", first) == {first}
     assert list_unfinished(simulated) == ["imagegen apply SPEC --restart --ssh"]
 
 
+@pytest.mark.slow
 def test_a_renewal_continues_with_its_keys_after_another_change(simulated):
     first = interrupt(simulated, *RENEW)
     keys = Store(simulated.pki, "made").load_existing().pki.members
@@ -108,6 +114,7 @@ def test_an_unfinished_renewal_does_not_let_certificates_expire(simulated):
         assert bool(plan.signed) is is_signed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [RESTART, RENEW, (*REVOKE, "1f"), ("certs", "rotate-ca", "cluster.yaml", "--peer")],
@@ -125,6 +132,7 @@ def test_status_names_the_run_first_and_its_command_finishes_it(simulated, comma
     assert "unfinished" not in simulated.imagegen("status", "cluster.yaml")
 
 
+@pytest.mark.slow
 def test_status_connects_a_member_that_is_down_with_the_run_that_was_changing_it(simulated):
     interrupt(simulated, *RESTART)
     [name] = Session(simulated.loaded, simulated.options).runs.runs[0].begun
@@ -156,6 +164,7 @@ def test_a_run_ends_when_its_last_member_has_left(simulated):
     assert list_unfinished(simulated) == []
 
 
+@pytest.mark.slow
 def test_a_continued_revocation_spares_the_replacement(simulated):
     command = ("certs", "revoke", "cluster.yaml", "--client", "app")
     interrupt(simulated, *command)
@@ -166,6 +175,7 @@ def test_a_continued_revocation_spares_the_replacement(simulated):
     assert list_unfinished(simulated) == []
 
 
+@pytest.mark.slow
 def test_a_renewal_that_was_undone_creates_new_keys_again(simulated):
     keys = [server.locate("/etc/etcd/peer-key.pem") for server in simulated.etcd.servers]
     before = {key.read_text() for key in keys}

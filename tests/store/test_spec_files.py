@@ -59,6 +59,7 @@ def file(tmp_path) -> Path:
     return tmp_path / "b.tgz"
 
 
+@pytest.mark.slow
 def test_a_backup_is_enough_to_build_the_same_seeds(old, new, file):
     saved = old.succeed(f"store backup --with-ca-keys {file}")
     restored = new.succeed(f"store restore {file}")
@@ -133,6 +134,7 @@ def test_links_do_not_lead_a_restore_out_of_its_destination(old, new, file, tmp_
     assert not list((tmp_path / "elsewhere").iterdir())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("path", ["../shared/password", "TMP/shared/password"])
 def test_a_file_outside_is_restored_inside(path, old, new, file, tmp_path):
     path = path.replace("TMP", str(tmp_path))
@@ -213,6 +215,7 @@ def test_a_backup_goes_through_a_pipe(old, new, file):
     assert new.store.load().pki == old.store.load().pki
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_named", [False, True])
 @pytest.mark.parametrize("name", [".ssh/authorized_keys", "pki/c/generations/1/clients/x.pem"])
 def test_a_changed_backup_writes_neither_hidden_files_nor_into_stores(

@@ -155,6 +155,7 @@ def test_only_embedded_keys_are_on_disks(target, secrets):
     assert (b"PRIVATE KEY-----" in content) == (secrets == "embed")
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("example", RENDERED)
 @pytest.mark.parametrize("secrets", SECRETS)
 def test_every_example_fits_into_ec2(example, secrets):
@@ -473,6 +474,7 @@ def test_openstack_counts_base64():
     assert payload.counted_size == len(base64.b64encode(data))
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("script", ["openstack/create-server", "ec2/run-instance"])
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 @pytest.mark.parametrize("example", RENDERED)
@@ -914,6 +916,7 @@ def is_accepted(target: str, documents: NodeDocuments) -> bool:
     return not any(problem.severity is Severity.ERROR for problem in problems)
 
 
+@pytest.mark.slow
 def test_rsa_4096_on_ec2(tmp_path, monkeypatch):
     """The documents with keys are too large, and the hint says what to do."""
     monkeypatch.setitem(KEY_MAKERS, "rsa-4096", partial(rsa_key, 4096))
@@ -959,6 +962,7 @@ def measure_user_data(tmp_path: Path, cluster: str) -> int:
     return (tmp_path / f"out/{cluster}/members/large-1/ec2/user-data.gz").stat().st_size
 
 
+@pytest.mark.slow
 def test_a_size_error_suggests_alternatives(tmp_path):
     """The error lists the size of each file, and alternatives that fit with their measured size."""
     with pytest.raises(ImagegenError) as caught:

@@ -52,6 +52,7 @@ def test_the_steps_log_in_as_the_platforms_user(target, distribution, tmp_path):
         assert login == USERS[target][DISTRIBUTIONS.index(distribution)]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("target", ["azure", "hetzner"])
 @pytest.mark.parametrize("users", ["users: [{name: ops}]", "extra_user_data: {user: {name: ops}}"])
 def test_a_user_of_the_seed_needs_no_step(target, users, tmp_path):

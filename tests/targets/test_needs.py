@@ -49,6 +49,7 @@ NEEDS = {
 }
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("target", [name for name, t in list_targets().items() if not t.dead_end])
 def test_a_target_provides_each_need_or_asks_for_it(target, tmp_path):
     (tmp_path / "c.yaml").write_text(spec_of("c") + "etcd: {quota: 8GiB}\n")

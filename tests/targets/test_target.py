@@ -46,7 +46,7 @@ def test_every_target_has_a_description(name):
     assert target.source.startswith("https://")
 
 
-@pytest.mark.sampled(16)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", list_targets())
 @pytest.mark.parametrize("example", ["icc-etcd", "hardened"])
 def test_payloads_are_reproducible(name, example):
@@ -64,7 +64,7 @@ def test_payloads_are_reproducible(name, example):
         assert not any(".." in Path(name).parts or name.startswith("/") for name in first.files)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", list_targets())
 def test_a_build_for_each_target(name, tmp_path):
     """Modes, manifest and `imagegen check` agree, with the target's default for private keys."""
@@ -111,7 +111,7 @@ def read_keys(base: Path) -> list[bytes]:
     return [path.read_bytes().splitlines()[2] for path in base.rglob("*-key.pem")]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", list_targets())
 def test_split_keys_are_only_on_the_key_iso(name, tmp_path):
     """Only keys.iso contains private keys, in any encoding."""
@@ -227,6 +227,7 @@ def test_network_settings_that_are_not_delivered(name):
     assert ["network.dns, " in text for text in texts] == ([] if is_delivered else [True])
 
 
+@pytest.mark.slow
 def test_warnings_list_the_lost_network_settings(tmp_path):
     """Each target has one warning, with only the settings that it does not deliver."""
     shutil.copy(EXAMPLES / "hardened.yaml", tmp_path)
@@ -249,6 +250,7 @@ def test_warnings_list_the_lost_network_settings(tmp_path):
         assert (": network.dns\n" in run.err) is is_lost
 
 
+@pytest.mark.slow
 def test_precedence_of_the_secrets_setting(tmp_path):
     """The flag overrides the spec, which overrides the target's default."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
@@ -267,6 +269,7 @@ def test_precedence_of_the_secrets_setting(tmp_path):
     assert len(list(members.glob("*/keys.iso"))) == 3
 
 
+@pytest.mark.slow
 def test_targets_with_different_defaults(tmp_path):
     """Each target uses its default, and `imagegen check` accepts both in one output."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
@@ -306,6 +309,7 @@ def test_adding_a_target_removes_none(tmp_path):
         assert after.keys() <= tree(tmp_path / "out/small").keys()
 
 
+@pytest.mark.slow
 def test_an_unselected_target_is_removed_with_force(tmp_path):
     """If the spec names the targets, files and folders of others are removed."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
@@ -342,6 +346,7 @@ def embed_key(base: Path) -> None:
     (member / "user-data").write_text("#cloud-config\n" + yaml.safe_dump(document))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("damage", "expected"),
     [(replace_key, "private key"), (embed_key, "server-key.pem")],
@@ -441,6 +446,7 @@ def test_encodings_can_be_decoded(encoding):
     assert packed == data
 
 
+@pytest.mark.slow
 def test_the_key_iso_has_the_expected_keys_and_label(tmp_path):
     """Any ISO reader finds the keys. The label is the one in user-data."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)

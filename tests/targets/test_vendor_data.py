@@ -68,6 +68,7 @@ def test_the_example_in_the_manual_repeats_the_commands(version, tmp_path):
         assert len(config[key]) > len(commands)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("targets", "named"),
     [

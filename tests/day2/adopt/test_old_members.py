@@ -110,6 +110,7 @@ def test_the_successor_may_have_another_address(adopted):
     assert adopted.record.built_members["etcd1"].peer_url == "https://192.0.2.21:2380"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("call", ["after remove", "after add_learner"])
 def test_an_interrupted_replacement_continues(adopted, call):
     def kill(name: str) -> None:
@@ -187,6 +188,7 @@ def test_a_new_cluster_cannot_get_the_old_id(adopted):
         determine_identity(adopted.loaded.spec, adopted.record, now=NOW, new_cluster=True)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("command", ["check SPEC out", "diff SPEC", "certs list SPEC"])
 def test_offline_commands_accept_a_spec_without_the_old_members(adopted, command):
     adopted.edit_spec(members=[NEW_MEMBER])
@@ -222,6 +224,7 @@ def test_a_ca_is_not_rotated_while_old_members_remain(mixed):
     assert not mixed.store.load_existing().pki.rotation
 
 
+@pytest.mark.slow
 def test_a_rotation_keeps_a_lost_ca_until_its_last_step(adopted):
     lost = create_authority("ca", cluster="old", algorithm="ecdsa-p256", days=90, now=NOW)
     stored = adopted.store.load_existing()

@@ -46,6 +46,7 @@ def test_a_client_that_was_not_handed_out_counts_with_its_old_certificate(renewe
     assert "expired on" in renewed.run(301, "certs list").err
 
 
+@pytest.mark.slow
 def test_after_a_build_the_certificate_in_use_is_not_known(renewed):
     assert renewed.run(251, "build", "--force").status == 0
     run = renewed.run(280, "certs list", "--within", "30")

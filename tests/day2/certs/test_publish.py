@@ -46,6 +46,7 @@ def test_a_run_is_silent_until_a_certificate_is_due(folder):
         assert path.stat().st_mode & 0o777 == 0o644
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize(
     "directory",
     [

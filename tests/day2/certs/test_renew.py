@@ -115,6 +115,7 @@ def test_renewal_keeps_all_keys(place):
     assert done.new_keys == ()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("request_", "names"),
     [
@@ -254,6 +255,7 @@ def test_list_has_every_certificate(place):
     assert "client CA" in issuers["small-1 server"]
 
 
+@pytest.mark.slow
 def test_list_compares_with_the_output_of_the_last_build(tmp_path):
     """After a renewal, the output is out of date until the next build."""
     spec = tmp_path / "c.yaml"
@@ -349,6 +351,7 @@ def test_next_build_gives_a_revoked_client_a_new_key(place):
     assert after.crl_pem == before.crl_pem
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("etcd", "words"),
     [
@@ -414,6 +417,7 @@ def test_damaged_crl_is_an_error(place):
 # --- rotate-ca ------------------------------------------------------------------------
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("layout", "name"), [("", "client-ca"), ("", "peer-ca"), (LAB, "ca")])
 def test_rotation_step_by_step(tmp_path, layout, name):
     """The CA that signs is first in its file. A build between two steps changes nothing."""
@@ -560,7 +564,7 @@ ACTIONS: dict[str, Callable[[BuiltStore], object]] = {
 }
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ACTIONS)
 def test_killed_run_is_complete_or_had_no_effect(tmp_path, command):
     """The store has all changes or none, scripts are complete, and another run finishes."""

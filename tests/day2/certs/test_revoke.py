@@ -132,6 +132,7 @@ def test_all_refused_certificates_are_reported_at_once(place):
 # --- members --------------------------------------------------------------------------
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("layout", ["", LAB])
 def test_revoke_old_keys_of_a_member(tmp_path, layout):
     """Each certificate is revoked at the port that accepts it; current ones are not revoked."""
@@ -253,6 +254,7 @@ def test_imported_client_certificate_must_be_replaced_first(tmp_path):
 # --- the command ----------------------------------------------------------------------
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("text", ["0bad", "0x0BAD", "serial=0BAD", "0b:ad", "0B:AD"])
 def test_formats_of_a_serial_number(place, text):
     """Accept the formats of `certs list`, openssl and browsers."""

@@ -79,7 +79,7 @@ def start(folder: Path, ca: str) -> Rotation:
     return Rotation(cluster.install_seeds(), ca)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_members_always_accept_each_other(tmp_path: Path, seed: int) -> None:
     chance, rotation = Random(seed), start(tmp_path, ("ca", "peer-ca", "client-ca")[seed % 3])

@@ -26,6 +26,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 def test_the_script_does_not_need_a_store(folder: Path) -> None:
     result = Run(*RESCUE, "b", cwd=folder)
     assert result.status == 0, result.err

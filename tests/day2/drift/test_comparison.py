@@ -66,6 +66,7 @@ def test_an_untouched_cluster_has_no_differences_and_nothing_changes(simulated):
     assert tree(simulated.folder) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "subject"), CHANGES)
 def test_a_change_is_named_and_its_remedy_removes_it(simulated, kind, subject):
     CHANGES[kind, subject](simulated["b"].server.locate)
@@ -79,6 +80,7 @@ def test_a_change_is_named_and_its_remedy_removes_it(simulated, kind, subject):
     assert list_differences(simulated) == []
 
 
+@pytest.mark.slow
 def test_a_retired_ca_and_an_old_crl_are_replaced(simulated):
     server, rotate = simulated["b"].server, ("certs", "rotate-ca", "cluster.yaml", "--client")
     simulated.imagegen("certs", "revoke", "cluster.yaml", "--serial", "7", *APPLY[2:])
@@ -101,6 +103,7 @@ def test_a_retired_ca_and_an_old_crl_are_replaced(simulated):
     assert server.authorities[""].count(b"BEGIN") == 1
 
 
+@pytest.mark.slow
 def test_a_setting_differs_until_etcd_runs_with_it(simulated):
     append(simulated.path, "etcd: {quota: 4GiB}\n")
     simulated.imagegen("build", "cluster.yaml", "--force")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import shutil
 
+import pytest
+
 from imagegen.documents import guest
 from imagegen.on_member.timers.published import choose_certificate
 from tests.conftest import TEMPLATES, require_program
@@ -19,6 +21,7 @@ from tests.harness.simulation.operator import (
 from tests.helpers.command import append, edit
 
 
+@pytest.mark.slow
 def test_a_variable_of_go_in_the_template_is_not_a_difference(simulated):
     (simulated.folder / "own").mkdir()
     shutil.copy(TEMPLATES / "etcd.env.j2", simulated.folder / "own")
@@ -27,6 +30,7 @@ def test_a_variable_of_go_in_the_template_is_not_a_difference(simulated):
     simulated.imagegen(*DIFF)
 
 
+@pytest.mark.slow
 def test_a_repair_removes_every_spelling(simulated):
     lines = " ETCD_MAX_WALS=7\nETCD_CLIENT_CERT_AUTH = false\nETCD_CORS=a,\\\nETCD_X=b\n"
     append(simulated["b"].server.locate(guest.ETCD_DEFAULTS), lines)
@@ -34,6 +38,7 @@ def test_a_repair_removes_every_spelling(simulated):
     simulated.imagegen(*DIFF)
 
 
+@pytest.mark.slow
 def test_quotes_do_not_cause_a_restart(simulated):
     server = simulated["b"].server
     edit(server.locate(guest.ETCD_DEFAULTS), "CERT_AUTH=true", 'CERT_AUTH="true"')
@@ -50,6 +55,7 @@ def test_cas_are_not_repaired_before_certificates(simulated):
     assert remedy.startswith("first correct the member's certificates")
 
 
+@pytest.mark.slow
 def test_members_get_a_day_to_fetch_published_certificates(simulated, calendar):
     add_backups(simulated)
     append(simulated.path, "renewal: {url: 'https://www.example.org/etcd'}\n")
@@ -60,6 +66,7 @@ def test_members_get_a_day_to_fetch_published_certificates(simulated, calendar):
     assert guest.BACKUP_CERTIFICATE in simulated.imagegen(*DIFF, status=2)
 
 
+@pytest.mark.slow
 def test_the_timer_accepts_the_published_certificate_for_backups(simulated):
     require_program("openssl")
     add_backups(simulated)
@@ -74,6 +81,7 @@ def test_the_timer_accepts_the_published_certificate_for_backups(simulated):
     assert "ReadWritePaths=-/etc/imagegen\n" in locate(guest.RENEWAL_SERVICE).read_text()
 
 
+@pytest.mark.slow
 def test_a_build_after_a_run_over_ssh_does_not_blame_the_members(simulated):
     """`status` has never run, and the new seeds have another unit than the members."""
     simulated.imagegen(*APPLY, *SSH)

@@ -81,6 +81,7 @@ def test_another_command_does_not_change_the_scripts_of_a_run(changed, monkeypat
     assert list_values(changed) == {"5000"}
 
 
+@pytest.mark.slow
 def test_removals_are_listed_before_the_question(changed):
     assert "remove from" not in changed.imagegen(*APPLY, "--yes")
     edit(changed.path, SETTING, "")

@@ -374,6 +374,7 @@ def test_other_options_do_not_continue_a_reboot(cluster, monkeypatch, first, sec
     assert not Session(cluster.loaded, cluster.options).runs.runs
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("first", "second"),
     [

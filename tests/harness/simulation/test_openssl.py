@@ -5,12 +5,15 @@ from __future__ import annotations
 import subprocess
 from datetime import timedelta
 
+import pytest
+
 from imagegen.on_member.common import openssl
 from tests.conftest import require_program
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.openssl import run_openssl
 
 
+@pytest.mark.slow
 def test_the_simulation_answers_like_openssl(simulated, tmp_path, monkeypatch):
     require_program("openssl")
     simulated.imagegen("certs", "revoke", "cluster.yaml", "--client", "app", "--serial", "0abc")

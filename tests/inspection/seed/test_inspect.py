@@ -84,7 +84,7 @@ LEVELS = range(1, 60)
 BOMB = base64.b64encode(gzip.compress(bytes(10_000_000), 9, mtime=0))
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "user_data",
     [

@@ -126,6 +126,7 @@ def _remember_fields() -> Iterator[None]:
         yield
 
 
+@pytest.mark.slow
 @settings(max_examples=12, deadline=None, derandomize=True)
 @given(data=st.data())
 def test_no_mix_of_files_loses_a_revocation_or_blocks_the_right_ones(history, data):

@@ -47,6 +47,7 @@ def test_permissions_have_to_limit_a_client(clients, advice):
     assert [advice in error for error in list_seed_errors(settings)] == [True] * bool(advice)
 
 
+@pytest.mark.slow
 def test_ubuntu_22_04_gets_backups_that_its_systemd_can_run(tmp_path):
     """The specifier %d came with systemd 251."""
     backup = "backup: {repository: 'rest:https://backup.example.org/', password_file: password}"
