@@ -1,5 +1,6 @@
 """Start the command line. Ctrl-C ends it without a traceback, even while modules are imported."""
 
+import gc
 import sys
 
 
@@ -9,6 +10,7 @@ def main() -> None:
         sys.exit(
             "error: imagegen does not run on Windows; run it in WSL (to set up WSL: wsl --install)"
         )
+    gc.set_threshold(50_000)  # imports create many objects, and hardly any garbage
     try:
         from imagegen.cli.entry import main as run
 

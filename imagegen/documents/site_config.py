@@ -23,6 +23,7 @@ _USES_ETCD = re.compile(
     r"\betcdctl\b|bin/etcd|/var/lib/imagegen/|/etcd/member|[:/]2379\b|\bnc .* 2379\b"
     r"|\b(is-active|status|id|getent|pgrep|pidof|which|command) [\w -]*\b(etcd|imagegen)\b"
 )
+_STARTED_PATH = re.compile(r"(?m)(?:^|[;&|]|sh(?: -\w+)*|sudo|python3) *(/[\w./-]+)")
 _WAITS = re.compile(r"\b(until|while|sleep|retry)\b")
 
 
@@ -107,14 +108,12 @@ def merge_extra_user_data(required: Mapping[str, Any], extra: Mapping[str, Any])
 
 def list_commands(spec: Spec, key: str = "runcmd") -> list[str]:
     """Return the text of each command, followed by that of the written scripts that it starts."""
+    files = {file["path"]: file for file in spec.extra_user_data.get("write_files", ())}
     texts = []
     for command in spec.extra_user_data.get(key, ()):
         text = " ".join(map(str, command)) if isinstance(command, list) else command or ""
-        for file in spec.extra_user_data.get("write_files", ()):
-            start = rf"(^|[;&|]|sh( -\w+)*|sudo|python3) *{re.escape(file['path'])}\b"
-            if file["path"] in text and re.search(start, text, re.MULTILINE):
-                text += f"\n{get_file_text(file)}"
-        texts.append(drop_comments(text))
+        started = (files[path] for path in _STARTED_PATH.findall(text) if path in files)
+        texts.append(drop_comments("\n".join((text, *map(get_file_text, started)))))
     return texts
 
 

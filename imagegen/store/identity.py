@@ -12,10 +12,7 @@ from imagegen.base.problems import ImagegenError, Problem, ProblemsError
 from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
-from imagegen.etcd.destructive_advice import (
-    suggest_move,
-    suggest_start_over,
-)
+from imagegen.etcd.destructive_advice import suggest_move, suggest_start_over
 from imagegen.specification.model import Spec
 from imagegen.store.record import ClusterRecord
 

@@ -80,6 +80,7 @@ _MISPLACED_KEYS = {
         ("network", "ethernets", "bonds", "bridges", "vlans"), "move it to network-config"
     ),
     "instance-id": "move it to meta-data",
+    "include": "in a spec, list the files instead: `extra_user_data: [base.yaml]`",
     "local-hostname": "move it to meta-data, or rename it to hostname",
     "datasource": "set it under /etc/cloud/cloud.cfg.d in the VM image",
     "datasource_list": "set it under /etc/cloud/cloud.cfg.d in the VM image",

@@ -114,3 +114,10 @@ def test_expired_certificates_are_renewed_after_a_restart(simulated, calendar, o
         simulated[name].restart()
     assert "waiting for the other members" in simulated.imagegen(*RENEW, *SSH, *options)
     simulated.imagegen(*STATUS)
+
+
+def test_a_restore_is_refused_while_the_certificates_are_expired(simulated, calendar):
+    """It would discard the newest writes, and the members would still reject each other."""
+    (simulated.folder / "saved.db").write_bytes(SNAPSHOT)
+    calendar.skip(days=1200)
+    assert "imagegen certs renew" in refuse(simulated, *RESTARTS["restore"], *SSH)
