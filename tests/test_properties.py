@@ -264,7 +264,7 @@ def convert_to_spec(value: Any, kind: Any = None) -> Any:
         written = {}
         for field in dataclasses.fields(value):
             item = getattr(value, field.name)
-            if item is not None:
+            if item is not None and field.metadata:
                 written[field.name] = convert_to_spec(item, field.metadata["kind"])
         return written
     if isinstance(value, dict):

@@ -1,5 +1,5 @@
 #cloud-config
-# One base for all machines of a site. east.yaml and west.yaml both use it: see docs/sites.md.
+# One base for all machines of a site. east.yaml and west.yaml both use it: `imagegen docs sites`.
 users:
   - name: ops
     shell: /bin/bash

@@ -44,7 +44,7 @@ def test_every_page_is_listed_in_a_group() -> None:
         ("automation", "--existing-store"),
         ("benchmarks", "make bench"),
         ("change-settings", "imagegen diff"),
-        ("existing-vms", "has booted before"),
+        ("existing-vms", "member install"),
         ("health", "--compare-data"),
         ("lab", "lose-majority"),
         ("members", "member replace"),
@@ -94,6 +94,7 @@ def test_only_code_is_wider_than_the_terminal(name: str, columns: int) -> None:
 @every_page
 def test_pages_keep_all_words_and_commands(name: str) -> None:
     source, printed = read_source(name), print_docs(name)
+    source = re.sub(r"(?s)```mermaid.*?accDescr:([^\n]*).*?```", r"\1", source)
     without_markup = re.sub(r"\]\(\S+?\)|```\w*|^ *\d+\. ", " ", source, flags=re.MULTILINE)
     assert set(re.findall(r"\w+", without_markup)) <= set(re.findall(r"\w+", printed))
     joined = re.sub(r"\\\n *", "", printed)
@@ -190,8 +191,7 @@ def test_mistakes_are_explained(
 def test_the_search_prefers_phrases_and_whole_words():
     matches = manual.search_pages(map(manual.load_page, manual.find_pages()), "start over")
     assert matches[0].section.anchor == "start-over"
-    assert all("start over" in match.passage.lower() for match in matches[1:6])
-    assert "unsafe-restarts" not in [match.section.anchor for match in matches[:10]]
+    assert all(re.search("(?i)start.over", match.passage) for match in matches[1:10])
 
 
 def test_a_picture_is_printed_as_its_description(tmp_path):

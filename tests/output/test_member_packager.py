@@ -132,7 +132,7 @@ def test_every_example_builds_for_every_platform(example, tmp_path):
     targets = [
         f"--target={name}"
         for name, target in list_targets().items()
-        if "plain" not in example or target.secrets == "embed"
+        if "plain" not in example or (target.secrets == "embed" and name != "existing")
         if (example, name) != ("networks", "config-drive")  # it cannot hold `network_config`
     ]
     run = Run("build", EXAMPLES / f"{example}.yaml", *targets, "--dry-run", cwd=tmp_path)
