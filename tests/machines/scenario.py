@@ -247,6 +247,8 @@ def wrong_gateway(testbed: Testbed) -> str:
         (cluster.folder / "spec.yaml").write_text(yaml.safe_dump(spec))
         output = cluster.imagegen("build", "spec.yaml", "--force")
         [command] = re.findall(r"(?m)^ +imagegen (build .*)", output)
+        require(quote("remove `token`") in output, output)  # the example sets it
+        (cluster.folder / "spec.yaml").write_text(yaml.safe_dump(spec | {"token": None}))
         cluster.imagegen(*shlex.split(command))
         member.machine.shut_down()
         member.machine.power_on()
