@@ -953,7 +953,6 @@ members:
   - {name: large-1, address: 10.0.0.11}
   - {name: large-2, address: 10.0.0.12}
 pki: {layout: lab, algorithm: rsa-2048}
-extra_user_data: {runcmd: [sync]}
 """
 
 
@@ -965,8 +964,9 @@ def measure_user_data(tmp_path: Path, cluster: str) -> int:
 @pytest.mark.slow
 def test_a_size_error_suggests_alternatives(tmp_path):
     """The error lists the size of each file, and alternatives that fit with their measured size."""
+    spec = RSA.replace("rsa-2048", "rsa-3072")
     with pytest.raises(ImagegenError) as caught:
-        build_rsa(tmp_path, RSA, secrets="embed", allow_secrets_over_network=True)
+        build_rsa(tmp_path, spec, secrets="embed", allow_secrets_over_network=True)
     first, second = caught.value.problems
     assert first.where == "large-1: target ec2"
     assert "16,384 bytes of user-data before base64" in first.what
@@ -981,7 +981,7 @@ def test_a_size_error_suggests_alternatives(tmp_path):
     assert small < split < 16 * 1024
     assert not (tmp_path / "out").exists()
 
-    build_rsa(tmp_path, RSA, secrets="split")
+    build_rsa(tmp_path, spec, secrets="split")
     assert abs(measure_user_data(tmp_path, "large") - split) < 100  # Sizes differ with the keys.
     text = RSA.replace("rsa-2048", "ecdsa-p256").replace("cluster: large", "cluster: other")
     build_rsa(tmp_path, text, secrets="embed", allow_secrets_over_network=True)
