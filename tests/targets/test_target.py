@@ -74,7 +74,8 @@ def test_a_build_for_each_target(name, tmp_path):
     base = tmp_path / "out/small"
     for path in base.rglob("*"):
         script = path.is_file() and path.read_bytes()[:2] == b"#!"
-        assert stat.S_IMODE(path.stat().st_mode) == (0o700 if path.is_dir() or script else 0o600)
+        is_executable = path.is_dir() or (script and KEY not in path.read_text())
+        assert stat.S_IMODE(path.stat().st_mode) == (0o700 if is_executable else 0o600)
         if script:
             shellcheck = require_program("shellcheck")
             done = subprocess.run([shellcheck, path], capture_output=True, text=True, check=False)
