@@ -11,7 +11,7 @@ ADOPT = (
 CLUSTER_COMMANDS = {
     "adopt": (ADOPT, 0),
     "member send-keys": ("cluster.yaml --wait 1m", 0),
-    "member install": ("cluster.yaml --dry-run", 1),  # test_existing.py has its own cluster
+    "member install": ("cluster.yaml --pki mixed --yes", 0),
     "member add": ("larger.yaml small-4 --dry-run", 0),
     "member replace": ("cluster.yaml small-1", 1),
     "member remove": ("cluster.yaml small-1 --dry-run", 0),

@@ -92,6 +92,9 @@ def write_other_files(jump: JumpHost) -> None:
     if not (folder / "undelivered").exists():  # a store with keys that small-1 does not have
         shutil.copytree(folder / "pki", folder / "undelivered", symlinks=True)
         jump.type("imagegen certs renew cluster.yaml --new-keys --pki undelivered -o elsewhere")
+    if not (folder / "mixed").exists():  # a store whose members also have scripts
+        shutil.copytree(folder / "pki", folder / "mixed", symlinks=True)
+        jump.type("imagegen build cluster.yaml --target existing --pki mixed -o scripts")
     with (jump.ssh.folder / "config").open("a") as config:  # `adopt` has no spec
         config.write(f"Host 192.0.2.11\nProxyJump {jump_host.ADDRESS}\n")
 
