@@ -80,7 +80,8 @@ define test_with
 	$(PIP) --target $(VENV)/$@ $(1)
 	PYTHONPATH=$(VENV)/$@ $(BIN)/pytest --numprocesses auto $(VERSION_TESTS)
 endef
-VERSION_TESTS = tests/cli/test_cli.py tests/cli/test_docs_command.py tests/live/test_grpc.py
+VERSION_TESTS = tests/cli/test_cli.py tests/cli/test_conveniences.py \
+  tests/cli/test_docs_command.py tests/live/test_grpc.py
 
 test-crashes: venv  ## interrupt every command at each system call; needs strace
 	$(BIN)/pytest -m crashes --numprocesses auto

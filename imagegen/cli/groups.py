@@ -100,9 +100,9 @@ class _LoadedCommand(TyperCommand):
         self.params.append(_create_debug_option())
         self._spec = find_optional_spec(self.params)
         if self._spec:
-            self._spec.help += (
-                f" Default: {DEFAULT_SPEC}, if it is the only spec in this directory."
-            )
+            default = f"Default: {DEFAULT_SPEC}, if it is the only spec in this directory."
+            # An old Typer with a new Click loses the help of arguments.
+            self._spec.help = f"{self._spec.help or 'The spec.'} {default}"
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if self._spec and not ctx.resilient_parsing:

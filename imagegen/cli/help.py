@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from enum import Enum
+from typing import Any, Literal, get_args, get_origin
 
 #: Options that fewer people need, by their heading. The others come first.
 _HEADINGS = {
@@ -32,14 +33,28 @@ def name_value(parameter: Any) -> str:
     """Return the word that stands for the value of an option or an argument."""
     if parameter.metavar:
         return str(parameter.metavar)
-    if choices := getattr(parameter.type, "choices", ()):
+    type_name, choices = _read_type(parameter)
+    if choices:
         return "|".join(choices)
     option = _get_long_name(parameter)
     if option in _VALUE_NAMES:
         return _VALUE_NAMES[option]
-    if parameter.type.name.startswith("int"):
+    if type_name.startswith("int"):
         return "NUMBER"
     return option.rpartition("-")[2].upper()
+
+
+def _read_type(parameter: Any) -> tuple[str, Sequence[str]]:
+    """Return the name of a value's type, and its choices if it has any."""
+    if hasattr(parameter, "type"):
+        return parameter.type.name, getattr(parameter.type, "choices", ())
+    annotation = parameter.type_descriptor.annotation  # newer versions of Typer keep Python's type
+    if get_origin(annotation) is Literal:
+        return "choice", get_args(annotation)
+    kind = next(iter(get_args(annotation)), annotation)
+    if issubclass(kind, Enum):
+        return kind.__name__, [choice.value for choice in kind]
+    return kind.__name__, ()
 
 
 def group_parameters(parameters: Sequence[Any]) -> Iterator[tuple[str, list[tuple[str, str]]]]:
