@@ -11,6 +11,7 @@ from dataclasses import replace
 
 import pytest
 
+from imagegen.cluster.identity import JoinedMember
 from imagegen.documents import guest
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
@@ -19,6 +20,7 @@ from tests.conftest import NOW, make_cluster, require_program
 from tests.documents.rendered import files_in
 from tests.helpers.command import tree
 from tests.helpers.guest_root import GuestRoot
+from tests.helpers.releases import install_section
 
 #: Each process of the suite has its own address, because one test listens there.
 ADDRESS = f"127.9.{os.getpid() // 250 % 250}.{os.getpid() % 250 + 1}"
@@ -139,6 +141,16 @@ def test_another_address_is_refused(machine):
     machine.assert_refuses(render(SPEC.replace(ADDRESS, "203.0.113.77")), "203.0.113.77")
 
 
+def test_another_architecture_is_refused(machine):
+    other = "arm64" if os.uname().machine == "x86_64" else "amd64"
+    machine.assert_refuses(render(SPEC + install_section("3.6.17").replace("amd64", other)), other)
+
+
+def test_the_log_of_another_etcd_is_refused(machine):
+    machine.write("/var/lib/etcd/wal/0.wal", "")
+    machine.assert_refuses(render(SPEC + "etcd: {wal_directory: /var/lib/etcd/wal}"), "another etcd")
+
+
 def test_an_image_without_its_etcd_is_refused(machine):
     machine.assert_refuses(render(SPEC + "install: {mode: preinstalled}"), "not installed")
 
@@ -165,6 +177,20 @@ def test_a_waiting_machine_keeps_its_newer_files(machine, node):
     machine.install(node)
     machine.write(guest.STAMP, "02\n")
     machine.assert_refuses(node, "newer files")
+
+
+def test_the_script_of_a_replaced_member_does_not_undo_its_replacement(machine, node):
+    earlier = (node.member.member_id,)
+    joined = JoinedMember(member_id=7, members=(), replaced_count=1, earlier_ids=earlier)
+    assert machine.install(render(joined={"a": joined})).returncode == 0
+    machine.assert_refuses(node, "newer files")
+
+
+def test_a_member_that_first_boot_has_refused_stays_refused(machine, node):
+    machine.install(node)
+    result = {"instance_id": node.member.instance_id, "state": "refused"}
+    machine.write(guest.RESULT, json.dumps(result))
+    machine.assert_refuses(node, "has run before")
 
 
 def test_a_machine_without_data_takes_a_new_cluster_but_does_not_go_back(machine, node):

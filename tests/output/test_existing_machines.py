@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import shutil
+from pathlib import Path
+
 import pytest
 
+from tests.conftest import ROOT
 from tests.helpers.command import Run, append, edit
 from tests.helpers.kinds import list_kinds
+from tests.helpers.releases import archive, elf
 
 INIT = ("init", "--cluster", "c", "--existing", "10.0.0.7,10.0.3.1", "--existing", "10.9.0.2")
 
@@ -30,23 +35,43 @@ def test_init_refuses_what_does_not_fit(tmp_path, more, status):
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.sampled(3)
-@pytest.mark.parametrize(
-    "setting",
-    [
-        "network: {dhcp: true}",
-        "users: [{name: ops}]",
-        "install: {apt: {proxy: 'http://p.test'}}",
-        "extra_user_data: {packages: [jq]}",
-        "after_boot: scrub",
-        "first_boot: plain",
-    ],
-)
-def test_a_setting_without_effect_is_an_error(spec, tmp_path, setting):
-    append(spec, setting)
+def assert_is_refused(spec, words):
     for command in ("check", "build"):
-        done = Run(command, spec, cwd=tmp_path)
-        assert (done.status, "target existing" in done.out + done.err) == (1, True)
+        done = Run(command, spec, cwd=spec.parent)
+        assert done.status == 1
+        assert all(word in done.out + done.err for word in ("target existing", *words))
+    assert not (spec.parent / "out/c").exists()
+
+
+def test_settings_without_effect_are_an_error(spec):
+    settings = {
+        "network.dhcp": "network: {dhcp: true}",
+        "users": "users: [{name: ops}]",
+        "install.apt": "install: {apt: {proxy: 'http://p.test'}}",
+        "extra_user_data": "extra_user_data: {packages: [jq]}",
+        "after_boot": "after_boot: scrub",
+    }
+    append(spec, "\n".join(settings.values()))
+    assert_is_refused(spec, settings)
+
+
+def test_a_plain_first_boot_is_an_error(spec):
+    append(spec, "first_boot: plain")
+    assert_is_refused(spec, ["needs the first-boot program"])
+
+
+def test_a_bundle_is_an_error(spec, tmp_path):
+    release = archive(tmp_path, "3.6.17", dict.fromkeys(("etcd", "etcdctl", "etcdutl"), elf()))
+    append(spec, Run("pin", "--bundle", release, cwd=tmp_path).out)
+    assert_is_refused(spec, ["install.bundle"])
+
+
+def test_the_programs_of_an_old_release_are_an_error(spec, tmp_path):
+    (tmp_path / "own").mkdir()
+    program = shutil.copy(ROOT / "imagegen/compatibility/frozen/firstboot.py", tmp_path / "own")
+    append(Path(program), "# changed")
+    done = Run("build", "--templates", "own", cwd=tmp_path)
+    assert (done.status, "cannot use the programs of imagegen 0.2.0" in done.err) == (1, True)
 
 
 def test_a_mixed_cluster_keeps_such_a_setting_for_its_seeds(spec, tmp_path):

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import shutil
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
 from imagegen.documents import guest
-from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
+from tests.harness.namespaces.cluster import NamespaceCluster, booted, require_namespaces
 from tests.harness.namespaces.packages import offer, package
-from tests.harness.namespaces.systemd import Existing
+from tests.harness.namespaces.systemd import Existing, Packaged
 from tests.helpers.command import Run, append, edit
 from tests.helpers.releases import real_archive
 from tests.real_etcd import jump_host
 from tests.real_etcd.jump_host import JumpHost, find_command
-from tests.real_etcd.specs import URL
+from tests.real_etcd.specs import URL, spec_of
 
 pytestmark = pytest.mark.etcd
 INIT = (
@@ -31,14 +31,14 @@ def rent_machines(folder, etcd):
     append(folder / "cluster.yaml", jump_host.SETTING)
     built = Run("build", cwd=folder)
     assert built.status == 0, built.err
-    with ExitStack() as closing:
-        closing.callback(shutil.rmtree, folder / "lab", ignore_errors=True)
+    with ExitStack() as stack:
+        stack.callback(shutil.rmtree, folder / "lab", ignore_errors=True)
         cluster = NamespaceCluster(
-            folder / "out/small", etcd, folder / "lab", closing, machine=Existing
+            folder / "out/small", etcd, folder / "lab", stack, machine=Existing
         )
-        closing.enter_context(cluster.serving(folder))
+        stack.enter_context(cluster.serving(folder))
         jump = JumpHost(cluster)
-        closing.callback(jump.close)
+        stack.callback(jump.close)
         yield jump, find_command(built.out, "member install") + " --yes"
 
 
@@ -84,3 +84,24 @@ def test_a_release_after_a_wrong_url(tmp_path):
         jump.type(install)
         jump.type("imagegen diff cluster.yaml --ssh --exit-code")
         assert jump.cluster.etcdctl("put", "a", "b") == "OK"
+
+
+def test_a_machine_joins_members_from_seeds(tmp_path):
+    offer(tmp_path, package("3.4"), package("3.4", "etcd-client"))
+    settings = f"distribution: debian-12\n{jump_host.SETTING}"
+    with (
+        booted(spec_of("ab") + settings, "3.4", tmp_path, tmp_path, Packaged) as cluster,
+        closing(JumpHost(cluster)) as jump,
+        cluster.written_to(),
+    ):
+        (tmp_path / "cluster.yaml").write_text(spec_of("abc") + settings)
+        add = "imagegen member add cluster.yaml c"
+        steps = jump.type(f"{add} --target existing")
+        cluster.machine_kind = Existing
+        jump.ssh.start_server(cluster.new_machine("c"))
+        jump.type(find_command(steps, "member install") + " --yes")
+        jump.type(f"{add} --wait 5m")
+        jump.type("imagegen certs renew cluster.yaml --ssh --yes")
+        jump.type("imagegen diff cluster.yaml --ssh --exit-code")
+        jump.type("imagegen status cluster.yaml")
+        assert [cluster.run(name, "hostname").stdout for name in "ac"] == ["a\n", "rented\n"]

@@ -1,0 +1,70 @@
+"""When `member install` may run install.sh. What that script does has its own tests."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+
+from imagegen.documents.output_names import SCRIPT
+from tests.harness.simulation.ssh import SimulatedHost
+from tests.helpers.kinds import list_kinds
+
+INSTALL = ("member", "install", "--ssh", "--wait", "0s")
+
+
+@pytest.fixture
+def installed(monkeypatch):
+    """Let every machine pass its check. Return the members whose installation has started."""
+    names, run_other_script = [], SimulatedHost.run_script
+
+    def run_script(host, folder, command, *arguments):
+        script = folder.contents[SCRIPT]
+        if b"sh install.sh check" not in script:
+            return run_other_script(host, folder, command, *arguments)
+        if command[-1] == "check":
+            assert b"PRIVATE KEY-----" not in script
+        else:
+            names.append(folder.name)
+        return 0
+
+    monkeypatch.setattr(SimulatedHost, "run_script", run_script)
+    return names
+
+
+@pytest.fixture
+def new(simulated):
+    """Return machines on which no etcd answers."""
+    simulated.imagegen("build", "--force", "--target", "existing")
+    for name in simulated.names:
+        simulated.stop(name)
+    return simulated
+
+
+def test_it_installs_only_after_a_yes(new, installed):
+    new.imagegen(*INSTALL, "--dry-run")
+    assert new.try_imagegen(*INSTALL, typed="n\n").returncode
+    assert not installed
+    new.imagegen(*INSTALL, "--yes")
+    assert installed == new.names
+
+
+def test_one_unreachable_machine_leaves_all_unchanged(new, installed):
+    new.power_off("c")
+    assert "timed out" in new.imagegen(*INSTALL, "--yes", status=1)
+    assert not installed
+
+
+def test_a_new_cluster_is_refused_after_its_deadline(new, installed):
+    late = new.load_model().bootstrap_until + timedelta(days=1)
+    refusal = new.imagegen(*INSTALL, "--yes", "--now", late.isoformat(), status=1)
+    assert "deadline-passed" in list_kinds(refusal)
+    assert not installed
+
+
+def test_an_old_store_is_refused(simulated, installed, tmp_path):
+    simulated.imagegen("build", "--force", "--member", "c", "--target", "existing")
+    colleague = simulated.share_with(tmp_path / "colleague")
+    simulated.imagegen("certs", "renew", "--ssh", "--yes")
+    assert "old-store" in list_kinds(colleague.imagegen(*INSTALL, "--yes", status=1))
+    assert not installed
