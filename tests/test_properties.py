@@ -32,8 +32,6 @@ from imagegen.specification.setting_types import SIZE
 from tests.conftest import NOW, make_cluster, require_program
 from tests.helpers.cloud_init import VERSIONS, run_in
 
-pytestmark = pytest.mark.programs
-
 TEMPLATES = Templates()
 TEXT = st.text(st.characters(exclude_categories=["Cs"]))
 #: Text that can be an argument of a program.
@@ -83,6 +81,7 @@ def render_documents(**settings: Any) -> dict[str, bytes]:
     return render_node(cluster, cluster.members[0], issue_small_pki(), TEMPLATES).files()
 
 
+@pytest.mark.slow
 @few
 @example(TRICKY)
 @given(st.lists(TEXT, min_size=1, max_size=5))
@@ -104,6 +103,7 @@ def test_text_for_cloud_init_survives(texts):
     assert (config["final_message"], config["x"]) == (texts[0], extra["x"])
 
 
+@pytest.mark.slow
 @few
 @given(
     LINE,
@@ -125,6 +125,7 @@ def test_text_for_etcd_and_ssh_survives(value, token, comment):
     assert config["ssh_authorized_keys"] == [f"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAAA== {comment}"]
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @very_few
 @example(TRICKY)
@@ -146,6 +147,7 @@ result = {"written": written, "script": util.shellify(config["runcmd"][-1:])}
     assert run.stdout.decode().split("\0") == [*texts, ""]
 
 
+@pytest.mark.programs
 @few
 @example("\n".join(TRICKY))
 @given(ARGUMENT)
@@ -221,6 +223,7 @@ def specs(draw: st.DrawFn) -> dict[str, Any]:
     return {"cluster": draw(NAMES), "members": members, **rest}
 
 
+@pytest.mark.slow
 @few
 @given(specs())
 def test_initial_cluster_lists_each_member_once(spec):
@@ -240,6 +243,7 @@ def read_hosts(pem: str) -> set[str]:
     return {*names.get_values_for_type(x509.DNSName), *addresses}
 
 
+@pytest.mark.slow
 @settings(few, max_examples=15)
 @given(specs())
 def test_every_advertised_host_is_in_its_certificate(spec):
@@ -279,6 +283,7 @@ def convert_to_spec(value: Any, kind: Any = None) -> Any:
     return value if isinstance(value, str | int | bool) else str(value)
 
 
+@pytest.mark.slow
 @few
 @given(specs())
 def test_spec_to_model_to_spec_is_identity(spec):
@@ -292,6 +297,7 @@ def test_spec_to_model_to_spec_is_identity(spec):
         assert convert_to_spec(again) == written
 
 
+@pytest.mark.slow
 @few
 @given(specs())
 def test_ids_do_not_depend_on_the_order_of_members(spec):

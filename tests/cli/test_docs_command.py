@@ -15,8 +15,6 @@ from tests.docs.pages import list_anchors, list_shell_lines
 from tests.helpers.command import Run, run_on_terminal
 from tests.helpers.quotations import not_prose
 
-pytestmark = pytest.mark.programs
-
 every_page = pytest.mark.parametrize("name", manual.find_pages())
 
 
@@ -81,6 +79,7 @@ def test_the_help_lists_every_command_in_a_group(tmp_path: Path) -> None:
     assert sorted(re.findall(r"^  ([a-z]+)  ", printed, re.MULTILINE)) == sorted(COMMANDS)
 
 
+@pytest.mark.slow
 @every_page
 @pytest.mark.parametrize("columns", [60, 80])
 def test_only_code_is_wider_than_the_terminal(name: str, columns: int) -> None:
@@ -91,6 +90,7 @@ def test_only_code_is_wider_than_the_terminal(name: str, columns: int) -> None:
         assert line == line.rstrip()
 
 
+@pytest.mark.slow
 @every_page
 def test_pages_keep_all_words_and_commands(name: str) -> None:
     source, printed = read_source(name), print_docs(name)
@@ -167,6 +167,7 @@ def test_search_lists_headings_first_and_its_commands_work() -> None:
         assert "survivor" in print_docs(*arguments).lower()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "status", "advice"),
     [

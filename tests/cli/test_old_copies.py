@@ -150,6 +150,13 @@ def test_certificates_without_a_stamp_are_evidence_too(simulated, old):
     refuse(old, *APPLY, *SSH)
 
 
+def test_a_store_from_before_a_restore_does_not_change_users(authenticated, tmp_path):
+    old = authenticated.share_with(tmp_path / "old")
+    restore(authenticated)
+    for command in (("apply", "--yes"), ("disable",)):
+        assert "unknown-cluster" in list_kinds(refuse(old, "auth", *command))
+
+
 def test_a_store_from_before_a_restore(simulated, old):
     restore(simulated)
     assert list_kinds(old.imagegen(*STATUS, status=1), about="error") == ["unknown-cluster"]

@@ -18,8 +18,6 @@ import pytest
 from imagegen.cli.terminal import colour_text, wrap_text
 from tests.helpers.command import Run, spec_of
 
-pytestmark = pytest.mark.programs
-
 IMAGEGEN = ("-m", "imagegen")
 STYLE = re.compile(r"\x1b\[[\d;]*m")
 
@@ -43,6 +41,7 @@ def show(*arguments: str, cwd: Path, columns: int = 80, **env: str) -> str:
     return output.decode().replace("\r\n", "\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("columns", [50, 80])
 def test_messages_fit_the_terminal_and_keep_their_words(columns, tmp_path):
     (tmp_path / "c.yaml").write_text(spec_of("c"))
@@ -105,6 +104,7 @@ def test_the_caret_stays_below_the_mistake(tmp_path):
     assert "\n".join(excerpt) in show(*IMAGEGEN, "check", "c.yaml", cwd=tmp_path, columns=40)
 
 
+@pytest.mark.slow
 def test_colours_unless_no_color_is_set(tmp_path):
     (tmp_path / "even.yaml").write_text(spec_of("c") + "  - {name: c-4, address: 10.0.0.4}\n")
     command = (*IMAGEGEN, "check", "missing.yaml", "even.yaml")
@@ -135,12 +135,14 @@ def test_names_are_not_markup_or_escape_sequences(tmp_path):
     assert "\x1b" not in shown
 
 
+@pytest.mark.slow
 def test_data_is_not_wrapped(tmp_path):
     for command in (("init", "-o", "-"), ("targets", "--json")):
         shown = show(*IMAGEGEN, *command, cwd=tmp_path, columns=30)
         assert shown == Run(*command, cwd=tmp_path).out
 
 
+@pytest.mark.slow
 def test_a_build_for_a_pipe_has_no_colours(tmp_path):
     (tmp_path / "c.yaml").write_text(spec_of("c"))
     command = (sys.executable, *IMAGEGEN, "build", "c.yaml")
@@ -148,6 +150,7 @@ def test_a_build_for_a_pipe_has_no_colours(tmp_path):
     assert "\x1b" not in done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_progress_bar_is_only_on_terminals(tmp_path):
     """Check that it appears after a second, and that it is erased before the caller prints."""
     program = (

@@ -136,11 +136,12 @@ def test_script_checks_the_current_members():
     ("install", "down", "reason"),
     [
         (install_section("3.5.36"), "b", "b: does not answer"),
+        (install_section("3.5.36"), "abc", "a: does not answer"),
         (install_section("3.7.3"), "", "you must first upgrade to"),
         (install_section("3.4.44"), "", "the cluster version is already 3.5"),
         ("install: {mode: preinstalled}\n", "", "cannot install a different etcd"),
     ],
-    ids=["unhealthy", "two minors", "older", "preinstalled"],
+    ids=["unhealthy", "down", "two minors", "older", "preinstalled"],
 )
 def test_no_script_is_written_for_an_unsafe_upgrade(simulated, install, down, reason):
     simulated.write_spec(simulated.path.read_text() + install)

@@ -148,7 +148,9 @@ def test_another_architecture_is_refused(machine):
 
 def test_the_log_of_another_etcd_is_refused(machine):
     machine.write("/var/lib/etcd/wal/0.wal", "")
-    machine.assert_refuses(render(SPEC + "etcd: {wal_directory: /var/lib/etcd/wal}"), "another etcd")
+    machine.assert_refuses(
+        render(SPEC + "etcd: {wal_directory: /var/lib/etcd/wal}"), "another etcd"
+    )
 
 
 def test_an_image_without_its_etcd_is_refused(machine):

@@ -13,8 +13,6 @@ from imagegen.base.problems import Severity
 from tests.conftest import require_program
 from tests.day2.certs.years import Years
 
-pytestmark = pytest.mark.programs
-
 DAYS = 3700
 NOTICE = 14
 #: Clients fail at the end of each lifetime, and when the CA ends, because the operator waits.
@@ -29,6 +27,7 @@ TROUBLES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trouble", TROUBLES)
 def test_every_failure_is_announced_two_weeks_earlier(tmp_path, trouble):
     """The operator ignores every warning until clients fail, and then follows the hints."""
