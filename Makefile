@@ -3,6 +3,8 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
+# Many container images set this. Each process that a test starts would then compile imagegen again.
+unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
   test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full test-clients \

@@ -104,6 +104,7 @@ def test_an_operator_who_asks_for_embedded_keys_gets_one_document_or_an_error(tm
     assert "Send imagegen's programs over SSH" in build(tmp_path, LARGE, "--target", "nutanix").out
 
 
+@pytest.mark.slow
 def test_the_limit_option_makes_the_terraform_module_fit(tmp_path):
     assert "--limit 16384" in build(tmp_path, LARGE, "--target", "terraform").err
     run = Run("build", "c.yaml", "--limit", "16384", "--force", cwd=tmp_path)

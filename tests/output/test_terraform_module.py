@@ -124,6 +124,7 @@ def test_the_example_replaces_only_the_replaced_member(folder, terraform):
     assert terraform.apply() == {}
 
 
+@pytest.mark.slow
 def test_without_the_lines_a_renewal_replaces_all_machines(folder, terraform):
     """This shows that the other tests can fail."""
     (folder / "main.tf").write_text(UNPROTECTED)
@@ -146,6 +147,7 @@ def test_the_printed_lines_protect_existing_machines(stream, folder, terraform):
     assert apply_to_machines(terraform) == {"demo-3": "replace"}
 
 
+@pytest.mark.slow
 def test_lines_that_are_added_after_a_replacement_need_the_option_replace(folder, terraform):
     """The state does not have the old instance_id, so Terraform cannot detect the change."""
     (folder / "main.tf").write_text(UNPROTECTED)
@@ -225,6 +227,7 @@ def test_a_damaged_file_counts_as_changed(folder):
     assert "new instance_id" not in err
 
 
+@pytest.mark.slow
 def test_machines_stay_after_a_restore_with_the_command_of_the_page(folder, terraform):
     """A restore in place gives the seeds new instance IDs, as a raised generation does."""
     terraform.apply()

@@ -83,6 +83,7 @@ def test_programs_on_the_members_exceed_limits(section, tmp_path):
     assert excesses.get(HETZNER, ("note",))[0] == ("note" if fits else "warning")
 
 
+@pytest.mark.slow
 def test_only_the_plain_field_is_too_large(tmp_path):
     """The size is that of the evaluated text, in bytes."""
     run = build(tmp_path, spec_of("c") + add_file("é" * 15_000 + "${a}"))

@@ -69,7 +69,7 @@ def write_program(directory: Path, name: str, code: str) -> Path:
     """Write a program that replaces a real one on a PATH."""
     path = directory / name
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(code if code.startswith("#!") else f"#!/usr/bin/env python3\n{code}")
+    path.write_text(code if code.startswith("#!") else f"#!{sys.executable}\n{code}")
     path.chmod(0o755)
     return path
 

@@ -96,6 +96,7 @@ def test_catch_up_takes_over_the_revocations_of_peers(simulated, old):
     assert 0x1234 in read_pki(old).get_revoked_at(Role.PEER)
 
 
+@pytest.mark.slow
 def test_catch_up_works_with_expired_cas(simulated, old, calendar):
     stolen = read_pki(old).clients["app"].key_pem
     simulated.imagegen(*REVOKE, *SSH)
@@ -116,6 +117,7 @@ def test_a_member_is_revoked_with_the_certificates_that_catch_up_took_over(simul
     assert lost.serial_number in read_pki(old).revoked
 
 
+@pytest.mark.slow
 def test_a_new_ca_ends_the_certificates_that_only_the_lost_copy_knew(simulated, old):
     """Follow docs/store.md."""
     simulated.imagegen(*RENEW, *SSH)

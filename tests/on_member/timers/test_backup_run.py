@@ -178,6 +178,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     return world
 
 
+@pytest.mark.slow
 def test_no_alert_fires_without_faults(world):
     for _ in range(DAYS * 24):
         world.pass_hours(1)
