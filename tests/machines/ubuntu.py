@@ -61,8 +61,8 @@ def ubuntu(testbed: Testbed) -> str:
         require(started == list(map(_read_start, cluster.members)), "etcd was restarted")
 
         # Without imagegen's setting, as on members of earlier versions, needrestart restarts etcd.
-        second.sh(f"rm {guest.NEEDRESTART}; {REINSTALL_LIBC}")
-        require(_read_start(second) != started[1], "needrestart does not work in this guest")
+        log = second.sh(f"rm {guest.NEEDRESTART}; {REINSTALL_LIBC} 2>&1")
+        require(_read_start(second) != started[1], f"needrestart did not restart etcd:\n{log}")
         cluster.wait_until_serving()
         cluster.imagegen("apply", "spec.yaml", "--member", second.name, "--ssh", "--yes")
         second.sh(f"test -s {guest.NEEDRESTART}")
