@@ -44,7 +44,13 @@ UNUSUAL_FILES = {
 COMMIT
 """,
 }
-REINSTALL_LIBC = "DEBIAN_FRONTEND=noninteractive apt-get -qq install --reinstall libc6"
+#: After an update of libc6, systemd executes itself again, and apt does not wait for that. If apt's
+#: run of needrestart cannot reach systemd, it restarts nothing, whatever its settings are.
+REINSTALL_LIBC = """export DEBIAN_FRONTEND=noninteractive
+apt-get -qq install --reinstall libc6
+until systemctl show --property=Version; do sleep 1; done
+needrestart 2>&1
+"""
 
 
 def ubuntu(testbed: Testbed) -> str:
@@ -61,7 +67,7 @@ def ubuntu(testbed: Testbed) -> str:
         require(started == list(map(_read_start, cluster.members)), "etcd was restarted")
 
         # Without imagegen's setting, as on members of earlier versions, needrestart restarts etcd.
-        log = second.sh(f"rm {guest.NEEDRESTART}; {REINSTALL_LIBC} 2>&1")
+        log = second.sh(f"rm {guest.NEEDRESTART}; {REINSTALL_LIBC}")
         require(_read_start(second) != started[1], f"needrestart did not restart etcd:\n{log}")
         cluster.wait_until_serving()
         cluster.imagegen("apply", "spec.yaml", "--member", second.name, "--ssh", "--yes")
