@@ -8,10 +8,11 @@ import hashlib
 _DIGESTS = {
     "data-disk.mount.j2": ["2fc22ae911b2", "b7897444396d"],
     "etcd-dropin.conf.j2": ["ab59dcbe4abd", "5d9d0ca22890", "a9d153c22af8", "2bad11587ef7"],
+    "etcd-mounts.conf.j2": ["d21b56802da5"],
     "etcd-renewal.conf.j2": ["746ffed6e4b3"],
     "etcd.env.j2": ["82c32bd3c943", "3aa15e4a6914"],
     "etcd.service.j2": ["d146f2bddc7b", "ea079dbc3749", "23110e6d2238"],
-    "etcdctl.env.j2": ["c9c1df5dfedd", "d5ceedd3b537"],
+    "etcdctl.env.j2": ["c9c1df5dfedd", "d5ceedd3b537", "a2b77a20e466"],
     "grafana-dashboard.json.j2": ["b3c7b5f3967b", "851fa7d83e4e"],
     "hosts.j2": ["4600d9d3c37e"],
     "imagegen-backup.service.j2": ["4d1725ff7195", "8beb35cfe8a9", "97a9e4564d31"],
@@ -20,8 +21,9 @@ _DIGESTS = {
     "imagegen-keys.path.j2": ["1c7b1c4e4fc9", "f45e2b068b75", "ea3ec398136f"],
     "imagegen-renewal.service.j2": ["71a582d29601", "d0a93662befd", "b4124485f1af"],
     "imagegen-renewal.timer.j2": ["e881f535c6d0"],
-    "install-etcd.sh.j2": ["8a37c6ffb22a"],
-    "kubeadm.yaml.j2": ["4322d51aec04", "1e99e0002d4b", "77ac0775f7b5"],
+    "install-etcd.sh.j2": ["8a37c6ffb22a", "fb7dc878c960"],
+    "install.sh.j2": ["24d233068529"],
+    "kubeadm.yaml.j2": ["4322d51aec04", "1e99e0002d4b", "77ac0775f7b5", "3f627ec90d5b"],
     "launcher.sh.j2": ["25d125d2dd6e"],
     "meta-data.yaml.j2": ["4b016c4fcc66", "ae12a6f83afb"],
     "network-config.yaml.j2": ["c2bf504de4cd", "bcb7e469928a"],
@@ -32,7 +34,7 @@ _DIGESTS = {
     "start-etcd.sh.j2": ["2d07a5f4d609"],
     "user-data-file.yaml.j2": ["afefef6df915"],
     "user-data-plain.yaml.j2": ["b24792c8a2bd", "3a3871051112", "30ee30877b5a", "3fdda00b0164"],
-    "user-data.yaml.j2": ["596a58346ad2", "e3b8d917442c", "e3c55759f8b6"],
+    "user-data.yaml.j2": ["596a58346ad2", "e3b8d917442c", "e3c55759f8b6", "5d13a5ae53ce"],
 }
 
 

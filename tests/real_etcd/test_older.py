@@ -85,8 +85,8 @@ def export(commit: str, folder: Path) -> Path:
 
 @pytest.mark.parametrize(
     "commit",
-    ["457a81a", "ad013b90", "0efb2293", "ae87d2e8"],
-    ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0"],
+    ["457a81a", "ad013b90", "0efb2293", "ae87d2e8", "d4ef3162"],
+    ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"],
 )
 def test_the_upgrade_steps_of_the_manual(commit, releases, tmp_path):
     """The user has exported all templates, and has added a variable to one of them."""
@@ -119,14 +119,14 @@ def test_the_upgrade_steps_of_the_manual(commit, releases, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "commit", ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90", "0efb2293", "ae87d2e8"]
+    "commit", ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90", "0efb2293", "ae87d2e8", "d4ef3162"]
 )
 def test_members_of_a_released_version(commit, releases, tmp_path):
     with built_by(export(commit, tmp_path), tmp_path, releases) as cluster:
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
         current = f"#!/usr/bin/python3 -I\n# imagegen {__version__};"
         assert not program.read_text().startswith(current)
-        if commit in ("0efb2293", "ae87d2e8"):  # only the programs change, not the settings
+        if commit in ("0efb2293", "ae87d2e8", "d4ef3162"):  # etcd's settings do not change
             processes = [member.etcd for member in cluster.members]
             cluster.imagegen("apply", "cluster.yaml")
             cluster.run_scripts("apply")

@@ -80,6 +80,9 @@ CHANGED = {
     "0.5.0": {
         "/usr/local/lib/imagegen/firstboot": "it names its version",
     },
+    "0.6.0": {
+        "/usr/local/lib/imagegen/firstboot": "it names its version",
+    },
 }
 #: The same for all versions before 0.4.0.
 CHANGED_IN_0_4 = {
@@ -280,6 +283,7 @@ def test_an_old_backup_restores_the_store_and_the_spec(version, tmp_path):
     run = Run("store", "restore", tmp_path / "backup.tar.gz", cwd=restored)
     assert run.status == 0, run.err
     assert tree(restored / "pki" / CLUSTER / "generations") == tree(older.store / "generations")
+    assert tree(restored / "site") == tree(older.folder / "site")
     for record in list_state_files(older.store):
         assert (restored / record.relative_to(older.folder)).read_text() == record.read_text()
     run = Run("build", "cluster.yaml", "--now", NOW, cwd=restored)
