@@ -86,8 +86,13 @@ def _describe_parameter(parameter: Any) -> Entry:
         "optional": not parameter.required,
         "repeatable": parameter.nargs == -1 or getattr(parameter, "multiple", False),
         "kind": "flag" if getattr(parameter, "is_flag", False) else "value",
-        "choices": [str(choice) for choice in getattr(parameter.type, "choices", ())],
+        "choices": list_choices(parameter),
     }
+
+
+def list_choices(parameter: Any) -> list[str]:
+    """Return the values that a parameter accepts; an empty list if they are not limited."""
+    return [str(choice) for choice in parameter.type_descriptor.choices or ()]
 
 
 def describe_calls(run: Run) -> Entries:
