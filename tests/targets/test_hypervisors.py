@@ -696,6 +696,10 @@ elif command == "config":
     for key, value in sorted(machines[rest[0]].items()):
         print(f"{key}: {value}")
 else:
+    efi_disk = dict(zip(rest, rest[1:])).get("--efidisk0", "")
+    for option in ("efitype", "pre-enrolled-keys"):
+        if "import-from=" in efi_disk and f",{option}=" not in efi_disk:
+            sys.exit(f"400 efidisk0: an imported disk needs {option}")
     with open(os.environ["WORK"] + "/told", "a") as file:
         file.write(json.dumps(sys.argv[1:]) + "\\n")
 """
@@ -724,6 +728,10 @@ _MACHINES = {
     },
     "9002": {"name": "twin", "template": 1},
     "9003": {"name": "twin", "template": 1},
+    "9004": {
+        "name": "old", "template": 1, "bios": "ovmf", "virtio0": "nas:9004/base-9004-disk-1.qcow2",
+        "efidisk0": "nas:9004/base-9004-disk-0.qcow2,size=128K",
+    },
 }  # fmt: skip
 
 
@@ -880,12 +888,16 @@ def test_a_proxmox_machine_has_its_size_and_starts_with_its_host(
     assert settings["--onboot"] == "1"
 
 
-def test_a_proxmox_machine_has_the_firmware_of_its_template(tmp_path):
-    settings = run_create_script(documents("icc-etcd"), tmp_path, IMAGE="uefi")
-    source = "local-lvm:0,import-from=nas:9001/base-9001-disk"
+@pytest.mark.parametrize(
+    ("vmid", "options"),
+    [("9001", "efitype=4m,pre-enrolled-keys=1"), ("9004", "efitype=2m,pre-enrolled-keys=0")],
+)
+def test_a_proxmox_machine_has_the_firmware_of_its_template(vmid, options, tmp_path):
+    settings = run_create_script(documents("icc-etcd"), tmp_path, IMAGE=_MACHINES[vmid]["name"])
+    source = f"local-lvm:0,import-from=nas:{vmid}/base-{vmid}-disk"
     assert settings["--virtio0"] == f"{source}-1.qcow2"
     assert settings["--bios"] == "ovmf"
-    assert settings["--efidisk0"] == f"{source}-0.qcow2,efitype=4m"
+    assert settings["--efidisk0"] == f"{source}-0.qcow2,{options}"
 
 
 @pytest.mark.parametrize(
