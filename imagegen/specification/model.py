@@ -405,7 +405,11 @@ class Apt:
     security_mirror: str | None = declare_setting(
         kinds.URL, "Mirror of the distribution's security updates."
     )
-    proxy: str | None = declare_setting(kinds.URL, "HTTP proxy for APT.")
+    proxy: str | None = declare_setting(
+        kinds.URL,
+        "HTTP proxy for APT. Debian's images use HTTPS, which a cache such as apt-cacher-ng"
+        " refuses. For a cache, also set `mirror` and `security_mirror` to URLs with `http://`.",
+    )
     sources: tuple[AptSource, ...] = declare_setting(
         ListOf(Section(AptSource)), "Additional APT sources."
     )

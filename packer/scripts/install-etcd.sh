@@ -30,7 +30,7 @@ run_apt() {
     until output=$("$@" 2>&1); do
         lock=$(printf '%s\n' "$output" | grep -m 1 -E 'Could not get lock|locked by another') || {
             printf '%s\n' "$output" >&2
-            exit 1
+            return 1
         }
         [ "$(date +%s)" -lt "$deadline" ] ||
             fail "stop the program that holds this lock in prepare_scripts: $lock"
@@ -46,7 +46,8 @@ install_packages() {
     printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
     chmod 755 /usr/sbin/policy-rc.d
     trap 'rm -f /usr/sbin/policy-rc.d' EXIT
-    run_apt apt-get --quiet --quiet --option Acquire::Languages=none update
+    run_apt apt-get --quiet --quiet --option Acquire::Languages=none update ||
+        echo "install-etcd.sh: continuing without the package sources that failed" >&2
     # shellcheck disable=SC2086  # lists of names
     run_apt apt-get --quiet --quiet --yes --no-install-recommends install $1
 }

@@ -105,6 +105,14 @@ def test_other_errors_of_apt_end_the_installation(system: Path) -> None:
     assert not (system / ".sbin/policy-rc.d").exists()
 
 
+def test_a_mirror_may_lack_a_suite_of_the_image(system: Path) -> None:
+    backports = "deb [trusted=yes] copy:/mirror trixie-backports main\n"
+    write_files(system, {"etc/apt/sources.list.d/backports.list": backports})
+    done = run_in_system(system, INSTALL)
+    assert_installed(system, done)
+    assert "trixie-backports" in done.stderr
+
+
 def test_timers_are_stopped_and_a_running_update_may_finish(system: Path) -> None:
     systemctl = """#!/bin/sh
         echo "$*" >>/calls
