@@ -83,7 +83,8 @@ class Identity:
 
     ``stamps`` has the stamps that each member may have. Seeds and scripts leave the last one.
     ``with_default_dhcp_id`` are the members whose machines may have a DHCP lease under the image's
-    own identifier. Their seeds do not set another one.
+    own identifier. Their seeds do not set another one. ``with_renamed_nics`` are the members whose
+    seeds continue to rename their NICs, although those of new machines do not.
     """
 
     store_id: str
@@ -97,6 +98,7 @@ class Identity:
     adopted: Mapping[str, MemberAdopted] = field(default_factory=dict)
     stamps: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     with_default_dhcp_id: frozenset[str] = frozenset()
+    with_renamed_nics: frozenset[str] = frozenset()
 
 
 def compute_instance_id(

@@ -7,7 +7,7 @@ change log of 25.3).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from imagegen.cluster.cluster import Cluster, Member
@@ -17,6 +17,7 @@ from imagegen.specification.nics import (
     accepts_ra,
     choose_config_version,
     iterate_values,
+    list_avoidable_names,
     list_needs,
     list_nics,
     list_renderers,
@@ -33,8 +34,19 @@ _MAC_AS_IDENTIFIER = ("dhcp-identifier", "mac")
 
 def compose_member_network(cluster: Cluster, member: Member) -> dict[str, Any] | None:
     """Return the network-config of a member's seed, or None if cloud-init should use DHCP."""
-    keeps_dhcp_id = member.name in cluster.identity.with_default_dhcp_id
-    return compose_network_config(cluster.spec, member.plan, keeps_dhcp_id=keeps_dhcp_id)
+    return compose_network_config(
+        cluster.spec,
+        member.plan,
+        keeps_dhcp_id=member.name in cluster.identity.with_default_dhcp_id,
+        labels=list_nic_labels(cluster, member),
+    )
+
+
+def list_nic_labels(cluster: Cluster, member: Member) -> list[str]:
+    """Return the names that only stand for NICs in the seed. These NICs keep udev's names."""
+    if member.name in cluster.identity.with_renamed_nics:
+        return []
+    return list_avoidable_names(cluster.spec, member.plan)
 
 
 def identifies_by_mac(config: Mapping[str, Any] | None) -> bool:
@@ -43,9 +55,12 @@ def identifies_by_mac(config: Mapping[str, Any] | None) -> bool:
 
 
 def compose_network_config(
-    spec: Spec, member: MemberSpec, *, keeps_dhcp_id: bool = False
+    spec: Spec, member: MemberSpec, *, keeps_dhcp_id: bool = False, labels: Collection[str] = ()
 ) -> dict[str, Any] | None:
-    """Return a member's network-config. With ``keeps_dhcp_id``, the image's identifier applies."""
+    """Return a member's network-config.
+
+    With ``keeps_dhcp_id``, the image's identifier applies. No NIC is renamed to one of ``labels``.
+    """
     if member.network_config:
         return dict(member.network_config)
     network = spec.network
@@ -56,7 +71,7 @@ def compose_network_config(
     dns = ([str(a) for a in network.dns], list(network.search)) if network else ([], [])
     is_for_any_nic = matches_any_nic(network, member)
     version = 2
-    if not is_for_any_nic:
+    if not is_for_any_nic and not labels:  # version 1 always names a NIC
         version = choose_config_version(spec.distribution, network, list_needs(network, nics))
     dhcp_settings: dict[str, Any] = {dhcp: True}
     if dhcp == "dhcp4" and not keeps_dhcp_id and _can_set_identifier(spec, nics, version):
@@ -64,6 +79,8 @@ def compose_network_config(
     elif version == 1:
         return {"version": 1, "config": list(_compose_version_1(nics, dhcp, *dns))}
     config = _compose_version_2(nics, dhcp_settings, *dns)
+    for label in labels:
+        del config["ethernets"][label]["set-name"]
     if is_for_any_nic:
         [device] = config["ethernets"].values()
         device["match"] = {"name": "e*"}

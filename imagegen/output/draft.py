@@ -14,13 +14,15 @@ DEADLINE_PASSED, NOT_BUILT = "deadline-passed", "not-built"
 
 
 def check_draft(session: Session, cluster: Cluster, *, for_seeds: bool) -> Iterator[Problem]:
-    """Report a deadline that has passed, and members that the seeds lack.
+    """Report a deadline that has passed, renamed NICs, and members that the seeds lack.
 
     Only a command that is ``for_seeds`` warns, and suggests to start over.
     """
     is_late = not cluster.spec.is_plain and session.options.now > cluster.bootstrap_until
     if for_seeds and is_late and not session.has_run:
         yield _warn_of_deadline(session, cluster)
+    if for_seeds and session.is_draft and cluster.identity.with_renamed_nics:
+        yield _note_renamed_nics(cluster)
     planned = [m.name for m in cluster.spec.members if m.name in cluster.identity.planned]
     if not planned:
         return
@@ -43,4 +45,13 @@ def _warn_of_deadline(session: Session, cluster: Cluster) -> Problem:
         " seeds cannot form a new cluster",
         f"{remedy}\nIf it is running, run `imagegen status SPEC` so that the store records that",
         kind=DEADLINE_PASSED,
+    )
+
+
+def _note_renamed_nics(cluster: Cluster) -> Problem:
+    return create_note(
+        ", ".join(sorted(cluster.identity.with_renamed_nics)),
+        f"the seed renames a NIC, as in the last build. On {cluster.spec.distribution}, that fails"
+        " if the network has a DHCP server",
+        suggest_start_over(needs_token=cluster.spec.token is not None),
     )

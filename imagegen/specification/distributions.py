@@ -47,6 +47,11 @@ CLOUD_INIT: Mapping[str, tuple[int, int]] = {
 }
 #: Releases whose apt verifies signatures with Sequoia, which rejects weak keys.
 STRICT_APT = ("debian-13", "debian-14")
+#: Releases whose initrd takes a DHCP lease. cloud-init cannot rename a NIC that has an address
+#: (canonical/cloud-init#6887).
+EARLY_DHCP = ("ubuntu-26.04", "ubuntu-26.10")
+#: Releases whose cloud images boot with net.ifnames=0, so that their first NIC is eth0.
+KEEPS_ETH0 = ("almalinux-9", "almalinux-10", "rhel-9", "rocky-9")
 #: Where a distribution lists the fixes in its etcd packages.
 TRACKERS: Mapping[str, str] = {
     "debian": "https://security-tracker.debian.org/tracker/source-package/etcd",

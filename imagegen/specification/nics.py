@@ -9,7 +9,7 @@ from dataclasses import replace
 from ipaddress import ip_interface, ip_network
 from typing import Any, NamedTuple
 
-from imagegen.specification.distributions import get_cloud_init_version
+from imagegen.specification.distributions import EARLY_DHCP, get_cloud_init_version
 from imagegen.specification.families import get_family
 from imagegen.specification.model import MemberSpec, NetworkSpec, Nic, Spec
 from imagegen.specification.network_renderers import (
@@ -65,12 +65,25 @@ def uses_dhcp(network: NetworkSpec | None, member: MemberSpec) -> bool:
 def matches_any_nic(network: NetworkSpec | None, member: MemberSpec) -> bool:
     """Return whether the settings are for the machine's only NIC, whatever its name is.
 
-    Only netplan supports this, in version 2 of network-config.
+    Only netplan supports this. Other renderers apply the settings to eth0.
     """
-    is_netplan = not network or (
-        network.renderer in (None, Renderer.NETPLAN) and network.version != 1
-    )
-    return is_netplan and not (member.mac or member.interface or member.nics)
+    return allows_netplan_form(network) and not (member.mac or member.interface or member.nics)
+
+
+def allows_netplan_form(network: NetworkSpec | None) -> bool:
+    """Tell whether network-config may rely on netplan, which gets version 2 unchanged."""
+    return not network or (network.renderer in (None, Renderer.NETPLAN) and network.version != 1)
+
+
+def list_avoidable_names(spec: Spec, member: MemberSpec) -> list[str]:
+    """Return the names that only imagegen has chosen, if the image may be unable to rename NICs."""
+    if spec.distribution not in EARLY_DHCP or not allows_netplan_form(spec.network):
+        return []
+    if member.network_config or not (spec.network or member.nics):
+        return []
+    nics = list_nics(spec.network, member)
+    named = zip(nics, name_nics(nics), strict=True)
+    return [name for nic, name in named if nic.mac and not nic.interface]
 
 
 def name_nics(nics: Sequence[Nic]) -> list[str]:

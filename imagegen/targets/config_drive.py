@@ -23,9 +23,11 @@ route.
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 from typing import Any
 
 from imagegen.base.problems import ImagegenError
+from imagegen.documents.network_config import list_nic_labels
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.iso_writer import build_image
 from imagegen.specification.model import MemberSpec, NetworkSpec, Nic
@@ -46,7 +48,8 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
         message = f"{member.name}: a config drive does not support network_config"
         hint = "describe the network with `network` and `nics`, or use target nocloud-iso"
         raise ImagegenError(message, hint=hint)
-    network = compose_network_data(documents.cluster.spec.network, member.plan)
+    labels = list_nic_labels(documents.cluster, member)
+    network = compose_network_data(documents.cluster.spec.network, member.plan, labels)
     if network:
         files["network_data.json"] = _format_json(network)
     contents = {f"openstack/latest/{name}": data for name, data in files.items()}
@@ -58,7 +61,9 @@ def _format_json(value: object) -> bytes:
     return json.dumps(value, indent=1).encode() + b"\n"
 
 
-def compose_network_data(section: NetworkSpec | None, member: MemberSpec) -> dict[str, Any] | None:
+def compose_network_data(
+    section: NetworkSpec | None, member: MemberSpec, labels: Collection[str] = ()
+) -> dict[str, Any] | None:
     """Return a member's network_data.json, or None if cloud-init should use DHCP."""
     if section is None and not member.nics:
         return None
@@ -73,6 +78,9 @@ def compose_network_data(section: NetworkSpec | None, member: MemberSpec) -> dic
         networks += _build_networks(nic, links[-1]["id"], member.address.version)
         if section and nic is nics[0] and networks:
             networks[0] |= _format_dns(section)
+    for link in links:
+        if link["id"] in labels:  # without a name, the NIC keeps the one that it has
+            del link["name"]
     for index, network in enumerate(networks):
         network["id"] = f"network{index}"
     # List name servers here as well, because networkd ignores those of a network with DHCP.

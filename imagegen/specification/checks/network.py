@@ -243,13 +243,6 @@ def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[S
             continue  # the member's network_config may use another network
         if not (member.prefix or member.gateway):
             members.append((path, member))
-        if not (member.mac or member.interface or matches_any_nic(network, member)):
-            yield SettingProblem(
-                path,
-                "requires `mac` or `interface`, unless the member has a single NIC and uses "
-                "netplan",
-                'identify the NIC with `interface` or a quoted `mac`, such as "52:54:00:12:34:56"',
-            )
     if members:
         yield from _check_shared_network(members, network, prefix)
 

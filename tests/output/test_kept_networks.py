@@ -1,4 +1,4 @@
-"""New machines identify themselves by their MAC address, and existing ones keep their lease."""
+"""New machines get a better network-config, and existing ones keep their lease and NIC names."""
 
 from __future__ import annotations
 
@@ -72,3 +72,25 @@ def test_only_a_replacement_gets_the_new_identifier(tmp_path):
     cluster.replace_machine("b")
     cluster.imagegen("build", "cluster.yaml", "--force")
     assert list_identified(cluster.output) == ["b"]
+
+
+@pytest.mark.parametrize("network", ["{prefix: 24}", "{dhcp: true}"])
+def test_only_new_machines_stop_renaming_their_nic(network, tmp_path):
+    """The seeds for Ubuntu 24.04 are those that imagegen 0.6.0 has also built for 26.04."""
+
+    def build(distribution: str, *options: str) -> tuple[str, str]:
+        (tmp_path / "cluster.yaml").write_text(
+            f"cluster: c\nmembers: [{{name: a, address: 192.0.2.1{MAC}}}]\n"
+            f"network: {network}\ndistribution: {distribution}\n"
+        )
+        run = Run("build", "--force", *options, cwd=tmp_path)
+        assert run.status == 0, run.err
+        return (tmp_path / "out/c/members/a/network-config").read_text(), run.err
+
+    renaming, _ = build("ubuntu-24.04")
+    kept, notes = build("ubuntu-26.04")
+    assert kept == renaming
+    assert "--new-cluster" in notes.partition("the seed renames a NIC")[2]
+    new, _ = build("ubuntu-26.04", "--new-cluster", "--offline")
+    assert "set-name" not in yaml.safe_load(new)["ethernets"]["eth0"]
+    assert build("ubuntu-26.04")[0] == new

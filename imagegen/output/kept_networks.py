@@ -1,0 +1,64 @@
+"""Keep the network-config of machines that may exist, although new machines get a better one.
+
+An existing machine can read its seed again, as after a new `generation`. With another DHCP
+identifier, it could then lose its address, because the server still has its earlier lease. With
+another name for its NIC, its firewall rules could stop working.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from imagegen.base.yaml import load_trusted_yaml
+from imagegen.cluster.cluster import Cluster, Member
+from imagegen.documents.network_config import identifies_by_mac
+from imagegen.specification.nics import find_addresses, iterate_values, list_avoidable_names
+from imagegen.store.last_build import LastBuild, SeedSummary
+from imagegen.store.migration import is_older
+from imagegen.store.record import ClusterRecord
+
+#: The first version whose seeds set the DHCP identifier.
+_FIRST_WITH_IDENTIFIER = "0.6.0"
+#: The first version whose seeds can select a NIC by its MAC address without renaming it.
+_FIRST_WITHOUT_RENAMING = "0.7.0"
+
+
+def keep_networks(cluster: Cluster, record: ClusterRecord, last: LastBuild) -> Cluster:
+    """Return the cluster with the members marked whose last seed had an earlier form."""
+    with_default_dhcp_id, with_renamed_nics = set(), set()
+    for member in cluster.members:
+        seed = last.get_seed(member.name)
+        if _is_new_machine(cluster, member, seed):
+            continue
+        if _has_default_dhcp_id(record, seed):
+            with_default_dhcp_id.add(member.name)
+        names = list_avoidable_names(cluster.spec, member.plan)
+        if any(_has_renamed_nic(record, seed, name) for name in names):
+            with_renamed_nics.add(member.name)
+    identity = replace(
+        cluster.identity,
+        with_default_dhcp_id=frozenset(with_default_dhcp_id),
+        with_renamed_nics=frozenset(with_renamed_nics),
+    )
+    return replace(cluster, identity=identity)
+
+
+def _is_new_machine(cluster: Cluster, member: Member, seed: SeedSummary | None) -> bool:
+    joined = cluster.joined(member)
+    is_first_seed = seed is None or seed.instance_id != member.instance_id
+    return joined is not None and not joined.promoted and is_first_seed
+
+
+def _has_default_dhcp_id(record: ClusterRecord, seed: SeedSummary | None) -> bool:
+    if seed is None:
+        return is_older(record.imagegen_version, _FIRST_WITH_IDENTIFIER)
+    config = load_trusted_yaml(seed.network_config)
+    is_static = config and find_addresses(config) is not None
+    return not is_static and not identifies_by_mac(config)
+
+
+def _has_renamed_nic(record: ClusterRecord, seed: SeedSummary | None, name: str) -> bool:
+    if seed is None:
+        return is_older(record.imagegen_version, _FIRST_WITHOUT_RENAMING)
+    values = list(iterate_values(load_trusted_yaml(seed.network_config)))
+    return ("name", name) in values or ("set-name", name) in values

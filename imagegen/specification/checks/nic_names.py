@@ -1,0 +1,67 @@
+"""Check that a seed does not rely on a name that the member's NIC may not get."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from imagegen.specification.distributions import EARLY_DHCP, KEEPS_ETH0
+from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
+from imagegen.specification.model import MemberSpec, NetworkSpec
+from imagegen.specification.network_renderers import Renderer
+from imagegen.specification.nics import (
+    allows_netplan_form,
+    list_nics,
+    list_renderers,
+    matches_any_nic,
+)
+from imagegen.specification.yaml_nodes import Path
+
+_IDENTIFY = 'identify the NIC with `interface` or a quoted `mac`, such as "52:54:00:12:34:56"'
+
+
+def check_first_nic(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that the image finds the first NIC of each member without `mac` and `interface`."""
+    network, distribution = draft.get(NetworkSpec, "network"), draft.get(str, "distribution")
+    is_static = network and network.prefix and not network.dhcp
+    has_netplan = Renderer.NETPLAN in list_renderers(distribution, network)
+    for path, member in _iterate_configured_members(draft):
+        if member.mac or member.interface:
+            continue
+        is_for_any_nic = matches_any_nic(network, member)
+        if is_static and not is_for_any_nic:
+            message = (
+                "requires `mac` or `interface`, unless the member has a single NIC and uses netplan"
+            )
+            yield SettingProblem(path, message, _IDENTIFY)
+        elif distribution in KEEPS_ETH0:
+            continue
+        elif not is_for_any_nic:
+            message = "has neither `mac` nor `interface`, so its first NIC must be named eth0"
+            yield create_warning(path, message, _IDENTIFY)
+        elif not has_netplan:
+            message = f"requires `mac` or `interface`, because NIC names vary on {distribution}"
+            yield create_seed_error(path, message, _IDENTIFY)
+
+
+def check_renamed_nics(draft: Draft) -> Iterator[SettingProblem]:
+    """Report settings that rename a NIC, if the image gives the NIC an address before that."""
+    network, distribution = draft.get(NetworkSpec, "network"), draft.get(str, "distribution")
+    if distribution not in EARLY_DHCP:
+        return
+    message = f"{distribution} cannot rename a NIC if its network has a DHCP server"
+    for path, member in _iterate_configured_members(draft):
+        with_mac = [nic for nic in list_nics(network, member) if nic.mac]
+        if any(nic.interface for nic in with_mac):
+            hint = "remove `interface` from each NIC with `mac`, so that it keeps its name"
+            yield create_warning(path, message, hint)
+        elif with_mac and not allows_netplan_form(network):
+            hint = "remove `network.version` and `network.renderer`, so that the NIC keeps its name"
+            yield create_warning(path, message, hint)
+
+
+def _iterate_configured_members(draft: Draft) -> Iterator[tuple[Path, MemberSpec]]:
+    """Yield the members whose network-config imagegen composes."""
+    network = draft.get(NetworkSpec, "network")
+    for path, member in draft.iterate(MemberSpec, "members", int):
+        if (network or member.nics) and not member.network_config:
+            yield path, member
