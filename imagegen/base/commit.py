@@ -6,6 +6,8 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+from imagegen.base.paths import exists
+
 #: Wheels and sdists record the commit in this file (see .ci/hatch_build.py).
 COMMIT_FILE = Path(__file__).parents[1] / "commit.txt"
 
@@ -16,7 +18,7 @@ def describe_commit() -> str:
     ``-dirty`` follows it if files were changed. The text is empty if the commit is unknown.
     """
     root = COMMIT_FILE.parents[1]
-    if (root / ".git").exists():
+    if exists(root / ".git"):
         git = ("git", "-C", str(root), "describe", "--always", "--dirty", "--exclude=*")
         with suppress(OSError):  # git may not be installed
             return subprocess.run(git, capture_output=True, text=True, check=False).stdout.strip()  # noqa: S603 # a fixed command

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import IO, BinaryIO
 
 from imagegen.base.ownership import copy_owner
+from imagegen.base.paths import exists, is_dir
 
 #: Modes for files and directories that may contain private keys: only the owner has access.
 PRIVATE = 0o600
@@ -84,7 +85,7 @@ def open_new_file(path: Path, *, mode: int = PRIVATE) -> Iterator[BinaryIO]:
     Raises:
         FileExistsError: the path exists, or was created in the meantime.
     """
-    if path.exists():
+    if exists(path):
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
     temporary = get_temporary_path(path)
     temporary.unlink(missing_ok=True)
@@ -128,7 +129,7 @@ def check_writable(directory: Path, size: int) -> None:
     Raises:
         OSError: a test file of this size cannot be written.
     """
-    while not directory.exists():
+    while not exists(directory):
         directory = directory.parent
     try:
         with tempfile.TemporaryFile(dir=directory) as file:
@@ -218,7 +219,7 @@ def make_private_directory(directory: Path) -> None:
 
     ``Path.mkdir(parents=True)`` would create the parents with the umask's mode.
     """
-    if not directory.is_dir():
+    if not is_dir(directory):
         make_private_directory(directory.parent)
         directory.mkdir(mode=PRIVATE_DIRECTORY, exist_ok=True)  # another run may have created it
 

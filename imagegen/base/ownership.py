@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from shlex import quote
 
+from imagegen.base.paths import is_symlink
 from imagegen.base.problems import ImagegenError, explain_os_errors
 
 
@@ -19,7 +20,7 @@ def copy_owner(source: Path, top: Path) -> None:
     if owner.st_uid == top.lstat().st_uid:
         return
     # The top comes last: until then, the new owner cannot replace anything below it.
-    for path in (*(() if top.is_symlink() else top.rglob("*")), top):
+    for path in (*(() if is_symlink(top) else top.rglob("*")), top):
         os.lchown(path, owner.st_uid, owner.st_gid)
 
 

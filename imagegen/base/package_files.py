@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from imagegen.base.files import PRIVATE, create_file, make_private_directory
+from imagegen.base.paths import is_dir
 from imagegen.base.problems import ImagegenError
 
 #: The directory of the templates that seeds are rendered from.
@@ -20,7 +21,7 @@ def find_shipped_directory(name: str) -> Path:
     """Return a shipped directory: inside the package in a wheel, next to it in a checkout."""
     package = Path(__file__).parents[1]
     packaged = package / name
-    return packaged if packaged.is_dir() else package.parent / name
+    return packaged if is_dir(packaged) else package.parent / name
 
 
 @cache

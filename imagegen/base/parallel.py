@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import concurrent.futures
+import multiprocessing
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from signal import SIG_BLOCK, SIG_IGN, SIG_UNBLOCK, SIGINT, pthread_sigmask, signal
 from typing import TypeVar
@@ -25,9 +27,11 @@ def map_parallel(
     # Process the first item here, so that workers inherit the filled caches, such as templates.
     first, *remaining = items
     yield work(first)
+    # Python 3.14's default would run the caller's script again in each worker.
+    context = multiprocessing.get_context("fork" if sys.platform == "linux" else None)
     # Workers ignore Ctrl-C and finish their current item; the pool cancels the rest.
     pool = concurrent.futures.ProcessPoolExecutor(
-        min(jobs, len(remaining)), None, signal, (SIGINT, SIG_IGN)
+        min(jobs, len(remaining)), context, signal, (SIGINT, SIG_IGN)
     )
     try:
         futures: list[concurrent.futures.Future[Result]] = []

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from imagegen.base.files import read_small_file
+from imagegen.base.paths import is_file
 
 DEFAULT_SPEC = "cluster.yaml"
 
@@ -33,7 +34,7 @@ def _is_spec(path: Path) -> bool:
     if path.name == DEFAULT_SPEC:
         return True
     with suppress(OSError):
-        return path.is_file() and bool(re.search(rb"(?m)^members:", read_small_file(path)))
+        return is_file(path) and bool(re.search(rb"(?m)^members:", read_small_file(path)))
     return False
 
 

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from imagegen.base.paths import exists
 from imagegen.base.problems import raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.build_report import format_changed_files
@@ -78,7 +79,7 @@ def diff(
     if ssh:
         _compare_members(loaded, options, as_json=as_json, exit_code=exit_code)
         return
-    if output.name == loaded.spec.cluster and (output / MANIFEST).exists():
+    if output.name == loaded.spec.cluster and exists(output / MANIFEST):
         select_output(output := output.parent)
         options = replace(options, output=output)
     print_problems(loaded.problems)

@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from imagegen.base.paths import exists
 from imagegen.base.problems import Problem, create_warning
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
@@ -42,7 +43,7 @@ def _ask_git(file: Path, *arguments: str) -> int | None:
     # git requires the path without symbolic links. realpath does not fail on a loop of links.
     path = Path(os.path.realpath(file))
     folders = [folder for folder in path.parents if os.access(f"{folder}/", os.X_OK)]
-    has_repository = "GIT_DIR" in os.environ or any((f / ".git").exists() for f in folders)
+    has_repository = "GIT_DIR" in os.environ or any(exists(f / ".git") for f in folders)
     git = shutil.which("git")
     if not (git and has_repository):
         return None

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 from shlex import quote
 
+from imagegen.base.paths import is_file
 from imagegen.cli.git import would_git_add
 from imagegen.cli.hints import complete_commands
 from imagegen.cli.machine_steps import (
@@ -194,7 +195,7 @@ def _format_power_on(build: Build) -> str:
 
 
 def _has_client(build: Build) -> bool:
-    return (build.built.directory / CLIENT / f"{DEFAULT_CLIENT}.pem").is_file()
+    return is_file(build.built.directory / CLIENT / f"{DEFAULT_CLIENT}.pem")
 
 
 def _describe_end(build: Build) -> str:

@@ -10,6 +10,7 @@ from typing import Annotated
 
 import typer
 
+from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.access import choose_caller, open_access, reach_cluster
@@ -104,7 +105,7 @@ def rescue(
     result is damaged or has no keys. With --ssh, imagegen compares the files that you rescue from
     several members into one directory, and says which one to use.
     """
-    if file.exists():
+    if exists(file):
         raise ImagegenError(
             "already exists", where=str(file), hint="choose another file", kind="file-exists"
         )

@@ -24,6 +24,7 @@ from jinja2.sandbox import SandboxedEnvironment
 
 from imagegen.base.files import read_small_text
 from imagegen.base.package_files import TEMPLATES, export_files, find_shipped_directory
+from imagegen.base.paths import is_dir
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors, raise_errors
 from imagegen.base.yaml import DUMPER, format_yaml_scalar, format_yaml_word
 from imagegen.documents.env_file import quote_env
@@ -86,7 +87,7 @@ class Templates:
         self._has_comments = True
         if directory is None:
             return
-        if not directory.is_dir():
+        if not is_dir(directory):
             raise ImagegenError(
                 f"{directory} is not a directory",
                 hint="create it with: imagegen templates export DIR",

@@ -11,6 +11,7 @@ from shlex import quote
 
 from imagegen.base.files import detect_encoding
 from imagegen.base.parallel import map_parallel
+from imagegen.base.paths import is_dir
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -108,7 +109,7 @@ def _load_or_return_error(path: Path, *, options: Options) -> LoadedSpec | Image
 def read_spec_text(path: Path, data: bytes | None = None) -> str:
     """Return a spec's text. Pass ``data`` if its file was already read, such as a pipe."""
     if data is None:
-        hint = "pass the spec, a YAML file" if path.is_dir() else "create it: imagegen init"
+        hint = "pass the spec, a YAML file" if is_dir(path) else "create it: imagegen init"
         with explain_os_errors(path, hint=hint), path.open("rb") as file:
             data = file.read(MAX_SPEC_SIZE + 1)
     if len(data) > MAX_SPEC_SIZE:

@@ -17,6 +17,7 @@ from cryptography.x509 import Certificate
 
 from imagegen.base.files import has_modes
 from imagegen.base.parallel import map_parallel
+from imagegen.base.paths import exists, is_dir, is_file, is_symlink, list_matching
 from imagegen.base.problems import ImagegenError, Problem, Severity, create_note, create_warning
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
@@ -56,7 +57,7 @@ from imagegen.specification.secrets import Secrets
 
 def is_output_directory(directory: Path) -> bool:
     """Tell whether a directory has the output of a build, for one cluster or several."""
-    return any(directory.glob(MANIFEST)) or any(directory.glob(f"*/{MANIFEST}"))
+    return exists(directory / MANIFEST) or any(directory.glob(f"*/{MANIFEST}"))
 
 
 def check_output(directory: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
@@ -65,7 +66,7 @@ def check_output(directory: Path, *, now: datetime, jobs: int = 1) -> list[Probl
     Raises:
         OSError: no cluster was found, and a part of the directory is not readable.
     """
-    if (directory / MANIFEST).exists():
+    if exists(directory / MANIFEST):
         return _list_problems(directory, now)
     hint = "delete it, because it may contain private keys"
     leftovers = [
@@ -78,7 +79,7 @@ def check_output(directory: Path, *, now: datetime, jobs: int = 1) -> list[Probl
         if not path.parent.match(".*.partial")
     )
     if not clusters:
-        for folder in (directory, *filter(Path.is_dir, directory.iterdir())):
+        for folder in (directory, *filter(is_dir, directory.iterdir())):
             any(folder.iterdir())  # raises permission errors, which glob ignores
         message = f"has no {MANIFEST}, and neither do its subdirectories"
         hint = "pass the output directory of `imagegen build`"
@@ -121,18 +122,18 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
     yield from _check_unlisted_files(directory, manifest)
     yield from _check_cluster_consistency(members)
     yield from _check_shared_keys(members, directory)
-    if (directory / CLIENT).is_dir():
+    if is_dir(directory / CLIENT):
         yield from _check_client_credentials(manifest, directory / CLIENT, members, now)
 
 
 def _list_deleted(entry: Mapping[str, Any], directory: Path) -> list[str]:
     """Return a member's files that are missing because its private keys were deleted."""
     folder = directory / MEMBERS / entry["name"]
-    missing = [name for name in entry["files"] if not (directory / name).exists()]
-    if not (folder / "user-data").exists():
+    missing = [name for name in entry["files"] if not exists(directory / name)]
+    if not exists(folder / "user-data"):
         return missing
     keys = (name for name in missing if {KEYS, KEYS_DISC} & {*Path(name).parts[2:3]})
-    return [] if any((folder / KEYS).glob("*")) else list(keys)
+    return [] if list_matching(folder / KEYS, "*") else list(keys)
 
 
 @frozen
@@ -150,12 +151,14 @@ def _read_member(base: Path) -> _BuiltMember | None:
     documents = {
         document: (base / document).read_bytes()
         for document in ("user-data", "meta-data", "network-config")
-        if (base / document).is_file()
+        if is_file(base / document)
     }
     if "user-data" not in documents:
         return None  # _check_files reports the missing file
     key_image = _read_key_image(base)
-    keys = {path.name: path.read_bytes() for path in (base / KEYS).glob("*") if path.is_file()}
+    keys = {
+        path.name: path.read_bytes() for path in list_matching(base / KEYS, "*") if is_file(path)
+    }
     keys |= {file.name: file.content for file in (key_image.files if key_image else ())}
     member = MemberDocuments.read(
         str(base / "user-data"),
@@ -188,13 +191,13 @@ def _check_member(
         yield from _check_network(
             documents.get("network-config", b""), entry.get("address"), member, base
         )
-    if (base / SEED).is_file():
+    if is_file(base / SEED):
         yield from _check_seed(base / SEED, documents, member)
 
 
 def _check_unlisted_files(directory: Path, manifest: Mapping[str, Any]) -> Iterator[Problem]:
     present = {
-        path.relative_to(directory).as_posix() for path in directory.rglob("*") if path.is_file()
+        path.relative_to(directory).as_posix() for path in directory.rglob("*") if is_file(path)
     }
     for path in sorted(present - list_files(manifest).keys() - {MANIFEST}):
         # Users may keep their own files next to credentials and scripts.
@@ -213,11 +216,11 @@ def _check_modes(directory: Path) -> Iterator[Problem]:
         return
     for path in [directory, *sorted(directory.rglob("*"))]:
         mode = stat.S_IMODE(path.lstat().st_mode)
-        if path.is_symlink():
+        if is_symlink(path):
             yield make_error(path, "is a symbolic link, which imagegen never creates")
         elif mode & 0o077 and not (_is_public(path, directory) and not mode & 0o022):
             message = f"has mode {mode:04o}: other users may be able to read keys"
-            yield make_error(path, message, f"chmod {'0700' if path.is_dir() else '0600'} {path}")
+            yield make_error(path, message, f"chmod {'0700' if is_dir(path) else '0600'} {path}")
 
 
 def _is_public(path: Path, directory: Path) -> bool:
@@ -304,7 +307,7 @@ def _check_separate_keys(
 ) -> Iterator[Problem]:
     """Check that the keys outside of user-data match those that first boot expects."""
     required = {Path(path).name for path in member.list_key_paths()}
-    where = base / (KEYS_DISC if (base / KEYS_DISC).is_file() else KEYS)
+    where = base / (KEYS_DISC if is_file(base / KEYS_DISC) else KEYS)
     others = {*SECRET_NAMES, *guest.SEPARATE_PROGRAMS.values()}  # the manifest has their digests
     if member.secrets == Secrets.EMBED:
         # Another target may store the same keys separately.

@@ -12,6 +12,7 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
+from imagegen.base.paths import is_dir
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -55,10 +56,10 @@ def check_path(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
 
 def find_problems(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
     """Return what :func:`check_path` returns, and also the notes."""
-    if path.is_dir() and (is_output_directory(path) or not has_documents(path)):
+    if is_dir(path) and (is_output_directory(path) or not has_documents(path)):
         return check_output(path, now=now, jobs=jobs)
     try:
-        if path.is_dir():
+        if is_dir(path):
             return check_seed(read_source(path), now=now)
         data = read_image(path)  # read only once, because the path may be a pipe
         if not is_spec(data, source=str(path)):

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from shlex import quote
 
+from imagegen.base.paths import exists, is_file
 from imagegen.base.problems import ImagegenError
 from imagegen.lab.programs import get_search_path, require_programs, run_program
 from imagegen.lab.virtualization import KERNEL_ARGUMENTS
@@ -110,8 +111,8 @@ def get_image_path(release: str) -> Path:
 
 def list_needed_programs(image: Path) -> tuple[str, ...]:
     """Return the programs that create this image; none if it is a file, or is in the cache."""
-    is_missing = str(image) in RELEASES and not get_image_path(str(image)).exists()
-    return _PROGRAMS if is_missing and not image.is_file() else ()
+    is_missing = str(image) in RELEASES and not exists(get_image_path(str(image)))
+    return _PROGRAMS if is_missing and not is_file(image) else ()
 
 
 def make_image(release: str, announce: Callable[[str], None] = lambda _: None) -> Path:
@@ -119,12 +120,12 @@ def make_image(release: str, announce: Callable[[str], None] = lambda _: None) -
 
     ``announce`` gets each step of the work when it begins.
     """
-    if (image := get_image_path(release)).exists():
+    if exists(image := get_image_path(release)):
         return image
     require_programs(_PROGRAMS)
     image.parent.mkdir(parents=True, exist_ok=True)
     with _lock_cache(image.parent, announce):
-        if image.exists():
+        if exists(image):
             return image
         with tempfile.TemporaryDirectory(dir=image.parent, prefix=_PREFIX) as folder:
             # mmdebstrap also runs as a subordinate user, which needs access to this directory.

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from imagegen.base.files import make_private_directory, replace_file, write_new_file
+from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member
@@ -168,7 +169,7 @@ def remove_lab(directory: Path) -> None:
 
     A directory that does not belong to a lab is not changed.
     """
-    if directory.exists() and not (directory / KEEPER).exists():
+    if exists(directory) and not exists(directory / KEEPER):
         hint = "choose another directory with --directory, or delete this one if you do not need it"
         raise ImagegenError("is not a lab directory", where=str(directory), hint=hint)
     with suppress(FileNotFoundError, ValueError, ProcessLookupError):
@@ -297,7 +298,7 @@ def _create_lab(
             command += _list_http_options(built, member)
         else:
             command += list_seed_options(folder / SEED, lab_options.bus)
-        for iso in filter(Path.exists, (folder / KEYS_DISC, built.directory / BUNDLE_DISC)):
+        for iso in filter(exists, (folder / KEYS_DISC, built.directory / BUNDLE_DISC)):
             command += ["-drive", f"if=virtio,format=raw,readonly=on,file={iso}"]
         machine.create(command, disks, size_machine(cluster.spec).disk_gib)
     return lab

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError
 
 #: Time limit in seconds for the boot sector, which takes 0.1 s with emulation.
@@ -50,7 +51,7 @@ OWN = {"aarch64": "arm64"}.get(platform.machine(), "amd64")
 def build_qemu_command(architecture: str) -> tuple[str, ...]:
     """Return QEMU's program and options for an architecture, with KVM if possible."""
     kind = KINDS[architecture]
-    if kind.firmware and not Path(kind.firmware).exists():
+    if kind.firmware and not exists(Path(kind.firmware)):
         raise ImagegenError(
             f"{kind.firmware} is not installed", hint="apt install qemu-efi-aarch64"
         )
@@ -66,7 +67,7 @@ def check_kvm() -> bool:
     The device can exist but hang. It can also be implemented in software (PVM): that is forty times
     slower than emulation, and systems do not boot because some instructions are missing.
     """
-    if not Path("/dev/kvm").exists():
+    if not exists(Path("/dev/kvm")):
         return False
     if platform.machine() != "x86_64":
         return True

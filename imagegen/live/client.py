@@ -21,6 +21,7 @@ from typing import Any, TypeAlias, TypeVar
 from urllib.parse import urlsplit
 
 from imagegen.base.debug import log_duration
+from imagegen.base.paths import exists, list_matching
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.live import messages
@@ -227,11 +228,11 @@ def caller_as(user: str, password: bytes | None) -> CallerFactory:
     def create(store: Path) -> Caller:
         if password is not None:
             return replace(create_caller(store), login=PasswordLogin(user, password))
-        if not store.exists():  # the command explains a missing store
+        if not exists(store):  # the command explains a missing store
             return create_caller(store)
-        for file in sorted((locate_files(store) / CLIENTS).glob("[!.]*.pem")):
+        for file in list_matching(locate_files(store) / CLIENTS, "[!.]*.pem"):
             caller = create_caller(store, client=file.stem)
-            if caller.key.exists() and caller.user == user:
+            if exists(caller.key) and caller.user == user:
                 return caller
         message = f"no client in the store has the common name {user}"
         hint = (

@@ -21,6 +21,7 @@ from pathlib import Path, PurePosixPath
 
 from imagegen.base import files
 from imagegen.base.ownership import copy_owner, explain_access_errors
+from imagegen.base.paths import exists, is_dir, is_symlink
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
@@ -85,7 +86,7 @@ def compare_files(
                 added.append(str(artifact.path))
             elif content != artifact.data:
                 changed.append(str(artifact.path))
-    removed = [name for name in obsolete if (directory / name).exists()]
+    removed = [name for name in obsolete if exists(directory / name)]
     with _explain_errors(directory):
         modes = _find_wrong_modes(artifacts, directory).keys() - {*added, *changed, *removed}
     changed += modes & {str(artifact.path) for artifact in artifacts}
@@ -99,7 +100,7 @@ def compare_files(
 
 def _find_wrong_modes(artifacts: Sequence[Artifact], directory: Path) -> dict[str, int]:
     """Return the right mode of each existing file and directory that has another one."""
-    if not directory.is_dir():
+    if not is_dir(directory):
         return {}
     modes = {}
     # Only a build has its directory to itself. Scripts can be written to any directory.
@@ -118,7 +119,7 @@ def _list_folder_modes(artifacts: Sequence[Artifact], directory: Path) -> dict[s
     """
     modes = {}
     if directory.stat().st_mode & 0o077:
-        paths = (path for path in directory.rglob("*") if not path.is_symlink())
+        paths = (path for path in directory.rglob("*") if not is_symlink(path))
         modes = {str(path.relative_to(directory)): path.stat().st_mode & 0o700 for path in paths}
     folders = {folder for artifact in artifacts for folder in artifact.path.parents}
     modes |= dict.fromkeys(map(str, folders), files.PRIVATE_DIRECTORY)
@@ -189,13 +190,13 @@ def write_artifacts(
                 path = staging / artifact.path
                 _make_folder(path.parent, artifact)
                 files.write_new_file(path, artifact.data, mode=artifact.mode, durable=False)
-            if not directory.is_dir():
+            if not is_dir(directory):
                 _keep_owner(staging, directory)
                 staging.rename(directory)
                 return changes
             for artifact in artifacts:
                 final = directory / artifact.path
-                new_folders = [folder for folder in final.parents if not folder.exists()]
+                new_folders = [folder for folder in final.parents if not exists(folder)]
                 _make_folder(final.parent, artifact)
                 (staging / artifact.path).replace(final)
                 _keep_owner(min([final, *new_folders]), directory)
@@ -218,7 +219,7 @@ def _keep_owner(path: Path, directory: Path) -> None:
     """Give what root has added to a build to the owner of that build, who could not read it."""
     if os.geteuid() == 0:
         for build in (directory, directory.parent):
-            if (build / MANIFEST).exists():
+            if exists(build / MANIFEST):
                 with suppress(PermissionError):  # a network share assigns the owner itself
                     copy_owner(build, path)
                 return

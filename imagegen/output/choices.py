@@ -9,6 +9,7 @@ import os
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
+from imagegen.base.paths import is_dir
 from imagegen.base.problems import Problem, ResultWithProblems, create_warning
 from imagegen.base.values import frozen
 from imagegen.documents.templates import Templates
@@ -133,7 +134,7 @@ def choose_templates(loaded: LoadedSpec, options: Options, last: LastBuild) -> C
         directory = options.templates
     elif last.templates is None or Remembered.TEMPLATES in options.forget:
         return ChosenTemplates(templates=Templates(), problems=())
-    elif not (directory := (stores / last.templates.directory).resolve()).is_dir():
+    elif not is_dir(directory := (stores / last.templates.directory).resolve()):
         warning = create_warning(
             str(directory),
             "is missing, so imagegen is using the store's copy of your templates",

@@ -6,6 +6,7 @@ import re
 from dataclasses import asdict, replace
 from typing import Any
 
+from imagegen.base.paths import is_dir
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.values import frozen
 from imagegen.documents.output_names import CLIENT
@@ -61,7 +62,7 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
     options = replace(options, reissue=True, for_running_cluster=True, replace_machines=True)
     session = Session(loaded, options)
     stored, last, directory = session.stored, session.last_build, session.directory
-    if not last.members and not directory.is_dir():
+    if not last.members and not is_dir(directory):
         raise ImagegenError(
             f"this directory does not contain a build of {loaded.spec.cluster}, and the store has"
             " no record of the last build",

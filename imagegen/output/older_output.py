@@ -12,6 +12,7 @@ from typing import Any
 
 import yaml
 
+from imagegen.base.paths import is_dir, is_file
 from imagegen.base.problems import ImagegenError
 from imagegen.base.yaml import load_untrusted_mapping
 from imagegen.documents.output_names import (
@@ -54,11 +55,9 @@ def read_older_build(loaded: LoadedSpec, options: Options, store: Store, pki: Pk
         return LastBuild()
     choices = {entry["name"]: _read_choices(entry, directory) for entry in manifest["members"]}
     consent = _find_consent(loaded.spec, options, choices.values())
-    served = [software for software in Software if (directory / CLIENT / software).is_dir()]
+    served = [software for software in Software if is_dir(directory / CLIENT / software)]
     names = list_client_files(manifest) | list_shared_files(served)
-    files = {
-        name: (directory / name).read_bytes() for name in names if (directory / name).is_file()
-    }
+    files = {name: (directory / name).read_bytes() for name in names if is_file(directory / name)}
     return LastBuild(
         members={
             name: BuiltMember(
@@ -123,7 +122,7 @@ def _read_choices(entry: Mapping[str, Any], directory: Path) -> Choices:
     """Return the options in a member's entry of the manifest."""
     record = entry.get("options") or guess_options(entry, directory)
     boot_arguments = directory / SERVED / entry["name"] / "boot-arguments"
-    text = boot_arguments.read_text() if boot_arguments.is_file() else ""
+    text = boot_arguments.read_text() if is_file(boot_arguments) else ""
     url = re.search(r"^ds=nocloud;s=(.+)/[^/]+/$", text, re.MULTILINE)
     try:
         return Choices(
@@ -180,4 +179,4 @@ def _get_target(file: str) -> str:
 
 
 def _holds_key(path: Path) -> bool:
-    return path.is_file() and b"PRIVATE KEY-----" in path.read_bytes()
+    return is_file(path) and b"PRIVATE KEY-----" in path.read_bytes()

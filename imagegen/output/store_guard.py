@@ -26,6 +26,7 @@ from shlex import quote
 from typing import Any
 
 from imagegen.base.ownership import explain_access_errors
+from imagegen.base.paths import exists, is_file, list_matching
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -65,7 +66,7 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
         raise ImagegenError(message, where=str(directory), hint="choose another --output or --pki")
     # Read the output before the store: a simultaneous build saves them in the opposite order.
     with explain_access_errors(directory, "cannot read", "check the permissions of --output"):
-        built = any((directory / name).exists() for name in (MANIFEST, MEMBERS, CLIENT))
+        built = any(exists(directory / name) for name in (MANIFEST, MEMBERS, CLIENT))
     if not store.is_empty:
         return
     if not options.new_cluster:
@@ -156,7 +157,8 @@ def _read_instance_ids(manifest: Mapping[str, Any] | None, directory: Path) -> d
     if manifest is not None:
         return {entry["name"]: str(entry.get("instance_id")) for entry in manifest["members"]}
     instance_ids = {}
-    for path in directory.glob(f"{MEMBERS}/*/meta-data"):
+    paths = (folder / "meta-data" for folder in list_matching(directory / MEMBERS, "*"))
+    for path in filter(exists, paths):
         text = path.read_text(encoding="utf-8", errors="replace")
         if match := re.search(r"^instance-id: *[\"']?([^\"'\s]+)", text, re.MULTILINE):
             instance_ids[path.parent.name] = match[1]
@@ -198,7 +200,7 @@ def _find_earlier_builds(loaded: LoadedSpec, options: Options) -> Iterator[str]:
     """Yield signs that the cluster was built or adopted before, the strongest first."""
     spec, cluster = loaded.path, loaded.spec.cluster
     with suppress(OSError):  # a file or directory that cannot be read is not a sign
-        if spec.is_file() and _ADOPTED.search(spec.read_bytes()):
+        if is_file(spec) and _ADOPTED.search(spec.read_bytes()):
             yield f"`imagegen adopt` wrote {spec} for a running cluster"
         for directory in dict.fromkeys((spec.parent, options.pki.parent, options.output.parent)):
             for record in directory.glob(f"*/{cluster}/{RECORD}"):
@@ -216,7 +218,7 @@ def _find_earlier_builds(loaded: LoadedSpec, options: Options) -> Iterator[str]:
 def _is_in_git(spec: Path) -> bool:
     """Tell whether the current commit of a git work tree contains the spec."""
     git = shutil.which("git")
-    if not git or not any((folder / ".git").exists() for folder in spec.absolute().parents):
+    if not git or not any(exists(folder / ".git") for folder in spec.absolute().parents):
         return False
     command = (git, "cat-file", "-e", f"HEAD:./{spec.name}")
     return not subprocess.run(command, cwd=spec.parent, capture_output=True, check=False).returncode  # noqa: S603

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from textwrap import indent
 
+from imagegen.base.paths import list_matching
 from imagegen.base.problems import Problem, create_warning, explain_os_errors
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import read_generation
@@ -148,7 +149,9 @@ def _read_module(session: Session) -> dict[str, bytes]:
     """Return the files of present and former members by name, without the operator's files."""
     module, names = session.directory / MODULE, {member.name for member in session.spec.members}
     with explain_os_errors(module):
-        files = {p.name.removesuffix(ENDING): p.read_bytes() for p in module.glob(f"*{ENDING}")}
+        files = {
+            p.name.removesuffix(ENDING): p.read_bytes() for p in list_matching(module, f"*{ENDING}")
+        }
     return {
         name: data
         for name, data in files.items()

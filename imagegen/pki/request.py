@@ -9,6 +9,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
+from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError
 from imagegen.pki import pem
 from imagegen.pki.external_key import locate_key, open_key, read_key
@@ -62,7 +63,7 @@ def _read_present_certificates(
     files: ImportedCa | None, source: ExternalKey
 ) -> tuple[x509.Certificate, ...]:
     """Return the certificates in the CA's file. Before the first request, it does not exist."""
-    if files is None or not (source.folder / files.certificate).exists():
+    if files is None or not exists(source.folder / files.certificate):
         return ()
     where = f"{source.where}.certificate ({files.certificate})"
     try:

@@ -10,6 +10,7 @@ from shlex import quote
 
 from imagegen.base.files import PRIVATE
 from imagegen.base.ownership import can_keep_owner, copy_owner, make_owner_error
+from imagegen.base.paths import exists, is_dir
 from imagegen.base.problems import ImagegenError
 from imagegen.store.links import GENERATIONS
 
@@ -22,7 +23,7 @@ def find_obstacle(store: Path) -> ImagegenError | None:
     The owner of a store is the owner of its directory ``generations``.
     """
     generations = store / GENERATIONS
-    for path in filter(Path.exists, (store, generations, store / LOCK)):
+    for path in filter(exists, (store, generations, store / LOCK)):
         if os.access(path, os.W_OK):
             continue
         if os.statvfs(path).f_flag & os.ST_RDONLY:
@@ -33,7 +34,7 @@ def find_obstacle(store: Path) -> ImagegenError | None:
             hint = f"Make it writable: chmod -R u+w {quote(str(store))}"
         message = "is read-only, but this command needs to write to it"
         return ImagegenError(message, where=str(store), hint=hint)
-    if generations.exists() and not can_keep_owner(generations):
+    if exists(generations) and not can_keep_owner(generations):
         return make_owner_error(generations, store)
     return None
 
@@ -56,5 +57,5 @@ def check_readable(path: Path) -> None:
     Raises:
         PermissionError: the path cannot be read.
     """
-    if path.exists() and not os.access(path, os.R_OK | (os.X_OK if path.is_dir() else 0)):
+    if exists(path) and not os.access(path, os.R_OK | (os.X_OK if is_dir(path) else 0)):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))

@@ -24,6 +24,7 @@ from shlex import quote
 from typing import IO
 
 from imagegen.base import files
+from imagegen.base.paths import is_dir, is_file
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.store.access import check_readable
@@ -81,10 +82,10 @@ def list_store_entries(layout: Layout) -> list[Entry]:
 
 def _list_tree(name: str, path: Path) -> Iterator[Entry]:
     """Yield a file, or a directory and its contents. Skip links that lead nowhere."""
-    if path.is_file():
+    if is_file(path):
         check_readable(path)
         yield Entry(name=name, source=path)
-    elif path.is_dir():
+    elif is_dir(path):
         yield Entry(name=name, source=path)
         for child in list_entries(path):
             yield from _list_tree(f"{name}/{child.name}", child)
@@ -105,7 +106,7 @@ def write_archive(file: IO[bytes], entries: Iterable[Entry]) -> dict[str, str]:
             if entry.target:
                 info.type, info.linkname = tarfile.SYMTYPE, entry.target
                 data = entry.target.encode()
-            elif entry.source.is_dir():
+            elif is_dir(entry.source):
                 info.type = tarfile.DIRTYPE
             else:
                 data = entry.source.read_bytes()

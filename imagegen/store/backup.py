@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import IO
 
 from imagegen.base import files
+from imagegen.base.paths import exists, is_dir, is_file
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -132,7 +133,7 @@ def _collect_spec_files(
 
 def _write_file(file: Path, entries: Sequence[archive.Entry]) -> tuple[int, str]:
     """Write and verify a backup. Return its size and its SHA-256 digest."""
-    if not file.parent.exists():
+    if not exists(file.parent):
         message = f"cannot write the backup: the directory {file.parent} does not exist"
         hint = f"Create it: mkdir -p {shlex.quote(str(file.parent))}"
         raise ImagegenError(message, where=str(file), hint=hint)
@@ -172,10 +173,10 @@ def _load_stores(root: Path) -> tuple[list[Store], list[Problem]]:
     """
     valid, problems = [], []
     with explain_store_errors(root):
-        paths = sorted(root.iterdir()) if root.is_dir() else []
+        paths = sorted(root.iterdir()) if is_dir(root) else []
     for path in paths:
         store = Store(root, path.name)
-        if path.name[0] == "." or not path.is_dir() or store.is_empty:
+        if path.name[0] == "." or not is_dir(path) or store.is_empty:
             continue
         try:
             store.load_existing()
@@ -239,14 +240,14 @@ def _is_unused(store: Store) -> bool:
     """Tell whether a store's directory is missing, or has only what a refused build leaves."""
     if not store.is_empty:
         return False
-    files_left = (path for path in store.path.rglob("*") if path.is_file() and not is_stray(path))
+    files_left = (path for path in store.path.rglob("*") if is_file(path) and not is_stray(path))
     return all(path == store.path / CURRENT for path in files_left)
 
 
 def _put_in_place(store: Store, unused: Store) -> None:
     links.link_names(store.path, store.path / CURRENT)
     files.write_new_file(store.path / LOCK, b"")
-    if (store.path / OBSERVED_FOLDER).exists():
+    if exists(store.path / OBSERVED_FOLDER):
         ignore_observations(store.path)
     with unused.lock():
         shutil.rmtree(unused.path)

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from imagegen.base.files import sync_directory, write_new_file
 from imagegen.base.ownership import explain_access_errors
+from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError
 from imagegen.cluster.cluster import TOKEN_KEY
 from imagegen.pki.model import (
@@ -73,7 +74,7 @@ def list_entries(folder: Path) -> list[Path]:
 
 def has_one_ca(folder: Path) -> bool:
     """Return whether the files of a store belong to a PKI with one CA."""
-    return (folder / name_certificate_file(ONE_CA)).exists()
+    return exists(folder / name_certificate_file(ONE_CA))
 
 
 class WrongClusterError(ImagegenError):
@@ -145,7 +146,7 @@ def read_generation(directory: Path, cluster: str) -> tuple[ClusterRecord, Pki]:
         pairs = [_read_credential(directory, name_member_pair(folder.name, role)) for role in roles]
         members[folder.name] = MemberCredentials(server=pairs[0], peer=pairs[-1])
     # git and many archivers drop the folder if it is empty.
-    client_files = list_entries(directory / CLIENTS) if (directory / CLIENTS).exists() else []
+    client_files = list_entries(directory / CLIENTS) if exists(directory / CLIENTS) else []
     clients = {
         path.stem: _read_credential(directory, name_client_pair(path.stem))
         for path in client_files
@@ -227,7 +228,7 @@ def read_crl(path: Path) -> str | None:
 def read_passwords(path: Path) -> dict[str, str]:
     """Return the passwords in a generation's file, by user."""
     try:
-        passwords = json.loads(read_pem_text(path)) if path.exists() else {}
+        passwords = json.loads(read_pem_text(path)) if exists(path) else {}
     except ValueError:
         passwords = None
     if not isinstance(passwords, dict) or not all(isinstance(p, str) for p in passwords.values()):
@@ -257,11 +258,11 @@ def _read_credential(base: Path, pair: str) -> Credential:
 
 
 def _read_probe(base: Path, pair: str) -> Credential | None:
-    return _read_credential(base, pair) if (base / name_key_file(pair)).exists() else None
+    return _read_credential(base, pair) if exists(base / name_key_file(pair)) else None
 
 
 def _read_optional(path: Path) -> str | None:
-    return read_pem_text(path) if path.exists() else None
+    return read_pem_text(path) if exists(path) else None
 
 
 def read_pem_text(path: Path) -> str:

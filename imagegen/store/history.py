@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from imagegen.base.paths import is_file
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.base.timestamps import format_timestamp
 from imagegen.base.values import frozen
@@ -101,7 +102,7 @@ def _read_public_files(folder: Path) -> dict[str, str]:
     return {
         str(path.relative_to(folder)): path.read_text(encoding="utf-8", errors="replace")
         for path in sorted(folder.rglob("*.*"))
-        if path.is_file() and not (path.name.endswith(KEY_ENDING) or generation.is_stray(path))
+        if is_file(path) and not (path.name.endswith(KEY_ENDING) or generation.is_stray(path))
     }
 
 

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from imagegen.base import files
 from imagegen.base.ownership import copy_owner
+from imagegen.base.paths import exists, is_dir, is_file, is_symlink
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.store.generation import RECORD, is_stray, list_entries
@@ -60,7 +61,7 @@ class Layout:
         if not self.conflicts:
             return
         folders = (self.store.with_name(f".{self.store.name}.copies-{n}") for n in count(1))
-        aside = next(str(folder) for folder in folders if not folder.exists())
+        aside = next(str(folder) for folder in folders if not exists(folder))
         move = shlex.join(["mv", *map(str, self.conflicts), aside])
         raise ImagegenError(
             "these symbolic links were replaced by copies that do not match any saved generation: "
@@ -97,21 +98,21 @@ def list_generations(store: Path) -> dict[int, Path]:
 def locate_files(store: Path) -> Path:
     """Return the directory in which programs find a store's current files by their plain names."""
     layout = read_layout(store)
-    return store if layout.has_links or not layout.folder.is_dir() else layout.folder
+    return store if layout.has_links or not is_dir(layout.folder) else layout.folder
 
 
 def read_layout(store: Path) -> Layout:
     """Find the current generation of a store, and the state of its links. Nothing is written."""
     number, folder = find_current(store)
-    if not folder.is_dir():
+    if not is_dir(folder):
         return Layout(store=store, number=0, folder=folder, has_links=False)
     names = {path.name for path in list_entries(folder)}
-    if all((store / name).is_symlink() for name in (CURRENT, *names)):
+    if all(is_symlink(store / name) for name in (CURRENT, *names)):
         return Layout(store=store, number=number, folder=folder, has_links=True)
     sources = [*reversed(list_generations(store).values()), *([folder] if number else [])]
     copies, conflicts = [], [] if number else [folder]
     for path in list_entries(store):
-        if path.is_symlink() or path.name in (CURRENT, GENERATIONS):
+        if is_symlink(path) or path.name in (CURRENT, GENERATIONS):
             continue
         if _read_link_file(path) == Path(CURRENT, path.name) or _is_copy(path, sources):
             copies.append(path)
@@ -131,13 +132,13 @@ def find_current(store: Path) -> tuple[int, Path]:
     """Return the number of the current generation and its directory, which may be missing."""
     current = store / CURRENT
     # Resolve the link only once, so that a save by another run does not affect the caller.
-    target = current.readlink() if current.is_symlink() else _read_link_file(current)
+    target = current.readlink() if is_symlink(current) else _read_link_file(current)
     if target and target.name.isdigit():
         return int(target.name), store / target
     generations = list_generations(store)
-    if current.is_dir():
+    if is_dir(current):
         return _identify_copy(current, generations), current
-    if generations and not current.exists() and not any(map(Path.is_symlink, store.iterdir())):
+    if generations and not exists(current) and not any(map(is_symlink, store.iterdir())):
         return max(generations.items())  # every save makes the newest generation current
     return 0, current
 
@@ -168,7 +169,7 @@ def _continues(later: Mapping[str, bytes], earlier: Mapping[str, bytes]) -> bool
 
 def _is_copy(path: Path, sources: Iterable[Path]) -> bool:
     """Tell whether one of these directories has everything in ``path``, under the same name."""
-    originals = [folder / path.name for folder in sources if (folder / path.name).exists()]
+    originals = [folder / path.name for folder in sources if exists(folder / path.name)]
     return any(read_contents(path).items() <= read_contents(old).items() for old in originals)
 
 
@@ -177,13 +178,13 @@ def read_contents(top: Path) -> dict[str, bytes]:
     return {
         str(path.relative_to(top)): path.read_bytes().replace(b"\r\n", b"\n")
         for path in (top, *top.rglob("*"))
-        if path.is_file() and not is_stray(path)
+        if is_file(path) and not is_stray(path)
     }
 
 
 def _read_link_file(path: Path) -> Path | None:
     """Return the target of a file that was written in place of a link."""
-    if not path.is_file() or path.stat().st_size > _XSYM_SIZE:
+    if not is_file(path) or path.stat().st_size > _XSYM_SIZE:
         return None
     match path.read_text(encoding="ascii", errors="replace").split():
         case [target] | ["XSym", _, _, target]:
@@ -216,9 +217,9 @@ def link_names(store: Path, folder: Path) -> None:
     """Link the plain file names to a generation's files, through ``current``."""
     for name in (path.name for path in list_entries(folder)):
         path, target = store / name, Path(CURRENT, name)
-        if path.is_symlink() and path.readlink() == target:
+        if is_symlink(path) and path.readlink() == target:
             continue
-        if path.exists() or path.is_symlink():
+        if exists(path) or is_symlink(path):
             hint = "Move this file out of the store, so that imagegen can create the link"
             raise ImagegenError(f"blocks a link to {target}", where=str(path), hint=hint)
         create_link(path, target)
@@ -228,7 +229,7 @@ def link_names(store: Path, folder: Path) -> None:
 def link_current(store: Path, number: int) -> None:
     """Make a generation current, with one rename."""
     target = Path(GENERATIONS, str(number))
-    if (store / CURRENT).is_symlink() and (store / CURRENT).readlink() == target:
+    if is_symlink(store / CURRENT) and (store / CURRENT).readlink() == target:
         return
     create_link(store / UNFINISHED, target)
     copy_owner(store / GENERATIONS, store / UNFINISHED)
@@ -243,7 +244,7 @@ def restore_links(layout: Layout) -> None:
     for path in layout.copies:
         remove_path(path)
     if layout.folder.name == CURRENT:
-        layout.folder.rename(generations / UNFINISHED if saved.exists() else saved)
+        layout.folder.rename(generations / UNFINISHED if exists(saved) else saved)
         files.sync_directory(generations)
     link_current(store, layout.number)
     link_names(store, saved)
@@ -253,7 +254,7 @@ def restore_links(layout: Layout) -> None:
 
 def remove_path(path: Path) -> None:
     """Delete a file, a link or a directory tree, if it exists."""
-    if path.is_dir() and not path.is_symlink():
+    if is_dir(path) and not is_symlink(path):
         shutil.rmtree(path)
     else:
         path.unlink(missing_ok=True)

@@ -20,6 +20,7 @@ from itertools import count
 from pathlib import Path, PurePosixPath
 
 from imagegen.base import files
+from imagegen.base.paths import exists, is_dir, is_file
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.specification.local_files import list_ca_keys, list_local_files
@@ -106,10 +107,10 @@ def _list_yaml_files(bases: Sequence[Path], root: Path) -> Iterator[list[tuple[P
 def _may_contain_specs(path: Path, root: Path) -> bool:
     """Exclude hidden directories, Python environments, build output and projects with a store."""
     with suppress(OSError):
-        if path.name.startswith(".") or not path.is_dir():
+        if path.name.startswith(".") or not is_dir(path):
             return False
         is_project = any((path / root.name).glob("*/generations"))
-        is_generated = any((path / name).exists() for name in ("pyvenv.cfg", "manifest.json"))
+        is_generated = any(exists(path / name) for name in ("pyvenv.cfg", "manifest.json"))
         return not is_project and not is_generated
     return False
 
@@ -117,7 +118,7 @@ def _may_contain_specs(path: Path, root: Path) -> bool:
 def _read_spec(path: Path, base: Path, clusters: set[str]) -> SpecFile | None:
     """Read a file if it is the spec of one of these clusters."""
     try:
-        if not path.is_file() or path.stat().st_size > _LARGEST_SPEC:
+        if not is_file(path) or path.stat().st_size > _LARGEST_SPEC:
             return None
         data = path.read_bytes()
     except OSError:
@@ -163,7 +164,7 @@ def collect_files(
             hint = "Keep a copy of it elsewhere, or pass --with-ca-keys"
             warnings += (create_warning(str(folder / key), message, hint) for key in left_out)
         for relative, source in sources.items():
-            if not os.access(source, os.R_OK) or not source.is_file():
+            if not os.access(source, os.R_OK) or not is_file(source):
                 reason = "it is not a readable file"
             elif not paths.setdefault(_encode_path(relative), source).samefile(source):
                 reason = f"the backup already has a different file named {relative}"
@@ -207,7 +208,7 @@ def restore_files(unpacked: Path, directory: Path, clusters: set[str], root: Pat
     name, which could be that of a shell's settings, or a place among the stores in ``root``.
     """
     result = RestoredFiles()
-    sources = sorted(filter(Path.is_file, unpacked.rglob("*")))
+    sources = sorted(filter(is_file, unpacked.rglob("*")))
     specs = [spec for source in sources if (spec := _read_spec(source, unpacked, clusters))]
     # With `--pki .`, the specs are beside the stores.
     is_shared = directory.resolve().is_relative_to(root.resolve())
@@ -272,7 +273,7 @@ def _can_create_in(folder: Path, directory: Path) -> bool:
     """Tell whether a folder is or can become a directory that is really below ``directory``."""
     if not Path(os.path.realpath(folder)).is_relative_to(os.path.realpath(directory)):
         return False
-    return next(filter(os.path.lexists, (folder, *folder.parents))).is_dir()
+    return is_dir(next(filter(os.path.lexists, (folder, *folder.parents))))
 
 
 def _copy_to_free_name(source: Path, target: Path) -> Path:

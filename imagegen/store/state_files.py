@@ -12,6 +12,7 @@ from typing import TypeVar
 from imagegen.base.files import replace_file
 from imagegen.base.json_values import parse_json
 from imagegen.base.ownership import copy_owner
+from imagegen.base.paths import exists, is_file
 from imagegen.base.problems import ImagegenError
 from imagegen.store.generation import check_not_merged, explain_store_errors
 from imagegen.store.links import GENERATIONS
@@ -58,7 +59,7 @@ def explain_unreadable(store: Path, name: str, reason: Exception) -> ImagegenErr
 def ignore_observations(store: Path) -> None:
     """Create the folder for observations, unless it is complete."""
     folder = store / OBSERVED_FOLDER
-    if not (folder / ".gitignore").exists():
+    if not exists(folder / ".gitignore"):
         folder.mkdir(mode=0o700, exist_ok=True)
         copy_owner(store / GENERATIONS, folder)
         replace_file(folder / ".gitignore", b"*\n", keep_owner=True)
@@ -66,4 +67,4 @@ def ignore_observations(store: Path) -> None:
 
 def list_state_files(store: Path) -> list[Path]:
     """Return those of the files that exist."""
-    return [store / name for name in SUBJECTS if (store / name).is_file()]
+    return [store / name for name in SUBJECTS if is_file(store / name)]

@@ -41,6 +41,7 @@ from cryptography import x509
 from imagegen.base import files
 from imagegen.base.json_values import format_json
 from imagegen.base.ownership import copy_owner
+from imagegen.base.paths import exists, is_dir, is_symlink, list_matching
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.pki import revocations
@@ -135,9 +136,9 @@ class Store:
         links.remove_path(self.path / UNFINISHED)
         for name in state_files.SUBJECTS:
             files.get_temporary_path(self.path / name).unlink(missing_ok=True)
-        if self.is_empty and not current.is_symlink():
+        if self.is_empty and not is_symlink(current):
             links.link_current(self.path, 1)
-        elif current.is_dir():
+        elif is_dir(current):
             files.get_temporary_path(current / RECORD).unlink(missing_ok=True)
 
     @property
@@ -183,7 +184,7 @@ class Store:
     @property
     def is_empty(self) -> bool:
         """Return whether the store has never been saved. A damaged store is not empty."""
-        return not self.list_generations() and not (self.path / CURRENT).is_dir()
+        return not self.list_generations() and not is_dir(self.path / CURRENT)
 
     def list_store_ids(self) -> Iterator[str]:
         """Yield the store ID of each generation with a readable record, newest first.
@@ -201,7 +202,7 @@ class Store:
             if self.is_empty:
                 return None
             layout = links.read_layout(self.path)
-            if not layout.folder.is_dir():
+            if not is_dir(layout.folder):
                 raise generation.make_damage_error(
                     self.path, "the `current` symlink does not point to a generation"
                 )
@@ -241,20 +242,23 @@ class Store:
     def list_issued_certificates(self) -> list[tuple[Role, str, x509.Certificate]]:
         """Return every certificate ever issued, with its role and owner.
 
-        A replaced certificate remains valid until it expires or is revoked.
+        A replaced certificate remains valid until it expires or is revoked. A shared one is listed
+        for each of its owners.
         """
-        owners = {}
+        issued = []
         with explain_store_errors(self.path):
             for folder in self.list_generations().values():
-                for path in (folder / CLIENTS).glob("[!.]*.pem"):
+                for path in list_matching(folder / CLIENTS, "[!.]*.pem"):
                     if _is_certificate(path):
-                        owners[generation.read_pem_text(path)] = Role.CLIENT, path.stem
-                for path in (folder / MEMBERS).glob("*/[!.]*.pem"):
-                    if _is_certificate(path):
-                        owners[generation.read_pem_text(path)] = Role(path.stem), path.parent.name
+                        issued.append((Role.CLIENT, path.stem, generation.read_pem_text(path)))
+                for member in list_matching(folder / MEMBERS, "*"):
+                    for path in filter(_is_certificate, list_matching(member, "[!.]*.pem")):
+                        issued.append(
+                            (Role(path.stem), member.name, generation.read_pem_text(path))
+                        )
         return [
             (role, owner, certificate)
-            for text, (role, owner) in owners.items()
+            for role, owner, text in dict.fromkeys(issued)
             for certificate in parse_stored_certificate(text)
         ]
 
@@ -274,14 +278,14 @@ class Store:
         """Return the different contents that a file has in all generations."""
         with explain_store_errors(self.path):
             paths = [folder / name for folder in self.list_generations().values()]
-            return {generation.read_pem_text(path) for path in paths if path.exists()}
+            return {generation.read_pem_text(path) for path in paths if exists(path)}
 
     def _find_exposed(self, base: Path) -> Iterator[Problem]:
         """Warn about keys that other users can read. An error would prevent their renewal."""
         open_paths = [
             path
             for path in (self.path, base, *base.rglob("*"))
-            if (path.is_dir() or _is_secret(path)) and path.stat().st_mode & 0o077
+            if (is_dir(path) or _is_secret(path)) and path.stat().st_mode & 0o077
         ]
         if open_paths:
             more = f" and {len(open_paths) - 1} more" if len(open_paths) > 1 else ""
@@ -355,7 +359,7 @@ class Store:
     def keep_observations(self) -> None:
         """Move the observations into the record, so that other copies of the store get them."""
         with explain_store_errors(self.path):
-            if (self.path / state_files.OBSERVED_EVENTS).exists():
+            if exists(self.path / state_files.OBSERVED_EVENTS):
                 self._replace_record(self.read_record(links.read_layout(self.path).folder))
 
     def _add_event(self, record: ClusterRecord, event: Event) -> ClusterRecord:
@@ -387,7 +391,7 @@ class Store:
         with explain_store_errors(self.path):
             if content is None:
                 path.unlink(missing_ok=True)
-            elif not path.exists() or path.read_bytes() != data:
+            elif not exists(path) or path.read_bytes() != data:
                 if self._obstacle:
                     raise self._obstacle
                 if path.parent != self.path:
@@ -431,7 +435,7 @@ class Store:
         files.sync_directory(generations)
         links.link_current(self.path, number)
         for path in self.path.iterdir():
-            if path.is_symlink() and not path.exists():
+            if is_symlink(path) and not exists(path):
                 path.unlink()  # delete the link to a file that the new generation does not have
 
     def _delete_old_keys(self) -> None:

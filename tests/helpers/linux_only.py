@@ -21,6 +21,7 @@ LINUX_ONLY = {
         "tests/on_member/",
         "tests/packer/",
     ),
+    "workers that are forks": ("tests/base/test_parallel.py",),
     "namespaces or strace": (
         "tests/day2/rollout/test_ssh.py",
         "tests/harness/test_base.py::test_namespaces",

@@ -109,3 +109,19 @@ def test_a_colleague_can_read_but_not_lock_the_owner_out(project):
     assert "is owned by nobody" in error
     assert f"chown -R {COLLEAGUE} pki/c" in error
     project.succeed("certs renew cluster.yaml")
+
+
+@pytest.mark.sampled(3)
+@pytest.mark.parametrize(
+    "folder",
+    ["out", "out/c", "out/c/members", "pki", "pki/c", "pki/c/generations", "pki/c/current/clients"],
+)
+def test_an_unreadable_folder_is_not_taken_for_a_missing_one(folder, project):
+    before = project.read_store()
+    (project.directory / folder).chmod(0)
+    runs = [project.run(command) for command in ("build --force", "diff")]
+    (project.directory / folder).chmod(0o700)
+    for run in runs:
+        assert run.status
+        assert "Permission denied" in run.err or "is not readable" in run.err, run.err
+    assert project.read_store() == before

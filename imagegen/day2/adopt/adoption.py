@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 from imagegen._version import __version__
 from imagegen.base.files import open_new_file, read_small_file
+from imagegen.base.paths import exists
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -160,7 +161,7 @@ def save_adoption(adoption: Adoption, request: AdoptionRequest) -> None:
 
 
 def _check_spec_is_new(path: Path) -> None:
-    if path.exists():
+    if exists(path):
         hint = (
             "Choose another file with -o. If you already adopted this cluster, run: "
             "imagegen status SPEC"

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from imagegen.base.files import replace_file
+from imagegen.base.paths import is_dir, is_file
 from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.output_names import CLIENT, MEMBERS, MONITORING, ROLLOUTS
@@ -71,12 +72,12 @@ def publish(cluster: Cluster, pki: Pki, directory: Path) -> tuple[Path, ...]:
 
 
 def _has_content(path: Path, content: bytes) -> bool:
-    return path.is_file() and path.read_bytes() == content
+    return is_file(path) and path.read_bytes() == content
 
 
 def _create_public_directory(directory: Path) -> None:
     """Create a directory and its missing parents for the web server's user, whatever the umask."""
-    if not directory.is_dir():
+    if not is_dir(directory):
         _create_public_directory(directory.parent)
         directory.mkdir()
         _let_everyone_read(directory, 0o755)

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from imagegen.base.paths import is_dir
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.inspection.seed.findings import SeedOutcome, combine_outcomes
@@ -64,7 +65,7 @@ def ask_cloud_init(seed_source: SeedSource) -> CloudInitVerdict:
         files = {"user-data": b"", "meta-data": b"instance-id: i\n"} | files
     elif seed_source.volume and seed_source.path and not _is_detected_by_blkid(seed_source.path):
         files = {}
-    folder = _SHARED_MEMORY if _SHARED_MEMORY.is_dir() else None
+    folder = _SHARED_MEMORY if is_dir(_SHARED_MEMORY) else None
     with tempfile.TemporaryDirectory(prefix="imagegen-", dir=folder) as scratch:
         output = run_cloud_init(find_interpreter(), [files], Path(scratch), seconds=60, schema=True)
     [verdict] = output["verdicts"]

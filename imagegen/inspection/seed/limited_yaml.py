@@ -85,7 +85,7 @@ class _LimitedLoader(yaml.SafeLoader):
 
     _depth = _count = 0
 
-    def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
+    def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node:
         """Compose a node and its children, and count them."""
         self._depth += 1
         self._count += 1

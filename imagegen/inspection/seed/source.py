@@ -12,6 +12,7 @@ from difflib import get_close_matches
 from pathlib import Path, PurePath
 from typing import BinaryIO
 
+from imagegen.base.paths import exists, is_dir, is_file
 from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.base.values import frozen
 from imagegen.inspection.seed import config_drive
@@ -92,7 +93,7 @@ def read_stream(file: BinaryIO, *, source: str) -> bytes:
 
 def read_source(path: Path) -> SeedSource:
     """Read a seed from an image, a directory or a document."""
-    if path.is_dir():
+    if is_dir(path):
         return _read_folder(path)
     return replace(parse_source(read_image(path), source=str(path)), path=path)
 
@@ -152,7 +153,7 @@ def has_documents(folder: Path) -> bool:
 
 
 def _has_drive(folder: Path) -> bool:
-    return any(folder.glob("openstack/*/*")) and not (folder / "user-data").exists()
+    return any(folder.glob("openstack/*/*")) and not exists(folder / "user-data")
 
 
 def guess_document(file_name: str) -> str:
@@ -195,11 +196,11 @@ def _read_folder(path: Path) -> SeedSource:
     files = []
     with explain_os_errors(path):
         if _has_drive(path):
-            for entry in sorted(filter(Path.is_file, path.glob("openstack/*/*"))):
+            for entry in sorted(filter(is_file, path.glob("openstack/*/*"))):
                 name = entry.relative_to(path).as_posix()
                 files.append(ImageFile(name=name, modified=None, content=read_image(entry)))
             return _create_drive_source(str(path), tuple(files))
-        for entry in sorted(filter(Path.is_file, path.iterdir())):
+        for entry in sorted(filter(is_file, path.iterdir())):
             # Only the names of other files matter.
             content = read_image(entry) if entry.name in NOCLOUD else b""
             files.append(ImageFile(name=entry.name, modified=None, content=content))

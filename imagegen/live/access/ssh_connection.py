@@ -17,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from imagegen.base.debug import LOGGER, log_duration, log_end
+from imagegen.base.paths import exists
 from imagegen.live.access import ssh_errors
 from imagegen.live.access.direct import Endpoint
 from imagegen.live.access.operator import Operator
@@ -79,13 +80,13 @@ class SshConnection:
     @property
     def is_open(self) -> bool:
         """Tell whether ssh is logged in. It creates its socket only then."""
-        return self._is_running and self._control.exists()
+        return self._is_running and exists(self._control)
 
     @property
     def is_logging_in(self) -> bool:
         """Tell whether a login is in progress, and within its time limit."""
         is_in_time = self._was_on_terminal or time.monotonic() < self._started + LOGIN_TIMEOUT
-        return self._is_running and is_in_time and not self._control.exists()
+        return self._is_running and is_in_time and not exists(self._control)
 
     @property
     def has_failed(self) -> bool:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig, Storage
 from imagegen.on_member.common.errors import StrangeDataError
-from imagegen.on_member.common.files import open_path
+from imagegen.on_member.common.files import exists, list_matching, open_path
 from imagegen.on_member.common.progress import Progress
 
 
@@ -23,7 +23,7 @@ def has_lost_wal(config: Storage) -> bool:
     """Tell whether etcd's database exists without its WAL. Creating a new WAL would lose writes."""
     data = Path(config["data_dir"])
     database = Path(data, "member/snap/db")
-    if not database.exists() or Path(data, "restored").exists():  # left by an interrupted `restore`
+    if not exists(database) or exists(Path(data, "restored")):  # left by an interrupted `restore`
         return False
     # A failed first start also leaves a database, but without members.
     with database.open("rb") as file:
@@ -32,7 +32,7 @@ def has_lost_wal(config: Storage) -> bool:
 
 def list_wal_files(config: Storage) -> list[Path]:
     """Return the files of etcd's WAL, the oldest first."""
-    return sorted(Path(config["wal_dir"] or Path(config["data_dir"], "member/wal")).glob("*.wal"))
+    return list_matching(Path(config["wal_dir"] or Path(config["data_dir"], "member/wal")), "*.wal")
 
 
 def check_owner(config: FirstBootConfig, progress: Progress) -> None:
@@ -73,7 +73,7 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
     if progress.read().get("state") == "refused":
         # At an earlier start, this member was refused because of another member's data.
         progress.enter("start")
-        state = "healthy" if progress.finished.exists() else "starting"
+        state = "healthy" if exists(progress.finished) else "starting"
         progress.report(state, "this member's own data is back", final=True)
 
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from imagegen.on_member.common.contract import EtcdConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import link, locate, write_file
+from imagegen.on_member.common.files import exists, link, locate, write_file
 from imagegen.on_member.common.system import backoff
 
 ASK_EVERY = 2
@@ -61,7 +61,7 @@ class Progress:
                 fcntl.flock(lock, fcntl.LOCK_EX)
                 result = self.read()
                 is_settled = result.get("state") == "refused" and self.step != "start-check"
-                if not final and (is_settled or (self.finished.exists() and state != "refused")):
+                if not final and (is_settled or (exists(self.finished) and state != "refused")):
                     return
                 self._write(result, {"state": state, "reason": reason, "hint": hint, **details})
                 if state == "healthy":
@@ -101,7 +101,7 @@ class Progress:
             line += f" ({hint})"
         tell(line, self.config["console"])
         # An upgrade reports to its operator. agetty reads issue.d only beside /etc/issue.
-        if self.step != "fetch" and locate(self.config, "etc/issue").exists():
+        if self.step != "fetch" and exists(locate(self.config, "etc/issue")):
             # A login prompt clears the screen. The text is in /run, so it ends with this boot.
             issue = locate(self.config, "run/imagegen-state")
             with suppress(OSError, FailedError):

@@ -16,7 +16,7 @@ from imagegen.on_member.common.connections import PARTIAL_CHAIN
 from imagegen.on_member.common.contract import EtcdConfig, InstallFile
 from imagegen.on_member.common.copies import copy_from_disk, hash_file
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import locate
+from imagegen.on_member.common.files import exists, locate
 from imagegen.on_member.common.progress import Progress, retry
 from imagegen.on_member.common.system import (
     get_etcd_version,
@@ -52,7 +52,7 @@ def fetch_pinned(
     home = Path(target or locate(config, f"opt/etcd/{config['install']['version']}"))
     if file.get("package"):
         fetch_file(file, config, progress, home)
-    elif not home.exists():
+    elif not exists(home):
         archive = fetch_file(file, config, progress, Path(config["state_dir"], "bundle"))
         unpack(archive, home)
         archive.unlink()
@@ -111,7 +111,7 @@ def copy_from_any_disk(path: Path, config: EtcdConfig) -> str:
     problem = f"no disk labelled {' or '.join(labels)}"
     for label in labels:
         disk = locate(config, f"dev/disk/by-label/{label}")
-        if disk.exists():
+        if exists(disk):
             problem = copy_from_disk(disk, path, Path(config["state_dir"], "disk"))
             if not problem:
                 return ""
@@ -134,7 +134,7 @@ def unpack(path: Path, home: Path) -> None:
                     program.chmod(0o755)
     except (tarfile.TarError, EOFError, OSError, zlib.error) as problem:
         raise FailedError(f"cannot unpack {path.name}: {problem}") from problem
-    if not Path(new, "etcd").exists():
+    if not exists(Path(new, "etcd")):
         raise FailedError(f"{path.name} does not contain */etcd")
     if (version := get_etcd_version(f"{new}/etcd")) != parse_version(home.name):
         raise FailedError(f"{path.name} contains etcd {'.'.join(map(str, version))}")

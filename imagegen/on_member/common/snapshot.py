@@ -11,7 +11,7 @@ from imagegen.on_member.common.contract import FirstBootConfig, RestoredMember
 from imagegen.on_member.common.copies import copy_from_disk, hash_file
 from imagegen.on_member.common.data import give_directory, has_data
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import locate, open_new_file, open_path
+from imagegen.on_member.common.files import exists, locate, open_new_file, open_path
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import get_last_line, run_program
 
@@ -24,12 +24,12 @@ def take_snapshot(config: FirstBootConfig, progress: Progress) -> None:
     file, disk = Path(snapshot["file"]), None
     if snapshot["disk"]:
         disk = locate(config, f"dev/disk/by-label/{snapshot['disk']}")
-    while not file.exists() or hash_file(file) != snapshot["sha256"]:
-        if disk and disk.exists():
+    while not exists(file) or hash_file(file) != snapshot["sha256"]:
+        if disk and exists(disk):
             problem = copy_from_disk(disk, file, Path(config["state_dir"], "disk"))
         else:
             problem = f"no disk labelled {disk.name}" if disk else f"{file} is missing"
-        if file.exists() and hash_file(file) != snapshot["sha256"]:
+        if exists(file) and hash_file(file) != snapshot["sha256"]:
             problem = f"{file} does not have SHA-256 {snapshot['sha256']}"
         if problem:
             hint = "attach snapshot.iso" if disk else "copy the snapshot to that path, as root"
@@ -41,7 +41,7 @@ def restore(config: FirstBootConfig, progress: Progress) -> None:
     """Create the data directory from the snapshot."""
     snapshot = config["snapshot"]
     file = Path(snapshot["file"])
-    if not file.exists() or hash_file(file) != snapshot["sha256"]:
+    if not exists(file) or hash_file(file) != snapshot["sha256"]:
         raise FailedError(
             f"{file} does not have SHA-256 {snapshot['sha256']}",
             "to retry the restore, run: systemctl start imagegen-firstboot",

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import exists
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import get_last_line, run_program, run_systemctl
 from imagegen.on_member.firstboot.disk_order import name_next_disk
@@ -31,7 +32,7 @@ def prepare_data_disk(config: FirstBootConfig, progress: Progress) -> None:
     # This file remains if a power cut interrupts mkfs. The disk is then no longer blank, but
     # may still be formatted.
     begun = Path(config["state_dir"], "formatting")
-    if not signatures and (begun.exists() or is_zero(Path(device))):
+    if not signatures and (exists(begun) or is_zero(Path(device))):
         progress.report("starting", f"formatting {device}")
         begun.touch()
         os.sync()

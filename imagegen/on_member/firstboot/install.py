@@ -10,7 +10,7 @@ from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import has_data
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import locate
+from imagegen.on_member.common.files import exists, locate
 from imagegen.on_member.common.progress import Progress, retry
 from imagegen.on_member.common.release import find_pinned_file
 from imagegen.on_member.common.system import (
@@ -57,7 +57,7 @@ def install(config: FirstBootConfig, progress: Progress) -> None:
     # First boot runs again when lost data returns. The script would then undo an upgrade.
     has_run = has_data(config) and "start-check" in progress.spent_before
     # A member from imagegen 0.4.0 or earlier has no scripts. It got this program when etcd ran.
-    if script.exists() and not has_run:
+    if exists(script) and not has_run:
         progress.report("installing", " ".join(options["packages"]) or "etcd")
         retry(lambda: try_install_script(script, config, progress), progress)
     if not shutil.which("etcd"):
@@ -81,4 +81,4 @@ def install(config: FirstBootConfig, progress: Progress) -> None:
 def describe_image(config: FirstBootConfig) -> str:
     """Describe the golden image of this machine for a message; empty if there is none."""
     record = locate(config, "etc/imagegen-image.json")
-    return f" ({record}: {' '.join(record.read_text().split())})" if record.exists() else ""
+    return f" ({record}: {' '.join(record.read_text().split())})" if exists(record) else ""

@@ -9,7 +9,7 @@ from pathlib import Path
 from imagegen.on_member.common.connections import describe
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import LaterError
-from imagegen.on_member.common.files import CONFIG, locate, write_file
+from imagegen.on_member.common.files import CONFIG, exists, locate, write_file
 from imagegen.on_member.common.mounts import mount
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import run_program, run_systemctl
@@ -24,13 +24,13 @@ def take_keys(config: FirstBootConfig, progress: Progress) -> None:
     pairs = [(tls[f"{role}_cert"], Path(tls[f"{role}_key"])) for role in ("client", "peer")]
     disk = locate(config, f"dev/disk/by-label/{keys['disk']}")
     while problem := check_keys(pairs):
-        if disk.exists():
+        if exists(disk):
             problem = copy_keys(disk, pairs, Path(config["state_dir"], "keys"))
             if not problem:
                 hint = "detach and delete this disk: it contains private keys"
                 progress.report("starting", f"copied the private keys from {disk.name}", hint)
                 break
-        elif not any(key.exists() for _, key in pairs):
+        elif not any(exists(key) for _, key in pairs):
             raise LaterError(
                 f"private keys are missing: no disk labelled {keys['disk']}, and no {pairs[0][1]}",
                 "attach this member's keys.iso, or run: imagegen member send-keys SPEC",
@@ -38,7 +38,7 @@ def take_keys(config: FirstBootConfig, progress: Progress) -> None:
             )
         progress.report("waiting", f"private keys: {problem}", "provide the matching keys")
         time.sleep(ASK_EVERY)
-    while absent := [file["path"] for file in config["owned"] if not Path(file["path"]).exists()]:
+    while absent := [file["path"] for file in config["owned"] if not exists(Path(file["path"]))]:
         progress.report("waiting", f"{absent[0]} is missing", "copy it to that path, as root")
         time.sleep(ASK_EVERY)
     run_systemctl("stop", keys["unit"])
@@ -47,7 +47,7 @@ def take_keys(config: FirstBootConfig, progress: Progress) -> None:
 def check_keys(pairs: list[tuple[str, Path]]) -> str:
     """Return why a private key is unusable with its certificate, or an empty text."""
     for certificate, key in pairs:
-        if not key.exists():
+        if not exists(key):
             return f"{key} is missing"
         try:
             # With an empty password OpenSSL does not prompt for one.

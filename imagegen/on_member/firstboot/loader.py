@@ -17,7 +17,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig, SeparateProgram
 from imagegen.on_member.common.errors import FAILED, FailedError
-from imagegen.on_member.common.files import CONFIG, locate, write_file
+from imagegen.on_member.common.files import CONFIG, exists, locate, write_file
 from imagegen.on_member.common.mounts import mount
 from imagegen.on_member.common.progress import ASK_EVERY, Progress, tell
 from imagegen.on_member.common.system import run_program
@@ -27,7 +27,7 @@ from imagegen.on_member.firstboot.machine import check_files, wait_for_addresses
 def load(config: FirstBootConfig) -> None:
     """Wait until all programs are installed. Later, `imagegen apply` may replace them."""
     loaded = Path(config["state_dir"], f"programs-{config['instance_id']}")
-    if "programs" not in config or loaded.exists():
+    if "programs" not in config or exists(loaded):
         return
     progress = Progress(config, "address")
     if not progress.read():
@@ -48,7 +48,7 @@ def take_programs(config: FirstBootConfig) -> str:
     disk = locate(config, f"dev/disk/by-label/{config['keys']['disk']}")
     mount_point = Path(config["state_dir"], "keys")
     problem = install_programs(programs, folder)
-    if problem and disk.exists():
+    if problem and exists(disk):
         problem = mount(disk, mount_point) or install_programs(programs, mount_point)
         run_program("umount", str(mount_point))
     if not problem:
@@ -63,7 +63,7 @@ def install_programs(programs: Iterable[SeparateProgram], folder: Path) -> str:
         path, source = Path(program["path"]), folder / program["name"]
         if read_verified(path, program["sha256"]):
             continue
-        if not source.exists():
+        if not exists(source):
             return f"private keys and programs are missing: {source} not found"
         # Install the bytes that were checked: the file may change meanwhile.
         if not (content := read_verified(source, program["sha256"])):

@@ -9,7 +9,7 @@ import time
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import LostError
-from imagegen.on_member.common.files import EXISTING, locate, write_file
+from imagegen.on_member.common.files import EXISTING, exists, locate, write_file
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import parse_time, run_program
 
@@ -27,7 +27,7 @@ def check_files(config: FirstBootConfig, progress: Progress) -> None:
     os.sync()
     for path, digest in config.get("files", {}).items():
         file = locate(config, path.lstrip("/"))
-        data = file.read_bytes() if file.exists() else b""
+        data = file.read_bytes() if exists(file) else b""
         if hashlib.sha256(data).hexdigest().startswith(digest):
             continue
         if len(data) % 4096 == 0 or b"\0" in data:
@@ -46,7 +46,7 @@ def ignore_missing_seed(config: FirstBootConfig) -> None:
     host keys and the default network (canonical/cloud-init#3777). If two real datasources are
     listed, it looks for each of them, and stays off if it finds neither.
     """
-    if is_seed_detachable(config) and not locate(config, EXISTING).exists():
+    if is_seed_detachable(config) and not exists(locate(config, EXISTING)):
         path = locate(config, "etc/cloud/cloud.cfg.d/zz-imagegen.cfg")
         write_file(path, "datasource_list: [ NoCloud, ConfigDrive ]\n")
 
@@ -54,7 +54,7 @@ def ignore_missing_seed(config: FirstBootConfig) -> None:
 def is_seed_detachable(config: FirstBootConfig) -> bool:
     """Tell whether cloud-init read its documents from a disk that can be detached."""
     path = locate(config, "var/lib/cloud/instance/datasource")
-    source = path.read_text() if path.exists() else ""
+    source = path.read_text() if exists(path) else ""
     return ("NoCloud" in source or "ConfigDrive" in source) and "/dev/" in source
 
 

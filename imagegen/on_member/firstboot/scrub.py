@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.files import locate, write_file
+from imagegen.on_member.common.files import exists, locate, write_file
 from imagegen.on_member.common.progress import Progress
 
 # Files in which cloud-init stores user-data (its paths.py), also in a seed directory.
@@ -18,7 +18,7 @@ def scrub(config: FirstBootConfig, progress: Progress) -> None:
     """Disable cloud-init, then delete its copies of the private keys."""
     lock = locate(config, "etc/cloud/cloud-init.disabled")
     # A running cloud-init could write some of the copies again.
-    while not lock.exists() and not locate(config, "run/cloud-init/result.json").exists():
+    while not exists(lock) and not exists(locate(config, "run/cloud-init/result.json")):
         progress.report("starting", "etcd is healthy; waiting for cloud-init to finish")
         time.sleep(2)
     write_file(lock, "imagegen removed the private keys. To use a new seed, delete this file.\n")

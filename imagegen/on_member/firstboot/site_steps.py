@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.files import locate
+from imagegen.on_member.common.files import exists, locate
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import run_program
 
@@ -27,7 +27,7 @@ def wait_for_site(config: FirstBootConfig, progress: Progress) -> None:
     """
     deadline = time.monotonic() + config["site_seconds"]
     # Once etcd may start, systemd runs cloud-init's last stage only after etcd is ready.
-    while not (Path(config["gate"]).exists() or locate(config, "run/imagegen-site-ready").exists()):
+    while not (exists(Path(config["gate"])) or exists(locate(config, "run/imagegen-site-ready"))):
         if run_program("/bin/sh", "-c", IS_SITE_BUSY)[0]:
             break
         if time.monotonic() > deadline:

@@ -8,6 +8,7 @@ from pathlib import Path
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import check_owner, has_data, has_lost_wal
 from imagegen.on_member.common.errors import FailedError, RefusedError, StrangeDataError
+from imagegen.on_member.common.files import exists
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.snapshot import restore
 from imagegen.on_member.common.system import restart_program
@@ -48,7 +49,7 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
             f"{config['data_dir']} contains a database without its WAL",
             f"run imagegen snapshot rescue. Then restore the WAL, or {replace}",
         )
-    if progress.finished.exists():
+    if exists(progress.finished):
         raise RefusedError(
             f"{config['data_dir']} is empty, but used to contain data",
             f"a mount may be missing, or hide the data; if not, {replace}",
@@ -70,4 +71,4 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
 
 def is_refused(config: FirstBootConfig, progress: Progress) -> bool:
     """Tell whether this member was refused because of its empty data directory."""
-    return progress.read().get("state") == "refused" and not Path(config["gate"]).exists()
+    return progress.read().get("state") == "refused" and not exists(Path(config["gate"]))

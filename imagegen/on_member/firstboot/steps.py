@@ -10,7 +10,7 @@ from typing import Any
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import hand_over, has_data
 from imagegen.on_member.common.errors import FailedError, LaterError, NotYetError
-from imagegen.on_member.common.files import locate, write_file
+from imagegen.on_member.common.files import exists, locate, write_file
 from imagegen.on_member.common.health import probe
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.snapshot import take_snapshot
@@ -41,7 +41,7 @@ from imagegen.on_member.firstboot.start_check import is_refused
 
 def run(config: FirstBootConfig, progress: Progress) -> None:
     """Continue first boot where it stopped, until this member is healthy or refused."""
-    if progress.finished.exists():
+    if exists(progress.finished):
         return
     if is_refused(config, progress):
         answer_until_data_returns(config, progress)
@@ -93,7 +93,7 @@ def start(config: FirstBootConfig, progress: Progress) -> None:
     if unit["LoadState"] != "loaded":
         raise FailedError(f"{service} is {unit['LoadState']}", f"run: systemctl status {service}")
     if unit["ActiveState"] in ("active", "activating"):
-        if gate.exists():
+        if exists(gate):
             return
         run_systemctl("stop", service)  # etcd was started without imagegen's settings
     # The file that allows etcd to start (the gate) is written last, in case of a power cut.
@@ -102,7 +102,7 @@ def start(config: FirstBootConfig, progress: Progress) -> None:
     progress.report("starting", f"{service} is starting")
     write_file(gate, "imagegen: etcd may start\n")
     script = locate(config, "usr/local/lib/imagegen/start-etcd.sh")
-    if not script.exists():  # the member is from imagegen 0.4.0 or earlier
+    if not exists(script):  # the member is from imagegen 0.4.0 or earlier
         run_systemctl("start", "--no-block", service)
         return
     status, output = run_seed_script(script)
@@ -115,7 +115,7 @@ def follow(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until this member is healthy in its cluster, or refused by the start check."""
     service = config["service"]
     for pause in backoff(1, 5):
-        if progress.finished.exists():
+        if exists(progress.finished):
             return
         if is_refused(config, progress):
             answer_until_data_returns(config, progress)

@@ -17,7 +17,7 @@ from imagegen.on_member.common.contract import FirstBootConfig, SuitabilityConfi
 from imagegen.on_member.common.data import has_data
 from imagegen.on_member.common.environment import parse_environment
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import CONFIG, EXISTING, locate
+from imagegen.on_member.common.files import CONFIG, EXISTING, exists, list_matching, locate
 from imagegen.on_member.common.release import find_pinned_file
 from imagegen.on_member.common.system import show_unit
 from imagegen.on_member.firstboot.machine import describe_missing_addresses
@@ -45,7 +45,7 @@ def judge_machine(config: SuitabilityConfig) -> str:
     check_system(config)
     if is_running("etcd"):
         raise FailedError("another etcd is running on this machine", ADOPT_HINT)
-    if locate(member, EXISTING).exists():
+    if exists(locate(member, EXISTING)):
         check_earlier_attempt(config, present)
     else:
         check_untouched(config)
@@ -73,22 +73,22 @@ def is_installed(member: FirstBootConfig, present: dict[str, Any]) -> bool:
         return True
     result = read_json(Path(member["state_dir"], "result.json"))
     is_own_result = result.get("instance_id") == present["instance_id"]
-    if Path(present["finished"]).exists() or (is_own_result and result["state"] == "refused"):
+    if exists(Path(present["finished"])) or (is_own_result and result["state"] == "refused"):
         raise FailedError(
             f"this member has run before, but {present['data_dir']} does not have its data",
             "check its disk, and run `imagegen status SPEC`",
         )
     # A machine that has booted from this member's seed is still in its first boot.
-    return not locate(member, EXISTING).exists()
+    return not exists(locate(member, EXISTING))
 
 
 def check_no_data(member: FirstBootConfig, present: dict[str, Any]) -> None:
     """Refuse etcd data, wherever this member or an earlier one on this machine would keep it."""
     found = [path for pattern in USUAL_DATA for path in locate(member, "").glob(pattern)]
     for settings in filter(None, (dict(member), present)):
-        found += Path(str(settings["data_dir"])).glob("member")
+        found += list_matching(Path(str(settings["data_dir"])), "member")
         if settings["wal_dir"]:
-            found += Path(str(settings["wal_dir"])).glob("*.wal")
+            found += list_matching(Path(str(settings["wal_dir"])), "*.wal")
     if found and present:
         raise FailedError(
             f"{found[0]} has the data of member {present['member_id']} of {present['cluster']}",
@@ -129,12 +129,12 @@ def check_earlier_attempt(config: SuitabilityConfig, present: dict[str, Any]) ->
     member, stamp = config["member"], Path(config["stamp_path"])
     if not present:
         return
-    last_change = stamp.read_text().partition("\n")[0] if stamp.exists() else ""
+    last_change = stamp.read_text().partition("\n")[0] if exists(stamp) else ""
     is_same_cluster = present["cluster_id"] == member["cluster_id"]
     has_newer_change = is_same_cluster and last_change not in ("", *config["known_stamps"])
     is_replaced = member["member_id"] in present.get("earlier_ids", ())
     is_same_member = present["member"] == member["member"]
-    if (has_newer_change and is_same_member) or is_replaced or Path(member["finished"]).exists():
+    if (has_newer_change and is_same_member) or is_replaced or exists(Path(member["finished"])):
         hint = "build again with the newest copy of the store, and use the new script"
         raise FailedError("this machine has newer files than this script", hint)
 
@@ -146,7 +146,7 @@ def check_untouched(config: SuitabilityConfig) -> None:
     member = config["member"]
     mount_point = (member["data_disk"] or {}).get("mount_point")
     for directory in filter(None, (member["data_dir"], member["wal_dir"], mount_point)):
-        if any(path.name != "lost+found" for path in Path(directory).glob("*")):
+        if any(path.name != "lost+found" for path in list_matching(Path(directory), "*")):
             raise FailedError(f"{directory} is not empty", "choose another directory in the spec")
 
 

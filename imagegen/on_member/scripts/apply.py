@@ -22,7 +22,7 @@ from tempfile import TemporaryDirectory
 from imagegen.on_member.common.certificates import install_certificate
 from imagegen.on_member.common.contract import ApplyConfig, ScriptResult
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import open_path, write_file
+from imagegen.on_member.common.files import exists, open_path, write_file
 from imagegen.on_member.common.openssl import read_field
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.new_files import (
@@ -108,7 +108,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
 
 def read_digest(path: Path) -> str:
     """Return the SHA-256 of a file, or an empty text if it does not exist."""
-    return hashlib.sha256(path.read_bytes()).hexdigest() if path.exists() else ""
+    return hashlib.sha256(path.read_bytes()).hexdigest() if exists(path) else ""
 
 
 def needs_restart(file: NewFile) -> bool:
@@ -130,7 +130,7 @@ def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
     """Install the files that differ from those of the member."""
     keys = {str(file.path): file for file in files if file.kind == "key" and file.is_new}
     for file in files:
-        is_unused = file.entry.get("only_replace") and not file.path.exists()
+        is_unused = file.entry.get("only_replace") and not exists(file.path)
         if file.content is None or file.kind == "key" or is_unused:
             continue
         key = keys.get(file.entry["key"]) if file.kind == "certificate" else None

@@ -13,7 +13,7 @@ from pathlib import Path
 from imagegen.on_member.common.connections import connect, create_client_tls, get
 from imagegen.on_member.common.contract import EtcdConfig, UpgradeConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import link, locate, write_file
+from imagegen.on_member.common.files import exists, link, locate, write_file
 from imagegen.on_member.common.health import get_alarm
 from imagegen.on_member.common.system import get_last_line, run_program, run_systemctl, show_unit
 from imagegen.on_member.scripts.journal import explain_exit
@@ -78,7 +78,7 @@ class Etcd:
         else:
             path.unlink(missing_ok=True)
         activate_release(self.config, release)
-        if not self.unit.exists():  # etcd came in a package, and used its unit until now
+        if not exists(self.unit):  # etcd came in a package, and used its unit until now
             for unit, text in self.config["units"].items():
                 write_file(Path(unit), text)
             run_systemctl("daemon-reload")
@@ -87,7 +87,7 @@ class Etcd:
     def select_package(self) -> None:
         """Use the etcd of the distribution's package from the next start on."""
         current = self.releases / "current"
-        if current.exists():
+        if exists(current):
             self.unit.unlink(missing_ok=True)
             for program in current.iterdir():
                 Path("/usr/local/bin", program.name).unlink(missing_ok=True)
@@ -158,7 +158,7 @@ class Etcd:
 
     def remove_snapshot_setting(self) -> None:
         """Restore the normal snapshot interval from the next start on."""
-        if self.dropin.exists():
+        if exists(self.dropin):
             self.dropin.unlink()
             run_systemctl("daemon-reload")
         SNAPSHOT_SETTING.unlink(missing_ok=True)

@@ -12,6 +12,7 @@ from pathlib import Path
 from imagegen.on_member.common.certificates import read_file, read_key
 from imagegen.on_member.common.contract import ApplyConfig, FileEntry
 from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import exists
 from imagegen.on_member.common.going_back import (
     is_issued_earlier,
     is_revoked,
@@ -51,7 +52,7 @@ class NewFile:
         self.content: bytes | None = None
         if not self.source:
             self.content = decode_content(entry["content"], entry["encoding"])
-        elif self.source.exists():
+        elif exists(self.source):
             self.content = self.source.read_bytes()
 
     @property
@@ -100,7 +101,7 @@ def check_new_files(files: Sequence[NewFile], staged: dict[str, str], member: st
             check_new_certificate(file, staged, member)
         elif file.kind == "crl":
             check_new_crl(file)
-        elif file.kind == "token-key" and file.content is None and not file.path.exists():
+        elif file.kind == "token-key" and file.content is None and not exists(file.path):
             raise FailedError(
                 f"{file.path.name} is not in this script's directory; etcd cannot start without it"
             )

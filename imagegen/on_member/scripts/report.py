@@ -24,6 +24,7 @@ from imagegen.on_member.common.contract import (
 )
 from imagegen.on_member.common.data import list_wal_files, read_wal_owner
 from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import exists
 from imagegen.on_member.common.system import get_etcd_version, show_unit
 from imagegen.on_member.scripts.new_files import identify_program
 from imagegen.on_member.scripts.next_start import measure_database
@@ -52,7 +53,7 @@ def report_state(config: ReportConfig, _folder: Path, _option: bool) -> ScriptRe
         "active_timers": [name for name in timers if units[name]["ActiveState"] == "active"],
         "ids": read_ids(config),
         "database_size": measure_database(data),
-        "free_space": shutil.disk_usage(data).free if data.exists() else None,
+        "free_space": shutil.disk_usage(data).free if exists(data) else None,
     }
     return {"state": "done", "report": report}
 

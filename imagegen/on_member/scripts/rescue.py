@@ -24,6 +24,7 @@ from imagegen.on_member.common.contract import ChangeConfig, LogPosition, Script
 from imagegen.on_member.common.data import read_wal_owner
 from imagegen.on_member.common.database import Contents
 from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import exists, list_matching
 from imagegen.on_member.scripts.rescue_etcd import apply_wal
 from imagegen.on_member.scripts.rescue_wal import (
     find_last_entry,
@@ -75,11 +76,13 @@ def find_folders(settings: dict[str, str], *, before_restore: bool) -> tuple[Pat
     """Return the data and WAL directories, or the folders that the last restore has kept."""
     data_dir, kept = Path(settings["ETCD_DATA_DIR"]), ""
     if before_restore:
-        folders = sorted(data_dir.glob("before-*"), key=lambda path: path.lstat().st_mtime)
+        folders = sorted(
+            list_matching(data_dir, "before-*"), key=lambda path: path.lstat().st_mtime
+        )
         if not folders:
             raise FailedError(f"{data_dir} does not contain any pre-restore data")
         kept = folders[-1].name
-    if not (data_dir / kept / DATABASE).exists():
+    if not exists(data_dir / kept / DATABASE):
         hint = "if the member has a separate disk for its data, mount it first"
         raise FailedError(f"{data_dir / kept} does not contain a database", hint)
     own_wal = settings.get("ETCD_WAL_DIR")
@@ -152,11 +155,11 @@ def read_contents(database: Path) -> Contents:
 
 def list_data_files(data_dir: Path, wal_dir: Path) -> dict[str, Path]:
     """Return the files that etcd needs, by their path in the copy. The database is the first."""
-    snapshots = sorted((data_dir / "member/snap").glob("*.snap*"))
+    snapshots = list_matching(data_dir / "member/snap", "*.snap*")
     return {
         DATABASE: data_dir / DATABASE,
         **{f"member/snap/{path.name}": path for path in snapshots},
-        **{f"member/wal/{path.name}": path for path in sorted(wal_dir.glob("*.wal"))},
+        **{f"member/wal/{path.name}": path for path in list_matching(wal_dir, "*.wal")},
     }
 
 

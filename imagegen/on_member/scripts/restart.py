@@ -14,7 +14,7 @@ from imagegen.on_member.common.certificates import read_file
 from imagegen.on_member.common.connections import create_client_tls
 from imagegen.on_member.common.contract import ApplyConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.openssl import parse_date, read_field
 from imagegen.on_member.common.system import show_unit
 from imagegen.on_member.scripts.journal import explain_exit
@@ -56,7 +56,7 @@ class Restart:
     @property
     def is_due(self) -> bool:
         """Tell whether this script, or an interrupted one, has asked for a restart."""
-        return self.pending.exists()
+        return exists(self.pending)
 
     def request(self) -> None:
         """Record that etcd needs a restart. Call this before the change that needs it."""
@@ -123,7 +123,7 @@ class Restart:
 
     def _restore_settings(self) -> None:
         """Start etcd with the previous settings, if this script has changed them."""
-        if not self.config["lines"] or not self.saved.exists():
+        if not self.config["lines"] or not exists(self.saved):
             return
         settings = self.saved.replace(self.config["settings"])
         os.sync()

@@ -14,7 +14,7 @@ from typing import Any
 from imagegen.on_member.common.contract import ScriptConfig, ScriptResult
 from imagegen.on_member.common.environment import parse_environment
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import EXISTING, locate
+from imagegen.on_member.common.files import EXISTING, exists, locate
 
 #: The file descriptor on which the launcher passes the configuration (launcher.sh.j2).
 CONFIG_DESCRIPTOR = 3
@@ -58,7 +58,7 @@ def check_machine(config: ScriptConfig) -> None:
     member, host = config["member"], os.uname().nodename.partition(".")[0]
     if os.geteuid():
         raise FailedError("this script must run as root")
-    if host != member and not locate(config, EXISTING).exists():
+    if host != member and not exists(locate(config, EXISTING)):
         raise FailedError(
             f"this script is for {member}, but this machine's host name is {host}",
             f"run it on {member}. If this is {member}, rename it: hostnamectl hostname {member}",

@@ -9,7 +9,7 @@ from pathlib import Path
 from imagegen.on_member.common.contract import ApplyConfig, SettingsConfig
 from imagegen.on_member.common.environment import edit_environment, parse_environment
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.system import show_unit
 from imagegen.on_member.scripts.script import announce
 
@@ -39,7 +39,7 @@ def compose_settings(path: Path, lines: Mapping[str, str]) -> str:
 def check_named_files(config: ApplyConfig) -> None:
     """Check that the files exist that the new settings name."""
     for name, path in config["named_files"].items():
-        if not Path(path).exists():
+        if not exists(Path(path)):
             raise FailedError(f"cannot set {name}: {path} does not exist, so etcd would not start")
 
 
@@ -48,7 +48,7 @@ def change_settings(config: SettingsConfig, changes: dict[str, str]) -> None:
     path, saved = Path(config["settings"]), Path(config["saved_settings"])
     old, status = path.read_bytes(), path.stat()
     access = status.st_mode & 0o777, (status.st_uid, status.st_gid)
-    if not saved.exists():
+    if not exists(saved):
         write_file(saved, old, *access)
     write_file(path, compose_settings(path, changes), *access)
     for name, line in changes.items():
@@ -61,7 +61,7 @@ def drop_outdated_copy(config: ApplyConfig) -> None:
     Restoring them could make etcd accept revoked clients again.
     """
     saved = Path(config["saved_settings"])
-    if not saved.exists():
+    if not exists(saved):
         return
     environment = read_etcd_environment().items()
     old, new = read_variables(saved).items(), read_variables(Path(config["settings"])).items()

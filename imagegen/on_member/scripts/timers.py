@@ -8,7 +8,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import ApplyConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import open_path
+from imagegen.on_member.common.files import exists, open_path
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.packages import has_apt, try_install
 from imagegen.on_member.scripts.script import announce
@@ -16,7 +16,7 @@ from imagegen.on_member.scripts.script import announce
 
 def remove_obsolete_files(config: ApplyConfig) -> bool:
     """Remove timers that are not in the spec, and their files. Return whether there were any."""
-    paths = [path for path in map(Path, config["obsolete"]) if path.exists()]
+    paths = [path for path in map(Path, config["obsolete"]) if exists(path)]
     for path in paths:
         if path.suffix == ".timer":
             run_systemctl("disable", "--now", path.name)

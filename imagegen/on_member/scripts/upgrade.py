@@ -28,7 +28,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import ScriptResult, UpgradeConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import link
+from imagegen.on_member.common.files import exists, link
 from imagegen.on_member.common.system import get_etcd_version, parse_version
 from imagegen.on_member.scripts.etcd_unit import EndedError, Etcd
 from imagegen.on_member.scripts.next_start import check_next_start
@@ -80,7 +80,7 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
             check_conditions(etcd, running, release)
             if packages is None:
                 fetch(etcd, release, folder)
-            if not etcd.unit.exists():
+            if not exists(etcd.unit):
                 copy_packaged_etcd(etcd, running)
             prepare_wal(etcd, running, release)
             switch(etcd, running, release, packages)

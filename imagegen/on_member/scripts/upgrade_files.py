@@ -10,7 +10,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import Installation
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.release import fetch_pinned
 from imagegen.on_member.common.system import get_etcd_version, run_program
@@ -47,13 +47,13 @@ def run_apt(*command: str) -> str:
 
 def fetch(etcd: Etcd, release: str, folder: Path) -> None:
     """Install the release next to the running one."""
-    if (etcd.releases / release / "etcd").exists():
+    if exists(etcd.releases / release / "etcd"):
         return
     if release != etcd.config["install"]["version"]:
         raise FailedError(f"{etcd.releases}/{release} is missing")
     for file in etcd.config["install"]["files"]:
         for archive in (Path.cwd() / file["name"], folder / file["name"]):
-            if archive.exists():
+            if exists(archive):
                 file["url"] = archive.as_uri()
     try:
         fetch_pinned(etcd.config, Progress(etcd.config, "fetch"))

@@ -23,6 +23,7 @@ from typing import Any
 
 from imagegen.on_member.common.contract import UpgradeConfig
 from imagegen.on_member.common.data import list_wal_files
+from imagegen.on_member.common.files import list_matching
 from imagegen.on_member.common.protobuf import read_fields
 from imagegen.on_member.common.system import parse_version
 
@@ -104,7 +105,7 @@ def find_last_snapshot(config: UpgradeConfig) -> int:
 
 def list_snapshots(config: UpgradeConfig) -> set[int]:
     """Return the index of each snapshot file."""
-    files = Path(config["data_dir"], "member/snap").glob("*.snap")
+    files = list_matching(Path(config["data_dir"], "member/snap"), "*.snap")
     return {int(path.stem.partition("-")[2], 16) for path in files}
 
 

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import BackupConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import open_path, write_file
+from imagegen.on_member.common.files import exists, open_path, write_file
 from imagegen.on_member.common.system import run_program, show_unit
 from imagegen.on_member.timers.backup_repository import Repository
 from imagegen.on_member.timers.backup_run import WEEK, BackupRun
@@ -52,7 +52,7 @@ def run_backup(config: BackupConfig, state: Path) -> int:
     try:
         work.mkdir()
         os.chdir(work)
-        request = REQUEST.read_text() if REQUEST.exists() else ""
+        request = REQUEST.read_text() if exists(REQUEST) else ""
         BackupRun(config, state, Repository(config)).run(request)
     except (BackupError, FailedError, OSError) as problem:
         error = problem if isinstance(problem, BackupError) else BackupError("disk", problem)

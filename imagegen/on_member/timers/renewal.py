@@ -24,7 +24,7 @@ from imagegen.on_member.common.certificates import install_certificate, read_fil
 from imagegen.on_member.common.connections import connect, create_client_tls, exchange, get
 from imagegen.on_member.common.contract import RenewalConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.openssl import parse_date, read_crl_field, read_field
 from imagegen.on_member.timers.metrics import Sample, write_metrics
 from imagegen.on_member.timers.published import (
@@ -50,7 +50,7 @@ def renew(config: RenewalConfig, state: Path) -> None:
         path = Path(files["path"])
         # Only `imagegen certs revoke` installs a member's first CRL, because etcd then has to
         # restart.
-        if config["url"] and path.exists():
+        if config["url"] and exists(path):
             if reason := try_update(config, state, name, files):
                 print(f"{name}: kept the installed file: {reason}")
             labels = {"file": path.name, "reason": reason}

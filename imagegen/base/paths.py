@@ -1,0 +1,54 @@
+"""Examine paths without taking an unreadable one for a missing one.
+
+Since Python 3.14, ``Path.exists`` and its relatives return False after any error, and ``Path.glob``
+has always skipped directories that it may not read. These functions raise OSError instead.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+#: The errors which prove that a path leads to nothing.
+_MISSING = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+
+
+def exists(path: Path) -> bool:
+    """Tell whether a path exists. A dangling link does not."""
+    return bool(_read_mode(path))
+
+
+def is_dir(path: Path) -> bool:
+    """Tell whether a path leads to a directory."""
+    return stat.S_ISDIR(_read_mode(path))
+
+
+def is_file(path: Path) -> bool:
+    """Tell whether a path leads to a regular file."""
+    return stat.S_ISREG(_read_mode(path))
+
+
+def is_symlink(path: Path) -> bool:
+    """Tell whether a path is a symbolic link."""
+    return stat.S_ISLNK(_read_mode(path, follow_symlinks=False))
+
+
+def list_matching(directory: Path, pattern: str) -> list[Path]:
+    """Return the sorted entries whose names match a pattern. A missing directory has none."""
+    if not is_dir(directory):
+        return []
+    return sorted(path for path in directory.iterdir() if fnmatchcase(path.name, pattern))
+
+
+def _read_mode(path: Path, *, follow_symlinks: bool = True) -> int:
+    """Return the type and the permissions of a path, or 0 if it is missing."""
+    try:
+        return path.stat(follow_symlinks=follow_symlinks).st_mode
+    except ValueError:  # a file's name cannot contain a null byte
+        return 0
+    except OSError as error:
+        if error.errno in _MISSING:
+            return 0
+        raise
