@@ -6,10 +6,8 @@
 set -eu
 root=$1
 
-# In Debian's cloud images, cloud-init manages /etc/hosts.
 cat >"$root/etc/cloud/cloud.cfg.d/01_debian_cloud.cfg" <<CFG
 datasource_list: [$DATASOURCES]
-manage_etc_hosts: true
 # The only locale that exists without locale-gen. With en_US, cloud-init fails on Debian 12.
 locale: C.UTF-8
 CFG

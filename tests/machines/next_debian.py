@@ -19,7 +19,8 @@ from .drill import require
 
 #: As in Debian's release notes, but while the machine is off: an emulated guest needs 30 minutes.
 _UPGRADE = """
-    sources=/etc/apt/sources.list.d/guest.list
+    rm /etc/apt/sources.list.d/debian.sources
+    sources=/etc/apt/sources.list.d/next.list
     echo 'deb [trusted=yes] file:/mnt ./' >$sources
     printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d
     chmod 0755 /usr/sbin/policy-rc.d

@@ -61,16 +61,13 @@ def red_hat_recovery(testbed: Testbed) -> str:
 
 
 def _create_spec(testbed: Testbed, key: str, *, install: dict[str, Any]) -> dict[str, Any]:
-    spec = example(
+    return example(
         3,
         distribution=testbed.image.release.distribution,
         install=install,
         ssh_authorized_keys=[key],
         ssh={"user": "rocky"},
     )
-    for member in spec["members"]:
-        member.pop("mac", None)  # as in the spec of `imagegen init`
-    return spec
 
 
 def _check_guest(cluster: VirtualCluster) -> None:

@@ -17,7 +17,7 @@ from imagegen.lab.network import BRIDGE
 from tests.conftest import ROOT
 from tests.docs.pages import list_blocks
 from tests.harness.virtual.cloud_image import build_cloud_image
-from tests.harness.virtual.cluster import FIRST_BOOT, Member, VirtualCluster
+from tests.harness.virtual.cluster import CLOUD_INIT_DONE, FIRST_BOOT, Member, VirtualCluster
 from tests.harness.virtual.image import get_cache_directory
 from tests.harness.virtual.network import WebServer
 from tests.harness.virtual.testbed import Testbed, example
@@ -81,6 +81,21 @@ def ubuntu(testbed: Testbed) -> str:
         drill.check_membership(cluster)
         drill.check_reads(cluster, "rebooted")
     return f"last of 3 healthy after {max(member.healthy for member in figures):.0f} s"
+
+
+def early_address(testbed: Testbed) -> str:
+    """Boot one member with `mac`, whose NIC has an address before cloud-init runs."""
+    spec = _compose_spec(testbed, "early-address", 1)
+    with testbed.cluster(testbed.build("early-address", spec)) as cluster:
+        (member,) = cluster.members
+        member.machine.power_on()
+        member.machine.wait_for_line(CLOUD_INIT_DONE, FIRST_BOOT)
+        member.sh("systemctl is-active early-address")
+        nic, _, *addresses = member.sh("ip -4 -brief address show scope global").split()
+        require(nic.startswith("en") and addresses == ["10.240.0.11/24"], f"{nic}: {addresses}")
+        cluster.wait_for_state("healthy")
+        drill.detached(cluster, testbed)
+    return f"healthy on {nic}, also without its seed"
 
 
 def hardened(testbed: Testbed) -> str:
@@ -171,4 +186,10 @@ def _read_boot(member: Member) -> str:
 
 
 #: Each scenario needs the guest that the Makefile selects for it.
-UBUNTU = {"ubuntu": ubuntu, "hardened": hardened, "firewalled": firewalled, "weekly": weekly}
+UBUNTU = {
+    "ubuntu": ubuntu,
+    "early-address": early_address,
+    "hardened": hardened,
+    "firewalled": firewalled,
+    "weekly": weekly,
+}

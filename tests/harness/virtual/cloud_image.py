@@ -139,7 +139,7 @@ def _format_installation(image: Image, packages: Sequence[str]) -> str:
 def _change_copy(image: Image, change: str, script: str) -> Image:
     def create(folder: Path) -> None:
         copy = replace(image, path=folder)
-        shutil.copytree(image.packages, copy.packages)
+        shutil.copytree(image.packages, copy.packages, symlinks=True)
         run("cp", "--sparse=always", str(image.disk), str(copy.disk), timeout=600)
         run_on_disk(copy, script)
 

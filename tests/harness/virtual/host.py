@@ -19,7 +19,7 @@ PACKAGES = (
     "etcd-client",
     "fdisk",  # sfdisk, for disks with partitions
     "genisoimage",  # seeds for guests that test the suite itself
-    "gnupg",  # signs the package source of guests like Ubuntu
+    "gnupg",  # signs the guests' package source
     "iproute2",
     "mmdebstrap",
     "qemu-utils",  # qemu-img

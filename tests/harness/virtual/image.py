@@ -150,7 +150,9 @@ class Image:
 
     def with_files(self, files: Mapping[str, bytes], path: Path) -> Self:
         """Create a copy with additional files for root, as an image builder would."""
-        shutil.copytree(self.path, path, ignore=shutil.ignore_patterns(self.disk.name))
+        shutil.copytree(
+            self.path, path, symlinks=True, ignore=shutil.ignore_patterns(self.disk.name)
+        )
         copy = replace(self, path=path)
         run("cp", "--sparse=always", str(self.disk), str(copy.disk), timeout=300)
         for guest_path, content in files.items():

@@ -29,7 +29,6 @@ system_info:
   default_user: {name: rocky, gecos: Cloud User, groups: [adm, systemd-journal]}
   network: {renderers: [network-manager], activators: [network-manager]}
 CFG
-    sed -i '/^manage_etc_hosts:/d' "$root/etc/cloud/cloud.cfg.d/01_debian_cloud.cfg"
     sed -i -E '/^ *- (apt.configure|apt.pipelining|grub.dpkg)$/d' "$root/etc/cloud/cloud.cfg"
 }
 
@@ -45,5 +44,3 @@ use_python_3_9
 configure_cloud_init
 remove_debian_traits
 sed -i 's|secure_path=.*|secure_path=/sbin:/bin:/usr/sbin:/usr/bin|' "$root/etc/sudoers"
-# The first interface keeps the name eth0, as with net.ifnames=0.
-ln -s /dev/null "$root/etc/systemd/network/99-default.link"

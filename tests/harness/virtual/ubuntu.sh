@@ -45,7 +45,6 @@ RELEASE
     # the suite's own mirror replaces here.
     cat >"$root/etc/cloud/cloud.cfg.d/02_ubuntu.cfg" <<CFG
 apt: {preserve_sources_list: false}
-manage_etc_hosts: false
 system_info:
   distro: ubuntu
   default_user: {name: ubuntu, gecos: Ubuntu, groups: [adm, cdrom, dip, lxd, sudo]}
@@ -55,31 +54,12 @@ system_info:
     - arches: [default]
       failsafe: {primary: "$PACKAGE_SOURCE/ubuntu", security: "$PACKAGE_SOURCE/ubuntu"}
 CFG
-    sed -i '/^manage_etc_hosts:/d' "$root/etc/cloud/cloud.cfg.d/01_debian_cloud.cfg"
 }
 
-# The key signs only this archive, and is deleted afterwards.
-create_archive() (
-    export GNUPGHOME APT_CONFIG="$MMDEBSTRAP_APT_CONFIG"
-    GNUPGHOME=$(mktemp --directory)
-    trap 'gpgconf --kill all; rm -rf "$GNUPGHOME"' EXIT
-    gpg --quiet --batch --passphrase '' --quick-generate-key 'Test archive' ed25519 sign never
-    gpg --export >"$root/usr/share/keyrings/ubuntu-archive-keyring.gpg"
-    mkdir -p "$POOL/../ubuntu/pool"
-    cd "$POOL/../ubuntu"
-    cp "$POOL"/*.deb pool
-    for suite in $codename $codename-updates $codename-backports $codename-security; do
-        for component in main restricted multiverse universe; do
-            index=dists/$suite/$component/binary-amd64
-            mkdir -p "$index"
-            touch "$index/Packages"
-        done
-        [ "$suite" != $codename ] || apt-ftparchive packages pool >"$index/Packages"
-        apt-ftparchive -o "APT::FTPArchive::Release::Suite=$suite" release "dists/$suite" |
-            gpg --clearsign >InRelease
-        mv InRelease "dists/$suite"
-    done
-    rm "$root/etc/apt/sources.list.d/guest.list"
+use_ubuntu_archive() {
+    cp "$root/usr/share/keyrings/test-archive.gpg" "$root/usr/share/keyrings/ubuntu-archive-keyring.gpg"
+    rm -r "$root/etc/apt/mirrors" "$root/etc/apt/sources.list.d/debian.sources" \
+        "$root/etc/cloud/cloud.cfg.d/01_mirrors.cfg"
     cat >"$root/etc/apt/sources.list.d/ubuntu.sources" <<SOURCES
 Types: deb
 URIs: $PACKAGE_SOURCE/ubuntu
@@ -87,13 +67,43 @@ Suites: $codename
 Components: main universe
 Signed-By: /usr/share/keyrings/ubuntu-archive-keyring.gpg
 SOURCES
-)
+}
 
-create_archive
+# Ubuntu's initrd asks for a lease on each NIC. This unit leaves them as on a LAN with DHCP.
+assign_early_address() {
+    cat >"$root/usr/local/sbin/early-address" <<'SCRIPT'
+#!/bin/sh -e
+udevadm settle
+for nic in /sys/class/net/e*; do
+    host=$((100 + 0x$(cut -d : -f 6 "$nic/address") % 100))
+    ip link set "${nic##*/}" up
+    ip address add "10.240.0.$host/24" dev "${nic##*/}" valid_lft 3600 preferred_lft 3600
+done
+mkdir -p /run/systemd/network
+printf '[Match]\nType=ether\n[Network]\nDHCP=yes\n' >/run/systemd/network/zzzz-default.network
+SCRIPT
+    chmod 0755 "$root/usr/local/sbin/early-address"
+    cat >"$root/etc/systemd/system/early-address.service" <<UNIT
+[Unit]
+DefaultDependencies=no
+After=systemd-udev-trigger.service systemd-udevd.service
+Before=cloud-init-local.service systemd-networkd.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/usr/local/sbin/early-address
+
+[Install]
+WantedBy=sysinit.target
+UNIT
+    chroot "$root" systemctl enable early-address.service
+}
+
+use_ubuntu_archive
+assign_early_address
 restart_services_after_updates
 configure_cloud_init
 chroot "$root" systemctl disable ssh.service
 chroot "$root" systemctl enable ssh.socket
-# On a slow machine, udev may rename an interface back after cloud-init has named it.
-ln -s /dev/null "$root/etc/systemd/network/99-default.link"
 use_rust_programs
