@@ -44,8 +44,11 @@ pins:  ## update the pinned versions of all dependencies
 	$(PINS) dev --constraint .ci/pins/run.txt --output-file .ci/pins/dev.txt \
 	  $$(sed -n 's/^\([^ =]*\)==.*/--no-emit-package \1/p' .ci/pins/run.txt)
 
-demo: $(VENV)/.runs  ## build the example cluster of examples/icc-etcd.yaml
-	$(BIN)/imagegen build examples/icc-etcd.yaml --output out --pki pki
+# Each run makes a new cluster, because earlier seeds may be outdated or past their deadline.
+DEMO := build/demo
+demo: $(VENV)/.runs  ## build examples/icc-etcd.yaml in build/demo/, with new keys each time
+	rm -rf $(DEMO)
+	$(BIN)/imagegen build examples/icc-etcd.yaml --output $(DEMO)/out --pki $(DEMO)/pki
 
 PROCESSORS = $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 
@@ -71,8 +74,8 @@ test-programs-core: venv  ## the same without the tests that are marked full
 test-oldest: venv  ## test with the oldest versions of the dependencies in pyproject.toml
 	$(call test_with,$$($(DEPENDENCIES) | sed 's/>=\([0-9.]*\).*/==\1/'))
 
-test-newest: venv  ## the same with the newest versions
-	$(call test_with,$$($(DEPENDENCIES)))
+test-newest: venv  ## the same with the newest versions, also beyond the limits in pyproject.toml
+	$(call test_with,$$($(DEPENDENCIES) | sed 's/,<.*//'),$(TYPER_TESTS))
 
 # Python finds these versions first, and all other packages in the environment. The tests use every
 # dependency: they build, check and inspect clusters, and connect to simulated members.
@@ -80,10 +83,12 @@ DEPENDENCIES = sed -n '/^dependencies/,/^]/s/^ *"\([^"]*\)".*/\1/p' pyproject.to
 define test_with
 	rm -rf $(VENV)/$@
 	$(PIP) --target $(VENV)/$@ $(1)
-	PYTHONPATH=$(VENV)/$@ $(BIN)/pytest --numprocesses auto $(VERSION_TESTS)
+	PYTHONPATH=$(VENV)/$@ $(BIN)/pytest --numprocesses auto $(VERSION_TESTS) $(2)
 endef
 VERSION_TESTS = tests/cli/test_cli.py tests/cli/test_conveniences.py \
   tests/cli/test_docs_command.py tests/live/test_grpc.py
+# These read the types of options as the pinned Typer has them.
+TYPER_TESTS = tests/compatibility/test_compatibility.py tests/docs/test_docs.py
 
 test-crashes: venv  ## interrupt every command at each system call; needs strace
 	$(BIN)/pytest -m crashes --numprocesses auto
@@ -147,7 +152,7 @@ packer-test: venv  ## build a golden image with Packer, and boot a member from i
 	$(BOOT) golden-one
 
 boot-ubuntu: venv  ## boot and change a cluster of Debian with Ubuntu's components, and build its golden image; needs root
-	$(BOOT) --release ubuntu-like ubuntu golden-package
+	$(BOOT) --release ubuntu-like early-address ubuntu golden-package
 
 boot-hardened: venv  ## the same guest with a firewall and other rules of the CIS benchmarks; needs root
 	$(BOOT) --release hardened hardened firewalled golden-release
@@ -261,5 +266,5 @@ AIRGAP = out/airgap
 airgap: $(VENV)/.runs  ## collect the wheels for an offline install in out/airgap/
 	$(BIN)/pip wheel --quiet --disable-pip-version-check --wheel-dir $(AIRGAP) .
 
-clean:  ## delete everything that make has created, except pki/
+clean:  ## delete everything that make has created
 	rm -rf $(VENV) out dist build .pytest_cache .mypy_cache .ruff_cache .hypothesis

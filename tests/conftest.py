@@ -19,6 +19,7 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
 from imagegen.specification.read import parse_spec
 from tests.helpers.network_guard import install_network_guard
+from tests.helpers.programs import OWN_SUITES, begin_test, check_program_is_allowed
 
 pytest_plugins = [
     "tests.helpers.linux_only",
@@ -37,8 +38,6 @@ FROZEN = ROOT / "imagegen/compatibility/frozen"
 MODULE_PATHS = sorted(path for path in ROOT.glob("imagegen/**/*.py") if path.parent != FROZEN)
 NOW = datetime(2026, 12, 1, 12, 0, tzinfo=UTC)
 
-#: The markers of the suites other than `make test` and `make test-programs`.
-_OWN_SUITES = ("clients", "crashes", "etcd", "kubernetes")
 #: Files with fixtures that skip their tests without root.
 ROOT_ONLY_FILES = {ROOT / "tests/first_boot/test_log_directory.py"}
 
@@ -52,6 +51,8 @@ def pytest_configure() -> None:
     install_network_guard()
     # Programs such as cloud-init run blkid by name, but these directories are only on root's PATH.
     os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
+    # The developer's own settings could sign each commit, or ignore the files of a store.
+    os.environ.update(GIT_CONFIG_GLOBAL=os.devnull, GIT_CONFIG_NOSYSTEM="1")
 
 
 def pytest_collection_finish() -> None:
@@ -60,8 +61,14 @@ def pytest_collection_finish() -> None:
     gc.set_threshold(50_000)
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    begin_test(item)
+
+
 def require_program(name: str) -> str:
     """Return the path of a program, or skip the test if it is not installed."""
+    check_program_is_allowed(name)
     path = shutil.which(name) or shutil.which(name, path="/usr/sbin:/sbin")
     if not path:
         pytest.skip(f"{name} is not installed")
@@ -81,7 +88,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Move tests to `make test-programs` if they are slow, or need root or servers."""
     cases: dict[str, list[pytest.Item]] = defaultdict(list)
     for item in items:
-        if any(map(item.get_closest_marker, _OWN_SUITES)):
+        if any(map(item.get_closest_marker, OWN_SUITES)):
             continue
         if (
             "starts_servers" in getattr(item, "fixturenames", ())
@@ -105,7 +112,7 @@ def _skip_syncs(request: pytest.FixtureRequest) -> Iterator[None]:
     """Keep `make test` from waiting for the disk. The other suites cut the power."""
     with pytest.MonkeyPatch.context() as patch:
         is_marked = request.node.get_closest_marker
-        if is_marked("slow") or not any(map(is_marked, ("programs", *_OWN_SUITES))):
+        if is_marked("slow") or not any(map(is_marked, ("programs", *OWN_SUITES))):
             patch.setattr(os, "fsync", lambda _: None)
         yield
 

@@ -1,4 +1,4 @@
-# Check every pull request, and main, with the Python versions of Debian 12 and 13.
+# Check every pull request, and main, with each supported version of Python.
 name: test
 on:
   pull_request:
@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.13"]
+        python: ["3.11", "3.12", "3.13", "3.14"]
     steps:
       - uses: actions/checkout@v4
         with:

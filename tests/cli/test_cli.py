@@ -927,6 +927,7 @@ def test_certs_list_of_several_clusters(workdir):
     assert "never-built" in run.err
 
 
+@pytest.mark.programs
 def test_certificates_from_cfssl(tmp_path):
     """Build the example for imported certificates, without the CA key."""
     require_program("cfssl")

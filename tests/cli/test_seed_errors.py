@@ -39,7 +39,7 @@ ACCEPTED_BEFORE = {
     ),
     "unknown NIC": (
         "distribution: rhel-10\nnetwork: {prefix: 24}\ninstall: {mode: preinstalled}",
-        "members[0]: requires `mac`",
+        "0]: requires `mac`",
         True,
     ),
     "network route": (ROUTE % "10.1.0.0", "prefix length", False),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -17,6 +16,7 @@ import imagegen
 from tests.conftest import require_program
 from tests.docs.pages import list_blocks, list_inline_code, list_shell_lines, read, split_sections
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.helpers.programs import PYTHON
 
 README = read(Path("README.md"))
 _, _, SPEC, BUILD, FILES, USER_DATA, STATUS = (block for _, block in list_blocks(README))
@@ -27,7 +27,7 @@ def type_in_new_home(home: Path, commands: Sequence[str]) -> str:
     (home / ".ssh").mkdir()
     create_key = (require_program("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f")
     subprocess.run((*create_key, home / ".ssh/id_ed25519"), check=True)
-    script = "\n".join((f'imagegen() {{ {sys.executable} -m imagegen "$@"; }}', *commands))
+    script = "\n".join((f'imagegen() {{ {PYTHON} -m imagegen "$@"; }}', *commands))
     done = subprocess.run(
         ("sh", "-ec", script),
         cwd=home, env=os.environ | {"HOME": str(home)}, capture_output=True, text=True, check=False,

@@ -65,6 +65,7 @@ def test_keys_outside_user_data(example, secrets):
     assert "PRIVATE" not in repr(node)
 
 
+@pytest.mark.programs
 def test_the_path_unit_for_keys_is_valid(tmp_path):
     """Create a valid path unit that starts first boot."""
     program = require_program("systemd-analyze")
@@ -121,6 +122,7 @@ def test_hosts_may_name_the_loopback_address_too():
     assert [line for line in lines if line.startswith("::1 ")][-1] == "::1 here local"
 
 
+@pytest.mark.programs
 def test_units_pass_systemd(tmp_path):
     """Check the units with systemd itself."""
     program = require_program("systemd-analyze")

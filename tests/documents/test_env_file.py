@@ -93,6 +93,7 @@ def test_a_shell_reads_the_same(tmp_path: Path, value: str) -> None:
 
 @given(texts)
 @peer_settings
+@pytest.mark.programs
 def test_systemd_reads_the_same(tmp_path: Path, value: str) -> None:
     undone_by_expansion = value.replace("$", "$$")
     assert read_by_systemd(f"X={quote_env(undone_by_expansion)}\n", tmp_path) == value
@@ -103,6 +104,7 @@ def test_systemd_reads_the_same(tmp_path: Path, value: str) -> None:
 @example('"\\')
 @example("'a' \"b\"c'd' \\\r e \t\n")
 @peer_settings
+@pytest.mark.programs
 def test_the_parser_agrees_with_systemd(tmp_path: Path, value: str) -> None:
     """Accept any text, valid or not, with one assignment, because systemd skips empty values."""
     try:
@@ -129,6 +131,7 @@ def test_characters_that_systemd_rejects_are_errors(char: str) -> None:
         quote_env(f"a{char}")
 
 
+@pytest.mark.programs
 def test_systemd_rejects_these_characters(tmp_path: Path) -> None:
     assert read_by_systemd("X=a\n", tmp_path) == "a"
     for char in ("\ufdd0", "\uffff", "\U0001fffe"):

@@ -30,6 +30,7 @@ def test_each_member_has_its_own_label_for_keys():
         ("/.etcd/.data", r"\x2eetcd-.data.mount"),
     ],
 )
+@pytest.mark.programs
 def test_mount_units_are_named_by_systemds_rules(path, unit):
     """Compute the unit's name, because systemd requires it for a mount point."""
     assert guest.get_mount_unit_name(path) == unit

@@ -41,6 +41,7 @@ def test_each_file_has_a_comment_and_no_defaults(example):
 
 
 @pytest.mark.parametrize("example", RENDERED)
+@pytest.mark.programs
 def test_commands_are_short_and_pass_shellcheck(example):
     user_data = documents(example).user_data
     files = files_in(user_data)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dis
 import re
 from collections.abc import Iterator
+from itertools import zip_longest
 from types import CodeType
 
 import pytest
@@ -17,13 +18,21 @@ from imagegen.documents.shorten import shorten
 def list_instructions(code: CodeType) -> Iterator[tuple[str, object]]:
     """Yield the instructions, with each local variable as the number of its first use."""
     numbers: dict[object, int] = {}
-    for step in dis.get_instructions(code):
+    steps = list(dis.get_instructions(code))
+    for step, following in zip_longest(steps, steps[1:]):
+        if following and following.argval == "__static_attributes__":
+            continue  # Python 3.13 lists the attributes of `self`, only as an optimisation
         if isinstance(step.argval, CodeType):
             yield from list_instructions(step.argval)
-        elif step.opname in ("MAKE_CELL", "LOAD_CLOSURE"):  # these are sorted by name
-            yield step.opname, None
         elif step.opcode in (*dis.haslocal, *dis.hasfree):
-            yield step.opname, numbers.setdefault(step.argval, len(numbers))
+            # Since Python 3.13, one instruction can have two variables.
+            names = step.argval if isinstance(step.argval, tuple) else (step.argval,)
+            for name in names:
+                is_cell = name in (*code.co_cellvars, *code.co_freevars)
+                if is_cell and "DEREF" not in step.opname:  # a closure's cells are sorted by name
+                    yield step.opname, None
+                else:
+                    yield step.opname, numbers.setdefault(name, len(numbers))
         else:
             yield step.opname, step.argval
 

@@ -131,6 +131,7 @@ def test_installed_packages_are_not_installed_again(alone: Member) -> None:
     ],
     ids=["one more", "pinned"],
 )
+@pytest.mark.programs
 def test_etcd_is_held_until_a_version_is_pinned(
     alone: Member, packages: list[str], brought: str
 ) -> None:

@@ -24,6 +24,7 @@ AS_ROOT = pytest.mark.skipif(os.getuid() != 0, reason="only root can give files 
 NOBODY = 65534
 
 
+@pytest.mark.programs
 def test_a_key_is_never_readable_for_others(tmp_path: Path) -> None:
     """Create a key with mode 0600 at once, even after an interrupted run."""
     program = tmp_path / "firstboot"

@@ -247,6 +247,7 @@ def test_the_unit_of_a_release_can_create_the_wal_directory(tmp_path):
     assert writable == ["ReadWritePaths=-/var/lib/etcd/data", "ReadWritePaths=-/var/lib/etcd"]
 
 
+@pytest.mark.programs
 def test_systemd_knows_every_line_of_the_unit(tmp_path):
     """systemd ignores unknown lines, and hardening would be lost with them."""
     require_program("systemd-analyze")
@@ -450,8 +451,8 @@ def test_an_upgrade_that_cannot_be_prepared(tmp_path):
     assert not (tmp_path / "there/out/pinned/upgrade").exists()
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.programs
 def test_the_upgrade_script(count, tmp_path):
     """Shellcheck accepts the script, and its embedded JSON and Python files are valid."""
     text = "".join(MEMBERS.splitlines(keepends=True)[: 2 + count]) + RELEASE

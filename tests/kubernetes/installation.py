@@ -17,13 +17,14 @@ from tests.harness.namespaces.cluster import NamespaceCluster
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
 from tests.harness.waiting import eventually
+from tests.helpers.programs import PYTHON
 from tests.kubernetes.control_plane import PATIENCE, ControlPlane
 from tests.kubernetes.load import KEY_PREFIX, Load
 
 #: The operator has no terminal, and so cannot answer questions.
 IMAGEGEN = f"""#!/bin/sh
 case " $* " in *" --ssh "*) set -- "$@" --yes ;; esac
-exec {sys.executable} -u -m imagegen "$@"
+exec {PYTHON} -u -m imagegen "$@"
 """
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,6 +16,7 @@ from tests.conftest import require_program
 from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
 from tests.harness.namespaces.systemd import Booted
 from tests.harness.waiting import eventually
+from tests.helpers.programs import PYTHON_SHEBANG
 from tests.helpers.releases import real_archive
 from tests.kubernetes.installation import Installation
 from tests.real_etcd.old_cluster import OLD_ADDRESSES, SECTIONS, get_block, list_commands
@@ -57,7 +57,7 @@ def point_kubernetes_at_the_new_members(machine: ControlPlane) -> None:
     machine.type(f"sed -i 's|--etcd-servers=.*|{flag.strip()}|' {MANIFESTS}/kube-apiserver.yaml")
     eventually(lambda: machine.api_server not in ("", before), "a restart", seconds=PATIENCE)
     machine.wait_until_ready()
-    editor = f"""#!{sys.executable}
+    editor = f"""{PYTHON_SHEBANG}
 import pathlib, sys, yaml
 file = pathlib.Path(sys.argv[1])
 config_map = yaml.safe_load(file.read_text())

@@ -46,7 +46,12 @@ def run_server(caller: Caller, serve: Server, protocols: Sequence[str] = ("h2",)
 
     def run() -> None:
         tcp_socket, _ = listener.accept()
-        with tcp_socket, context.wrap_socket(tcp_socket, server_side=True) as connection:
+        # A client that rejects the server may hang up at any time.
+        with (
+            suppress(ConnectionError),
+            tcp_socket,
+            context.wrap_socket(tcp_socket, server_side=True) as connection,
+        ):
             serve(connection)
 
     with create_server(("127.0.0.1", 0)) as listener:

@@ -54,6 +54,7 @@ def test_all_fat_sizes_are_read(options: tuple[str, ...], tmp_path: Path) -> Non
     assert (volume.label, volume.boot_label) == ("cidata", "cidata")
 
 
+@pytest.mark.programs
 def test_an_image_written_by_qemu_is_read(tmp_path: Path) -> None:
     """QEMU shares no code with mtools."""
     (tmp_path / "in").mkdir()

@@ -63,6 +63,7 @@ def validate_with_kubeadm(path: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.programs
 def test_kubeadm_accepts_its_configuration(folder):
     """kubeadm's own check rejects unknown keys and versions."""
     build(folder, "--for", "kubeadm")
@@ -96,6 +97,7 @@ def test_each_program_has_its_own_certificate(folder):
     assert {path.stat().st_mode & 0o777 for path in keys} == {0o600}
 
 
+@pytest.mark.programs
 def test_kubeadm_reads_the_version_over_http(folder):
     """If the client port serves no HTTP, kubeadm gets the URLs that do."""
     build(folder, "--for", "kubeadm")

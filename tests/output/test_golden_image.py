@@ -20,6 +20,7 @@ from imagegen.documents.templates import Templates
 from imagegen.output.golden_image import export_packer_files, write_build_seed
 from imagegen.pki.issue import issue_pki
 from tests.conftest import EXAMPLES, NOW, ROOT, make_cluster, require_program
+from tests.helpers.git import git
 
 PACKER = ROOT / "packer"
 FOLDERS = ["qemu", "proxmox", "vsphere"]
@@ -137,13 +138,13 @@ def run_packer(
     )  # fmt: skip
 
 
-def test_all_packer_files_are_exported(tmp_path: Path) -> None:
-    """All files in git are exported, scripts as executables, and no output of a build."""
+def test_all_packer_files_are_exported(tmp_path: Path, tmp_path_factory) -> None:
+    """All files that git would add are exported, and scripts as executables."""
     export_packer_files(tmp_path)
-    tracked = subprocess.run(
-        [require_program("git"), "ls-files", "--cached", "--others", "--exclude-standard", "."],
-        cwd=PACKER, capture_output=True, text=True, check=True,
-    ).stdout.split()  # fmt: skip
+    repository = tmp_path_factory.mktemp("git")  # a source archive does not have one
+    git(repository, "init", "--bare")
+    options = (f"--git-dir={repository}", f"--work-tree={PACKER.parent}")
+    tracked = git(PACKER, *options, "ls-files", "--others", "--exclude-standard").split()
     exported_files = {
         str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()
     }
@@ -181,6 +182,7 @@ def test_qemu_validates(exported: Path, file: str, tcg: bool) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.programs
 def test_vsphere_validates(exported: Path) -> None:
     """Everything except the login is validated, because there is no server."""
     names = ("vcenter_server", "vcenter_username", "vcenter_password", "cluster", "datastore")
@@ -283,8 +285,8 @@ def test_every_variable_is_in_the_readme() -> None:
 # --- the scripts ----------------------------------------------------------------------
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda p: p.name)
+@pytest.mark.programs
 def test_shellcheck(script: Path) -> None:
     done = subprocess.run(
         [require_program("shellcheck"), script], capture_output=True, text=True, check=False

@@ -203,6 +203,7 @@ def monitoring(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder / FOLDER
 
 
+@pytest.mark.programs
 def test_prometheus_accepts_the_files(monitoring):
     promtool = require_program("promtool")
     for kind, name in (

@@ -160,8 +160,8 @@ def test_lines_that_are_added_after_a_replacement_need_the_option_replace(folder
     assert apply_to_machines(terraform, option) == {"demo-3": "replace"}
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", older.VERSIONS)
+@pytest.mark.programs
 def test_a_build_by_a_newer_version_changes_no_machine(version, terraform, tmp_path):
     previous = older.put_in_place(version, "lab", tmp_path)
     value = {
@@ -182,8 +182,8 @@ def test_a_build_by_a_newer_version_changes_no_machine(version, terraform, tmp_p
     assert terraform.apply() == {}
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("secrets", ["split", "external", "embed"])
+@pytest.mark.programs
 def test_only_embedded_keys_are_in_the_state(secrets, folder, terraform):
     build(folder, "--secrets", secrets, "--allow-secrets-over-network")
     terraform.apply()
@@ -248,6 +248,7 @@ def test_a_member_that_is_built_for_another_target_needs_consent(folder):
     assert "omits members from the module: demo-1. " in err
 
 
+@pytest.mark.programs
 def test_a_replacement_without_the_earlier_output_replaces_one_machine(folder, terraform):
     terraform.apply()
     replace_lost_member(folder, "demo-2", lose_output=True)

@@ -123,6 +123,7 @@ def test_the_module_has_the_macs_that_network_config_matches(program, tmp_path):
         assert all(mac in member["network_config"] for mac in member["macs"])
 
 
+@pytest.mark.programs
 def test_separate_addresses_without_a_mac(tmp_path):
     member = "{name: a, address: '2001:db8::a', peer_address: '2001:db8:1::a'}"
     build(tmp_path, f"cluster: c\nmembers: [{member}]\n")

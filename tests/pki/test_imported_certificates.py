@@ -782,8 +782,8 @@ def cfssl(tmp_path: Path) -> Cfssl:
     return cfssl
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("key", [RSA_KEY, ECDSA_KEY], ids=["rsa", "ecdsa"])
+@pytest.mark.programs
 def test_the_labs_certificates_with_all_addresses_are_accepted(key, cfssl, tmp_path):
     """cfssl writes them as ca.pem, kubernetes.pem and kubernetes-key.pem."""
     names = [f"icc-etcd-{n}" for n in range(1, 6)]
@@ -796,6 +796,7 @@ def test_the_labs_certificates_with_all_addresses_are_accepted(key, cfssl, tmp_p
     assert issued.pki.peer_common_name == "kubernetes"
 
 
+@pytest.mark.programs
 def test_the_message_lists_the_missing_addresses(cfssl, tmp_path):
     """The lab's kubernetes.pem has the addresses of the API server, but not those of etcd."""
     hosts = ["10.32.0.1", "10.240.0.20", "127.0.0.1", "kubernetes.default"]
@@ -823,6 +824,7 @@ def test_a_profile_without_client_auth_is_not_sufficient(cfssl, tmp_path):
     assert "JSON gateway" in error.hint
 
 
+@pytest.mark.programs
 def test_the_labs_ca_can_sign_the_members_certificates(cfssl, tmp_path):
     """Then each member has its own key, unlike with the lab's shared certificate."""
     spec = LAB + OWN_CA.removeprefix(MEMBERS)

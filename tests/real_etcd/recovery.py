@@ -6,7 +6,6 @@ import json
 import re
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -22,6 +21,7 @@ from tests.harness.namespaces.systemd import Booted
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
 from tests.harness.writer import PREFIX, Writer
+from tests.helpers.programs import PYTHON
 
 #: The text of each section of the page, by its title.
 SECTIONS = dict(
@@ -71,7 +71,7 @@ class Recovery:
 
     def start(self, command: str) -> subprocess.Popen[str]:
         """Start a shell command on the operator's machine."""
-        script = f'cd "$0"; imagegen() {{ exec {sys.executable} -u -m imagegen "$@"; }}; {command}'
+        script = f'cd "$0"; imagegen() {{ exec {PYTHON} -u -m imagegen "$@"; }}; {command}'
         return subprocess.Popen(
             self.cluster.operator.inside("sh", "-ec", script, str(self.folder)),
             env={"PATH": PATH, "PYTHONPATH": str(ROOT)},

@@ -20,6 +20,7 @@ from tests.docs.pages import list_blocks, list_shell_lines, read, split_sections
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
+from tests.helpers.programs import PYTHON
 from tests.helpers.quotations import not_prose
 from tests.real_etcd.recovery import PATIENCE, Recovery, format_spec
 
@@ -67,7 +68,7 @@ def settings(tmp_path: Path) -> Iterator[str]:
 
 
 def type_offline(folder: Path, *commands: str) -> None:
-    define = f'imagegen() {{ {sys.executable} -m imagegen "$@"; }}'
+    define = f'imagegen() {{ {PYTHON} -m imagegen "$@"; }}'
     shell = ("bash", "-e", "-o", "pipefail", "-c", "\n".join((define, *commands)))
     subprocess.run(("unshare", "--net", *shell), cwd=folder, check=True)
 

@@ -19,6 +19,7 @@ from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.sshd import GROUP
 from tests.harness.waiting import eventually
 from tests.helpers.kinds import list_kinds
+from tests.helpers.programs import PYTHON
 from tests.helpers.quotations import not_prose
 from tests.helpers.releases import real_archive
 from tests.real_etcd.rollouts import REBOOT, Rollouts, allow_reboots
@@ -70,7 +71,7 @@ def test_a_build_knows_what_the_members_have(rollouts: Rollouts) -> None:
 
 def test_question(rollouts: Rollouts) -> None:
     """On a terminal, imagegen asks before it changes a member."""
-    command = f"{sys.executable} -m imagegen certs renew cluster.yaml --ssh"
+    command = f"{PYTHON} -m imagegen certs renew cluster.yaml --ssh"
     outputs = []
     for answer in ("n", "y"):
         shell = f"echo {answer} | script --quiet --return --command '{command}' /dev/null"

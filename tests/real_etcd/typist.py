@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import pty
 import subprocess
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from tests.conftest import ROOT, require_program
 from tests.docs.pages import list_blocks, list_shell_lines
 from tests.harness.namespaces.cluster import NamespaceCluster
 from tests.harness.namespaces.machine import PATH
+from tests.helpers.programs import PYTHON
 
 
 class Typist:
@@ -29,7 +29,7 @@ class Typist:
         for name, program in programs.items():
             (folder / "bin" / name).symlink_to(require_program(program))
         imagegen = folder / "bin/imagegen"
-        imagegen.write_text(f'#!/bin/sh\nexec {sys.executable} -m imagegen "$@"\n')
+        imagegen.write_text(f'#!/bin/sh\nexec {PYTHON} -m imagegen "$@"\n')
         imagegen.chmod(0o755)
 
     def follow(self, text: str) -> str:

@@ -474,10 +474,10 @@ def test_openstack_counts_base64():
     assert payload.counted_size == len(base64.b64encode(data))
 
 
-@pytest.mark.sampled(4)
 @pytest.mark.parametrize("script", ["openstack/create-server", "ec2/run-instance"])
 @pytest.mark.parametrize("secrets", ["embed", "split"])
 @pytest.mark.parametrize("example", RENDERED)
+@pytest.mark.programs
 def test_scripts_pass_shellcheck(script, secrets, example, tmp_path):
     """Tested with one and two NICs, with and without a disk for the keys."""
     program = require_program("shellcheck")

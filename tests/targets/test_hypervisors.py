@@ -39,6 +39,7 @@ from imagegen.targets.target import Payload, load_target
 from imagegen.targets.vsphere import add_redaction
 from tests.conftest import EXAMPLES, ROOT, make_cluster, require_program
 from tests.helpers.cloud_init import VERSIONS, run_in
+from tests.helpers.programs import PYTHON_SHEBANG
 from tests.helpers.quotations import not_prose
 from tests.targets.packaging import build_example, documents, package
 
@@ -69,7 +70,7 @@ def write_program(directory: Path, name: str, code: str) -> Path:
     """Write a program that replaces a real one on a PATH."""
     path = directory / name
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(code if code.startswith("#!") else f"#!{sys.executable}\n{code}")
+    path.write_text(code if code.startswith("#!") else f"{PYTHON_SHEBANG}\n{code}")
     path.chmod(0o755)
     return path
 

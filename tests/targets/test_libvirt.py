@@ -30,6 +30,7 @@ def read_hint(script: Path, **settings: str) -> str:
 
 
 @pytest.mark.parametrize("pool", ["default", "fast"])
+@pytest.mark.programs
 def test_the_hint_for_a_missing_pool_creates_it(pool, upload):
     """libvirt's test driver keeps its state only within one call of virsh."""
     virsh = require_program("virsh")

@@ -36,6 +36,7 @@ from imagegen.targets.target import PayloadOptions, load_target
 from tests.conftest import EXAMPLES, NOW, make_cluster, require_program
 from tests.documents.rendered import RENDERED, built
 from tests.helpers.cloud_init import VERSIONS, merged, run_in
+from tests.helpers.programs import PYTHON_SHEBANG
 from tests.helpers.quotations import not_prose
 
 pytestmark = pytest.mark.programs
@@ -449,7 +450,7 @@ class Incus:
         client.parent.mkdir()
         client.write_text(
             f"""\
-#!{sys.executable}
+{PYTHON_SHEBANG}
 import json, sys
 from pathlib import Path
 work, words = Path({str(work)!r}), sys.argv[1:]

@@ -223,6 +223,7 @@ def test_renewal_does_not_create_a_store(tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == ["c.yaml"]
 
 
+@pytest.mark.programs
 def test_a_script_passes_shellcheck(place):
     """All scripts have the same shell command."""
     renew(place.loaded, place.options(), RenewalRequest(new_keys=True))

@@ -101,6 +101,7 @@ def test_documents_with_a_similar_name(name: str, document: str, tmp_path: Path)
     "options",
     ["qcow2", "qed", "vdi", "vpc", "vhdx", "parallels", "vmdk", "vmdk -o subformat=monolithicFlat"],
 )
+@pytest.mark.programs
 def test_disk_images_are_named_with_the_command_that_converts_them(
     options: str, tmp_path: Path
 ) -> None:

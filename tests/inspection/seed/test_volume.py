@@ -70,6 +70,7 @@ def made(tmp_path: Path) -> Callable[..., SeedReport]:
 
 class TestVolume:
     @OTHER_PROGRAMS
+    @pytest.mark.programs
     def test_a_sound_seed_of_another_tool_has_no_problems(
         self, made: Callable[..., SeedReport], make: Callable[..., None]
     ) -> None:
