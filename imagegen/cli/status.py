@@ -25,6 +25,7 @@ from imagegen.cli.progress import show_waiting
 from imagegen.day2.data.backup import add_backup_ages
 from imagegen.day2.status import (
     add_clients,
+    add_first_boots,
     add_machines,
     check_status,
     compare_data,
@@ -102,8 +103,8 @@ def status(
     imagegen also asks the addresses that members had earlier, because their machines can
     return and form a second cluster.
 
-    With SSH, imagegen also reads each member's free space, and checks that no other copy of the
-    store has changed it.
+    With SSH, imagegen also reads each member's free space and the result of its first boot, and
+    checks that no other copy of the store has changed it.
 
     The highest revision, the raft index and the member list are saved for the next check, in a
     folder of the store that git ignores.
@@ -165,8 +166,9 @@ def _check_until_healthy(
         return _check_once(expected, caller)
     with show_waiting(sys.stderr) as show:
         while True:
-            report = _check_once(expected, caller)
-            show(format_tables(report), [_format_line(report)])
+            report = add_first_boots(_check_once(expected, caller), caller)
+            reasons = _list_first_boot_lines(report)
+            show([*format_tables(report), *reasons], [_format_line(report), *reasons])
             if report.healthy or time.monotonic() + CHECK_INTERVAL > deadline:
                 return report
             time.sleep(CHECK_INTERVAL)
@@ -191,6 +193,15 @@ def _save_observation(report: StatusReport, pki: Path) -> None:
         save_observation(report, pki)
     except ImagegenError as error:
         print_message(f"warning: cannot save this status in the store: {error}", file=sys.stderr)
+
+
+def _list_first_boot_lines(report: StatusReport) -> list[str]:
+    return [
+        f"{finding.where}: {finding.what}"
+        for finding in report.findings
+        if finding.kind in ("first-boot", "refused-start", "site-error")
+        if finding.where in report.machines.first_boots
+    ]
 
 
 def _format_line(report: StatusReport) -> str:

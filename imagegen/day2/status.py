@@ -121,6 +121,14 @@ def compare_data(
     return replace(report, view=hash_members(report.view, caller, max_size=hashed_size))
 
 
+def add_first_boots(report: StatusReport, who: CallerFactory) -> StatusReport:
+    """Return the report with what the machines record, if a member does not answer."""
+    if all(probe.status for probe in report.view.probes):
+        return report
+    caller = who(report.known.store_path)
+    return replace(report, machines=check_machines(report.known.cluster, report.view, caller))
+
+
 def add_machines(report: StatusReport, who: CallerFactory) -> StatusReport:
     """Return the report with the members' free space, and with the changes that the store lacks."""
     known, caller = report.known, who(report.known.store_path)

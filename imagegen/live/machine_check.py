@@ -1,12 +1,14 @@
-"""Read over SSH what a member's ports do not show: its stamp, free space and saved settings.
+"""Read over SSH what a member's ports do not show: its stamp, disk, settings and first boot.
 
 This needs neither root nor a lock.
 """
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import field
 
 from imagegen.base.values import frozen
@@ -25,6 +27,7 @@ folder=$(dirname "$1")
 [ ! -e "$1" ] || sed 's/^/imagegen-stamp /' "$1" || exit 1
 stat --file-system --format='imagegen-space %a %S' "$2" 2>/dev/null || :
 sed 's/^/imagegen-setting /' "$3" 2>/dev/null || :
+sed 's/^/imagegen-boot /' "$4" 2>/dev/null || :
 """
 
 
@@ -54,6 +57,33 @@ class MemberStamp:
 
 
 @frozen
+class FirstBootResult:
+    """What the first-boot program has recorded in result.json."""
+
+    cluster_id: str
+    state: str
+    step: str
+    reason: str
+    hint: str
+    site_errors: tuple[str, ...]
+
+    @classmethod
+    def parse(cls, text: str) -> FirstBootResult | None:
+        """Read the file; None if it is missing or damaged."""
+        with suppress(ValueError, TypeError, KeyError):
+            result = json.loads(text)
+            keys = ("cluster_id", "state", "step", "reason", "hint")
+            texts = {key: _format_line(result[key]) for key in keys}
+            return cls(**texts, site_errors=tuple(map(_format_line, result.get("site_errors", ()))))
+        return None
+
+
+def _format_line(value: object) -> str:
+    """Return a member's text as one line."""
+    return " ".join(str(value).split())
+
+
+@frozen
 class MachineFacts:
     """The answers of the members' machines, by name."""
 
@@ -62,23 +92,27 @@ class MachineFacts:
     free_space: Mapping[str, int] = field(default_factory=dict)
     #: The variables in /etc/default/etcd; none if the user may not read it.
     settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    first_boots: Mapping[str, FirstBootResult] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, outputs: Mapping[str, str]) -> MachineFacts:
         """Read what :func:`compose_machine_check` has printed on each machine."""
-        stamps, free_space, settings = {}, {}, {}
+        stamps, free_space, settings, first_boots = {}, {}, {}, {}
         for name, output in outputs.items():
             stamps[name] = MemberStamp.parse("".join(re.findall(r"imagegen-stamp (.*\n)", output)))
             if space := re.search(r"imagegen-space (\d+) (\d+)", output):
                 free_space[name] = int(space[1]) * int(space[2])
             lines = re.findall(r"imagegen-setting (.*)", output)
             settings[name] = parse_environment("\n".join(lines))
-        return cls(stamps=stamps, free_space=free_space, settings=settings)
+            if result := FirstBootResult.parse("".join(re.findall(r"imagegen-boot (.*)", output))):
+                first_boots[name] = result
+        return cls(stamps=stamps, free_space=free_space, settings=settings, first_boots=first_boots)
 
 
 def compose_machine_check(cluster: Cluster) -> tuple[str, ...]:
     """Return the command to run on each member."""
-    return ("sh", "-c", _PROGRAM, "sh", guest.STAMP, cluster.data_directory, guest.ETCD_DEFAULTS)
+    paths = (guest.STAMP, cluster.data_directory, guest.ETCD_DEFAULTS, guest.RESULT)
+    return ("sh", "-c", _PROGRAM, "sh", *paths)
 
 
 def check_machines(cluster: Cluster, view: ClusterState, caller: Caller) -> MachineFacts:

@@ -33,6 +33,11 @@ from imagegen.live.findings import (
 from imagegen.live.findings.backups import BackupAges, find_backup_problems
 from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.findings.disks import find_full_disks
+from imagegen.live.findings.first_boot import (
+    explain_by_first_boot,
+    find_site_problems,
+    list_unfinished,
+)
 from imagegen.live.findings.next_start import find_unsafe_settings
 from imagegen.live.findings.old_copy import explain_by_old_store
 from imagegen.live.handshake import Chain
@@ -82,6 +87,8 @@ class StatusReport(FindingContext):
         """Return each finding once, even if several members report it."""
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
         findings = explain_by_old_store(self, self.newer_changes, findings)
+        findings = list(explain_by_first_boot(self.view, self.machines, findings))
+        findings += find_site_problems(self.machines)
         findings += find_full_disks(self.view, self.machines)
         findings += find_unsafe_settings(self.view, self.machines)
         findings += self.open_members
@@ -137,7 +144,7 @@ class StatusReport(FindingContext):
     def state_of(self, probe: MemberProbe) -> str:
         """Return the state of a member in one or two words."""
         facts = self.view.get_facts(probe)
-        if probe.peer.waiting:
+        if probe.peer.waiting or probe.name in list_unfinished(self.view, self.machines):
             return "first boot"
         if self.view.is_foreign(probe):
             return "other cluster"

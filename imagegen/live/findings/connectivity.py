@@ -23,6 +23,7 @@ from imagegen.live.findings.context import (
     note,
     warning,
 )
+from imagegen.live.findings.first_boot import ASK_FIRST_BOOT
 from imagegen.live.probe import MemberProbe
 
 CORRECT_SETTINGS = "Run `imagegen apply SPEC`, then run the generated script on the member."
@@ -85,7 +86,7 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
             )
         yield error("refused-start", name, message, hint)
     elif probe.peer.waiting:
-        hint = f"To find out why, check the member's console, or read {guest.RESULT} on the member."
+        hint = f"{ASK_FIRST_BOOT}The reason is on the member's console, and in {guest.RESULT}."
         yield error("first-boot", name, "has not finished its first boot", hint)
     elif isinstance(probe.error, DeniedError) or cause is Cause.SERVER_CERTIFICATE:
         return  # _check_permissions and findings.certificates report these
@@ -135,6 +136,8 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
             "On the member, run `systemctl status etcd` and `journalctl --unit=etcd`. If etcd has "
             f"never started there, read {log}."
         )
+        if cause is Cause.CLOSED and not is_plain:
+            hint = ASK_FIRST_BOOT + hint
         if cause is Cause.CLOSED:
             hint += (
                 f" Check that this address belongs to {probe.name}'s machine: etcd cannot listen"

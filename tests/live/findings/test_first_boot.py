@@ -1,0 +1,29 @@
+"""`status --ssh` reports what first boot has recorded."""
+
+import json
+
+from imagegen.documents import guest
+from tests.helpers.kinds import list_kinds
+
+
+def record(cluster, name: str, **fields: object) -> None:
+    result = {"cluster_id": f"{cluster.etcd.cluster_id:x}", "step": "install", "hint": "retrying"}
+    cluster[name].write(guest.RESULT, json.dumps(result | fields, indent=2).encode())
+
+
+def test_the_reason_replaces_the_guesses(simulated):
+    simulated.stop("b")
+    record(simulated, "b", state="installing", reason="the mirror is down")
+    assert "status cluster.yaml --ssh" in simulated.imagegen("status", status=1)
+    done = simulated.try_imagegen("status", "--ssh", "--wait", "1m")
+    line = "b: first boot: installing: the mirror is down"
+    assert (line in done.stderr, line in done.stdout) == (True, True)  # while waiting, and after
+    assert "unreachable" not in list_kinds(done.stdout)
+
+
+def test_a_finished_first_boot_shows_only_the_errors_of_the_site(simulated):
+    record(simulated, "b", state="healthy", reason="", site_errors=["no-such-package"])
+    simulated["c"].write(guest.RESULT, b"[1]")
+    assert "no-such-package" in simulated.imagegen("status", "--ssh")
+    simulated.stop("b")
+    assert "unreachable" in list_kinds(simulated.imagegen("status", "--ssh", status=1))
