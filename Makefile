@@ -9,7 +9,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
   test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full test-clients \
   fuzz fuzz-short bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms boot-ubuntu \
-  boot-hardened boot-red-hat boot-weekly lint audit airgap dist pins clean
+  boot-events boot-events-full boot-hardened boot-red-hat boot-weekly lint audit airgap dist pins clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 22
@@ -148,6 +148,13 @@ BOOT = $(BIN)/python -m tests.machines --report out/boot/$@.json
 boot-test: venv  ## boot three Debian 13 machines through GRUB, with their seed ISOs; needs root
 	$(BOOT) --cloud-image --members 3 --seed 1 form refusals
 
+boot-events: venv  ## run cloud-init again, and other events, on a member in a container; needs root
+	$(BOOT) --cloud-image events
+
+boot-events-full: boot-events-trixie boot-events-bookworm  ## the same for each kind of member, and second attempts
+	$(BOOT) --cloud-image all-stopped provisioner
+	$(BOOT) --cloud-image --release bookworm lost-address
+
 packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root and .ci/packer-plugin
 	$(BOOT) golden-one
 
@@ -185,6 +192,10 @@ lab-test: venv  ## run drills, the commands of docs/getting-started.md, and a la
 	$(BIN)/python -m tests.lab power-cut lose-disk --reboot
 	$(BIN)/python -m tests.lab --members 1 --http expire
 	$(BIN)/python -m tests.lab --members 1 --packages --as-nobody
+
+boot-events-%: venv
+	$(BOOT) --cloud-image --release $* events events-plain events-older events-older-plain
+	$(BOOT) --cloud-image --release $* second-seeds smaller-seed site-errors
 
 boot-drills-%: venv
 	$(BOOT) --release $* form refusals reboot detached minority majority

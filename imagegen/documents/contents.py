@@ -14,7 +14,9 @@ from imagegen.base.problems import Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
+from imagegen.documents.cloud_init_marks import render_cloud_init_dropin
 from imagegen.documents.env_file import parse_env
+from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.program import join_program
 from imagegen.documents.readback import parse_hosts, parse_unit
 from imagegen.documents.site_config import (
@@ -52,6 +54,7 @@ class MachineSources:
     separates_programs: bool = False
     #: Whether user-data must be small: without comments, and with shortened programs.
     is_compact: bool = False
+    safeguards: Safeguards = Safeguards.ALL
     #: Whether the files are for install.sh, on a machine that may run other services.
     is_existing: bool = False
 
@@ -206,9 +209,14 @@ def render_needrestart(sources: Sources) -> str | None:
 
     On Ubuntu, needrestart would otherwise restart all members within the same hour.
     """
-    if not sources.cluster.spec.family.has_apt:
+    if not sources.cluster.spec.family.has_apt or sources.safeguards is Safeguards.NONE:
         return None
     return "$nrconf{override_rc}{qr(^etcd\\.service$)} = 0;\n"
+
+
+def render_seed_guard(sources: Sources) -> str | None:
+    """Return the drop-in for cloud-init. Seeds do not need it, because they have `bootcmd`."""
+    return render_cloud_init_dropin() if sources.is_running else None
 
 
 def render_apt_source(source: AptSource, _: Sources) -> str:

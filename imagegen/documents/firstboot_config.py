@@ -14,6 +14,7 @@ from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources
+from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.old_programs import render_old_firstboot
 from imagegen.documents.program import OPTIONAL, join_program
 from imagegen.documents.site_config import has_late_steps, list_data_mounts, list_private_files
@@ -53,7 +54,8 @@ def render_config(sources: Sources) -> str | None:
     if sources.cluster.spec.is_plain:
         return None
     config = _compose_config(sources)
-    config["files"] = {path: _hash_file(data) for path, data in sources.written.items()}
+    if sources.safeguards is not Safeguards.NONE:
+        config["files"] = {path: _hash_file(data) for path, data in sources.written.items()}
     if sources.programs:
         config["programs"] = [
             {
@@ -72,9 +74,12 @@ def _compose_config(sources: Sources) -> FirstBootConfig:
     credentials = sources.pki.members[sources.member.name]
     texts = {credentials.server.certificate_pem, credentials.peer.certificate_pem}
     not_before = max(describe_certificate(text).not_before for text in texts)
-    return compose_firstboot_config(
+    config = compose_firstboot_config(
         sources.cluster, sources.member, not_before, sources.secrets, sources.keys_label
     )
+    if sources.cluster.spec.extra_user_data and sources.safeguards is Safeguards.ALL:
+        config["site_seconds"], config["site_log"] = SITE_SECONDS, "/var/log/cloud-init.log"
+    return config
 
 
 def _format_json(config: Mapping[str, Any]) -> str:
@@ -206,6 +211,7 @@ def select_modules(config: FirstBootConfig) -> frozenset[str]:
         "keys": config["keys"]["secrets"] != Secrets.EMBED,
         "release": config["install"].get("files"),
         "scrub": config["after_boot"] == "scrub",
+        "site_log": "site_log" in config,
         "site_mounts": "mounts" in config,
         "site_steps": "site_seconds" in config,
         "snapshot": config["snapshot"],

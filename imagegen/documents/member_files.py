@@ -357,6 +357,11 @@ def _list_units(cluster: Cluster) -> Iterator[MemberFile]:
         description="the unit that waits for private keys",
         render=contents.render_keys_unit,
     )
+    yield for_first_boot(
+        path=guest.SEED_GUARD,
+        description="the drop-in that keeps cloud-init from writing the seed's files again",
+        render=contents.render_seed_guard,
+    )
     if cluster.spec.install.release_version:
         yield for_etcd(
             path=guest.ETCD_UNIT, description="etcd's unit", render=contents.render_etcd_unit

@@ -4,11 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import field
+from enum import Enum, auto
 
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents.output_names import get_member_folder
 from imagegen.media.nocloud import LABELS, build_seed
+
+
+class Safeguards(Enum):
+    """The optional precautions in user-data. It gets fewer only to fit into a platform's limit."""
+
+    ALL = auto()
+    #: It neither removes an earlier attempt nor reads cloud-init's log.
+    ESSENTIAL = auto()
+    #: It also lacks the digests of its files. Only `imagegen apply` protects the member against a
+    #: second run of cloud-init, and against needrestart.
+    NONE = auto()
 
 
 @frozen
@@ -30,6 +42,7 @@ class NodeDocuments:
     network_config: str
     bundle: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     programs: Mapping[str, str] = field(default_factory=dict, repr=False)
+    safeguards: Safeguards = Safeguards.ALL
     #: Returns the same files as a script, which only target `existing` needs.
     render_install_script: Callable[[], str] = field(default=str, repr=False, compare=False)
 

@@ -7,11 +7,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from imagegen.base.problems import ImagegenError
-from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
+from imagegen.documents.bootcmd import render_bootcmd
 from imagegen.documents.cloud_config import compose_system_settings
 from imagegen.documents.contents import MachineSources
 from imagegen.documents.etcd_commands import INSTALL, START, render_commands
+from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.readback import drop_file_defaults
 from imagegen.documents.site_config import list_private_files
 from imagegen.specification.first_boot import GUARDED_HINT, NEEDS_PROGRAM
@@ -41,14 +42,15 @@ def check_plain_support(spec: Spec, feature: str) -> None:
 
 
 def compose_plain_config(
-    cluster: Cluster,
-    member: Member,
+    sources: MachineSources,
     write_files: Sequence[Mapping[str, Any]],
     steps: Mapping[str, list[str]],
 ) -> dict[str, Any]:
     """Return the member's cloud-config, as cloud-init will load it."""
-    spec = cluster.spec
-    config = compose_system_settings(spec, member)
+    spec = sources.cluster.spec
+    config = compose_system_settings(spec, sources.member)
+    if sources.safeguards is not Safeguards.NONE:
+        config["bootcmd"] = [render_bootcmd(sources)]
     if spec.install.release_version:
         # For a release, cloud-init creates user etcd before it writes the private keys. Packages
         # create this user themselves.
@@ -96,6 +98,9 @@ def compose_steps(sources: MachineSources) -> dict[str, list[str]]:
     if private := list(list_private_files(spec, sources.member)):
         steps["private"] = [shlex.join(["chown", f"{user}:", *private])]
     steps["start"] = [render_commands(START, sources)]
+    if sources.safeguards is not Safeguards.NONE:
+        finished = guest.get_finished_path(sources.member.instance_id)
+        steps["start"].append(f"command -v etcd &&\n  install -Dm644 /dev/null {finished}\n")
     if is_release and spec.extra_user_data.get("runcmd"):
         steps["uncheck"] = ["set +e"]
     return steps

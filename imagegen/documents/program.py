@@ -26,6 +26,7 @@ OPTIONAL = frozenset(
         "keys",
         "release",
         "scrub",
+        "site_log",
         "site_mounts",
         "site_steps",
         "snapshot",

@@ -23,7 +23,7 @@ from imagegen.documents.contents import Sources
 from imagegen.documents.install_script import render_install_script
 from imagegen.documents.member_files import RenderedFile, render_member_files
 from imagegen.documents.network_config import compose_member_network
-from imagegen.documents.node_documents import NodeDocuments
+from imagegen.documents.node_documents import NodeDocuments, Safeguards
 from imagegen.documents.path_conflicts import find_path_conflicts, list_user_data_paths
 from imagegen.documents.plain_config import (
     check_plain_support,
@@ -46,6 +46,7 @@ def render_node(
     secrets: str = Secrets.EMBED,
     separate_programs: bool = False,
     compact: bool = False,
+    safeguards: Safeguards = Safeguards.ALL,
 ) -> NodeDocuments:
     """Render the documents of one member. ``secrets`` is a value of :class:`Secrets`.
 
@@ -61,6 +62,7 @@ def render_node(
         secrets=secrets,
         separates_programs=separate_programs and not cluster.spec.is_plain,
         is_compact=compact,
+        safeguards=safeguards,
     )
     files = render_member_files(sources)
     if len({item.path for item in files}) < len(files):
@@ -70,6 +72,7 @@ def render_node(
         cluster=cluster,
         member=member,
         secrets=secrets,
+        safeguards=safeguards,
         keys={PurePosixPath(key.path).name: key.encoded for key in beside if key.file.is_secret},
         programs={
             guest.SEPARATE_PROGRAMS[item.path]: item.data.decode()
@@ -94,10 +97,10 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
             check_plain_support(cluster.spec, "--from-snapshot")
         template = "user-data-plain.yaml.j2"
         steps = compose_steps(sources)
-        config = compose_plain_config(cluster, member, entries, steps)
+        config = compose_plain_config(sources, entries, steps)
     else:
         template = "user-data.yaml.j2"
-        config = compose_cloud_config(cluster, member, entries)
+        config = compose_cloud_config(sources, entries)
     config, extra = divide_settings(config, cluster.spec, member)
     user_data = sources.seed_templates.render_checked(
         template,

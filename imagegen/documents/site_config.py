@@ -25,6 +25,15 @@ _USES_ETCD = re.compile(
 )
 _STARTED_PATH = re.compile(r"(?m)(?:^|[;&|]|sh(?: -\w+)*|sudo|python3) *(/[\w./-]+)")
 _WAITS = re.compile(r"\b(until|while|sleep|retry)\b")
+#: What ends a loop: its condition, or the test before `break`.
+_LOOP_TEST = re.compile(
+    r"\b(?:until|while)\s(?s:.*?)[;\n]\s*do\b|(?<![^;\n])[^;\n]*(?:&&|\|\||[;\n]\s*then)\s+break\b"
+)
+_CREATES_USER = re.compile(r"\b(id|getent) [^;\n]*(\|\||[;\n]\s*then)\s+(useradd|adduser|groupadd)")
+_MOUNTS = re.compile(r"mount|fstab|\b(zfs|zpool)\b")
+#: Before 24.2, cloud-init's own defaults make a mount require cloud-init.service. At a boot without
+#: the seed, that unit then replaces the network's settings (canonical/cloud-init#5226).
+_MOUNT_DEFAULTS = (None, None, "auto", "defaults,nofail", "0", "2")
 
 
 def has_late_steps(spec: Spec) -> bool:
@@ -34,12 +43,7 @@ def has_late_steps(spec: Spec) -> bool:
 
 def normalize_extra_user_data(spec: Spec, entry: MemberSpec) -> dict[str, Any]:
     """Return the site's cloud-config for a member, in a form that every cloud-init accepts."""
-    values = {
-        "name": entry.name,
-        "fqdn": entry.get_full_name(spec.domain),
-        "address": str(entry.address),
-        "cluster": spec.cluster,
-    }
+    values = entry.get_placeholder_values(spec.cluster, spec.domain)
     config: dict[str, Any] = fill_placeholders(spec.extra_user_data, values)
     if files := config.get("write_files"):
         config["write_files"] = [_normalize_file(file) for file in files]
@@ -78,7 +82,13 @@ def divide_settings(
     config, extra = dict(required), normalize_extra_user_data(spec, member.plan)
     for key in sorted(config.keys() & extra.keys() - {*APPENDED}):
         config[key] = _merge_values(config[key], extra.pop(key))
-    config["manage_etc_hosts"] = False
+    config.update(hostname=member.name, manage_etc_hosts=False)
+    if spec.domain or "fqdn" in extra:
+        extra["fqdn"] = member.full_name
+    if spec.domain and spec.family.prefers_fqdn and "fqdn" not in spec.extra_user_data:
+        extra.setdefault("prefer_fqdn_over_hostname", False)
+    if extra.get("mounts"):
+        extra.setdefault("mount_default_fields", list(_MOUNT_DEFAULTS))
     if files := extra.get("write_files"):
         extra["write_files"] = [file for file in files if not is_hosts_addition(file)]
     if (index := find_wait_for_etcd(spec)) is not None:
@@ -123,15 +133,25 @@ def drop_comments(text: str) -> str:
 
 
 def find_wait_for_etcd(spec: Spec) -> int | None:
-    """Return the index of the first command that evidently waits for first boot."""
+    """Return the index of the first command with a loop that asks etcd, so that etcd must start.
+
+    Return None if that or a later command may mount something, which could hide etcd's data.
+    """
     commands = [] if spec.is_plain else list_commands(spec)
     for index, command in enumerate(commands):
-        if not _USES_ETCD.search(command):
-            continue
-        if _WAITS.search(command):
+        if any(map(_USES_ETCD.search, _LOOP_TEST.findall(command))):
+            return None if any(map(_MOUNTS.search, commands[index:])) else index
+    return None
+
+
+def guess_wait_for_etcd(spec: Spec) -> int | None:
+    """Return the index of the first command whose words suggest a wait for etcd."""
+    commands = [] if spec.is_plain else list_commands(spec)
+    for index, command in enumerate(commands):
+        follows_pause = index > 0 and commands[index - 1].startswith("sleep ")
+        uses_etcd = _USES_ETCD.search(_CREATES_USER.sub("", command))
+        if uses_etcd and (follows_pause or _WAITS.search(command)):
             return index
-        if index and commands[index - 1].startswith("sleep "):
-            return index - 1
     return None
 
 

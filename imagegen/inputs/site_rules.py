@@ -6,15 +6,17 @@ The rules look for words, and do not interpret shell code. So they only warn.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from fnmatch import fnmatchcase
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from imagegen.base.problems import Problem, create_warning
 from imagegen.documents.cloud_config import needs_default_user
+from imagegen.documents.path_conflicts import GuestPathStage, list_written_paths
 from imagegen.documents.site_config import (
     drop_comments,
     find_wait_for_etcd,
+    guess_wait_for_etcd,
     list_commands,
     list_etcd_directories,
 )
@@ -34,6 +36,13 @@ _BROAD_RULE = re.compile(
     r"(?m)ufw (default allow( incoming)?|allow (in on|from) \S+( to any)?)( comment .*)? *$"
     r"|zone=trusted|etcd-server|(-s|saddr) \S+ (-j ACCEPT|accept)"
 )
+#: The beginning of a command in a script.
+_COMMAND = r"(?m)(?:^|[;&|]|\bthen\b|\bsh -c)[ \t]*(?:sudo )?(?:/[\w/]+/)?"
+_REBOOT = re.compile(
+    rf"{_COMMAND}(reboot|systemctl reboot|shutdown -r (now|\+?0)|init 6)(?![\w./=-])"
+)
+_SSHD = r"\bsystemctl (?:--now )?(?:{verbs})[\w .-]* sshd?(?:\.service|\.socket)?(?![\w.-])"
+_DISABLED = "/etc/cloud/cloud-init.disabled"
 
 
 class _Rule(NamedTuple):
@@ -112,8 +121,17 @@ def _find_wait(spec: Spec) -> Iterator[str]:
         yield f"runcmd[{index}]"
 
 
+def _find_possible_wait(spec: Spec) -> Iterator[str]:
+    index = guess_wait_for_etcd(spec)
+    if index is not None and find_wait_for_etcd(spec) is None:
+        yield f"runcmd[{index}]"
+
+
 def _find_early_use(spec: Spec) -> Iterator[str]:
-    commands = [] if spec.is_plain else list_commands(spec)[: find_wait_for_etcd(spec)]
+    wait = find_wait_for_etcd(spec)
+    if wait is None:
+        wait = guess_wait_for_etcd(spec)
+    commands = [] if spec.is_plain else list_commands(spec)[:wait]
     for index, command in enumerate(commands):
         if re.search(r"(?m)^ *(\w+=\S+ )*etcdctl ", command):
             yield f"runcmd[{index}]"
@@ -126,6 +144,83 @@ def _find_late_mount(spec: Spec) -> Iterator[str]:
         names_data = any(holds_directory(path, list_etcd_directories(spec)) for path in paths)
         if names_data and re.search(r"\bmount |/etc/fstab", command):
             yield f"runcmd[{index}]"
+
+
+def _find_early_reboot(spec: Spec) -> Iterator[str]:
+    for index, command in enumerate(list_commands(spec)[:-1]):
+        if _REBOOT.search(command):
+            yield f"runcmd[{index}]"
+
+
+def _find_automatic_reboot(spec: Spec) -> Iterator[str]:
+    if len(spec.members) == 1:
+        return
+    setting = r"""(?mi)^(?![ \t]*//).*Automatic-Reboot[ \t]+[\\"']*(true|yes|on|1)\b"""
+    yield from _search(spec, setting)
+    yield from _search(spec, r"(?m)^reboot *= *when-")  # dnf-automatic
+    apt = spec.extra_user_data.get("apt")
+    if isinstance(apt, dict) and re.search(setting, str(apt.get("conf"))):
+        yield "apt.conf"
+
+
+def _find_disabled_cloud_init(spec: Spec) -> Iterator[str]:
+    for file in list_written_paths(spec.extra_user_data):
+        if file.path == _DISABLED and file.stage is GuestPathStage.WRITTEN:
+            yield file.description
+    for index, command in enumerate(list_commands(spec, "bootcmd")):
+        if re.search(rf"(touch |> *){_DISABLED}", command):
+            yield f"bootcmd[{index}]"
+
+
+def _find_stopped_sshd(spec: Spec) -> Iterator[str]:
+    # A site may only change from ssh.socket to ssh.service, or stop sshd for a moment.
+    if not any(_search(spec, _SSHD.format(verbs="enable"))):
+        yield from _search(spec, _SSHD.format(verbs="disable|mask"))
+    if not any(_search(spec, _SSHD.format(verbs="start|restart|enable"))):
+        yield from _search(spec, _SSHD.format(verbs="stop"))
+    yield from _search(spec, r"\b(remove|purge) [\w .-]*openssh-server")
+
+
+def _find_moved_sshd(spec: Spec) -> Iterator[str]:
+    files = enumerate(spec.extra_user_data.get("write_files", ()))
+    configs = [f"write_files[{index}]" for index, file in files if "sshd_config" in file["path"]]
+    for setting, text in _list_texts(spec):
+        ports = re.findall(r"\bPort[ \t]+(\d+)", text)
+        if setting not in configs:  # a command such as sed names the old port before the new one
+            ports = ports[-1:] if "sshd_config" in text else []
+        if ports and str(spec.ssh.port or 22) not in ports:
+            yield setting
+
+
+def _find_expired_password(spec: Spec) -> Iterator[str]:
+    """Find a password of `ssh.user` that must be changed at the first login, even with a key."""
+    extra, user = spec.extra_user_data, spec.ssh.user
+    section = extra.get("chpasswd") or {}
+    if not user or not isinstance(section, dict) or not section.get("expire", True):
+        return
+    if names := _list_password_users(section):  # cloud-init then ignores `password`
+        if user in names:
+            yield "chpasswd"
+    elif extra.get("password"):
+        only_default = {**extra, "users": ["default"]}
+        if user in list_user_names(only_default, list_default_users(spec.distribution)):
+            yield "password"
+
+
+def _list_password_users(chpasswd: Mapping[str, Any]) -> list[str]:
+    lines, users = chpasswd.get("list") or "", chpasswd.get("users")
+    if not isinstance(lines, list):
+        lines = str(lines).split()
+    names = [str(line).partition(":")[0] for line in lines]
+    if isinstance(users, list):
+        names += [str(user.get("name")) for user in users if isinstance(user, dict)]
+    return names
+
+
+def _find_mount_that_needs_cloud_init(spec: Spec) -> Iterator[str]:
+    for key in ("mounts", "mount_default_fields"):
+        if "x-systemd.requires=cloud-init" in str(spec.extra_user_data.get(key)):
+            yield key
 
 
 _USE_A_UNIT = "run it from a unit: see `imagegen docs sites commands-that-need-etcd`"
@@ -154,6 +249,48 @@ _RULES = (
         _find_wait,
         "seems to wait for etcd, so first boot installs etcd during this and later commands",
         _USE_A_UNIT,
+    ),
+    _Rule(
+        _find_possible_wait,
+        "may wait for etcd, but first boot installs etcd only after these commands, or after 15"
+        " minutes",
+        "keep mounts here, but move each command that needs etcd to a unit: see `imagegen docs"
+        " sites commands-that-need-etcd`",
+    ),
+    _Rule(
+        _find_early_reboot,
+        "reboots the machine, so the commands after it may not run",
+        "list this part last, or replace the command with `power_state: {{mode: reboot}}`",
+    ),
+    _Rule(
+        _find_automatic_reboot,
+        "lets updates reboot all members at the same time, which stops the cluster",
+        "turn that off, and regularly run: imagegen reboot SPEC --if-required --ssh",
+    ),
+    _Rule(
+        _find_disabled_cloud_init,
+        "disables cloud-init before its last stage, so etcd is not installed",
+        "create the file with `defer: true` or in `runcmd`, or set `after_boot: scrub` instead",
+    ),
+    _Rule(
+        _find_stopped_sshd,
+        "turns sshd off, so --ssh cannot log in",
+        "keep sshd running, or run imagegen's scripts on the members yourself",
+    ),
+    _Rule(
+        _find_moved_sshd,
+        "moves sshd to another port, so --ssh cannot log in",
+        "set ssh.port to that port",
+    ),
+    _Rule(
+        _find_expired_password,
+        "sets a password that cloud-init expires, so --ssh cannot run commands as {user}",
+        "add `chpasswd: {{expire: false}}`",
+    ),
+    _Rule(
+        _find_mount_that_needs_cloud_init,
+        "makes a mount start cloud-init, which resets the network at a boot without the seed",
+        "replace x-systemd.requires with x-systemd.after",
     ),
     _Rule(_find_early_use, "uses etcd before first boot has installed it", _USE_A_UNIT),
     _Rule(

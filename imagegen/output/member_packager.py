@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import field, replace
+from functools import partial
 
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member
-from imagegen.documents.node_documents import NodeDocuments
+from imagegen.documents.node_documents import NodeDocuments, Safeguards
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
@@ -18,7 +19,7 @@ from imagegen.output.session import Session
 from imagegen.pki.issue import issue_pki
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.limits import check_size, has_room, needs_separate_programs
+from imagegen.targets.limits import check_size, fits, has_room, needs_separate_programs
 from imagegen.targets.target import Payload, Target, choose_secrets_by_target, load_target
 
 
@@ -29,6 +30,11 @@ class TargetPackage:
     target: Target
     documents: NodeDocuments = field(repr=False)
     payload: Payload = field(repr=False)
+
+    @property
+    def fits(self) -> bool:
+        """Tell whether the platform accepts a payload of this size."""
+        return fits(self.target, self.documents, self.payload)
 
 
 class MemberPackager:
@@ -44,7 +50,7 @@ class MemberPackager:
     ) -> None:
         self._prepared, self._member = prepared, member
         self._options, self._templates, self._bundle = options, templates, bundle
-        self._rendered: dict[tuple[str, bool, bool], NodeDocuments] = {}
+        self._rendered: dict[tuple[str, bool, bool, Safeguards], NodeDocuments] = {}
         spec = prepared.cluster.spec
         self._chosen_secrets = resolve_secrets(spec, options)
         self.secrets_by_target = choose_secrets_by_target(
@@ -52,10 +58,15 @@ class MemberPackager:
         )
 
     def render(
-        self, secrets: str, *, compact: bool = False, separate_programs: bool = False
+        self,
+        secrets: str,
+        *,
+        compact: bool = False,
+        separate_programs: bool = False,
+        safeguards: Safeguards = Safeguards.ALL,
     ) -> NodeDocuments:
         """Return the documents for one way of the private keys."""
-        form = secrets, compact, separate_programs
+        form = secrets, compact, separate_programs, safeguards
         if form not in self._rendered:
             documents = render_node(
                 self._prepared.cluster,
@@ -65,6 +76,7 @@ class MemberPackager:
                 secrets=secrets,
                 separate_programs=separate_programs,
                 compact=compact,
+                safeguards=safeguards,
             )
             self._rendered[form] = replace(documents, bundle=self._bundle)
         return self._rendered[form]
@@ -78,12 +90,24 @@ class MemberPackager:
             readable = self._pack(target, self.render(secrets))
             if has_room(target, readable.payload):
                 return readable
-        whole = self._pack(target, self.render(secrets, compact=True))
-        if self._chosen_secrets == Secrets.EMBED:
+        whole = self._shrink(target, secrets, Safeguards.ESSENTIAL)
+        if whole.fits:
             return whole
-        if not needs_separate_programs(target, whole.documents, whole.payload):
-            return whole
-        return self._pack(target, self.render(secrets, compact=True, separate_programs=True))
+        may_separate = self._chosen_secrets != Secrets.EMBED
+        separate = may_separate and needs_separate_programs(target, whole.documents, whole.payload)
+        smaller = Safeguards.ESSENTIAL, Safeguards.NONE
+        return self._shrink(target, secrets, *smaller, separate_programs=separate)
+
+    def _shrink(
+        self, target: Target, secrets: Secrets, *fewer: Safeguards, separate_programs: bool = False
+    ) -> TargetPackage:
+        """Return the compact payload. It has ``fewer`` safeguards only if that makes it fit."""
+        render = partial(self.render, secrets, compact=True, separate_programs=separate_programs)
+        complete = self._pack(target, render())
+        if complete.fits:
+            return complete
+        smaller = (self._pack(target, render(safeguards=safeguards)) for safeguards in fewer)
+        return next((package for package in smaller if package.fits), complete)
 
     def _pack(self, target: Target, documents: NodeDocuments) -> TargetPackage:
         payload = target.package(documents, self._options.payload)

@@ -19,6 +19,8 @@ class Family:
     interpreter: tuple[str, ...] = ()
     #: The value of `network.renderer` that all images of the family have, if there is one.
     renderer: str | None = None
+    #: Whether cloud-init makes `fqdn` the host name, if it is set.
+    prefers_fqdn: bool = False
     #: Users that the images have besides those of Debian, and that cannot log in.
     more_system_users: tuple[str, ...] = ()
     #: Users that imagegen's units need, and that first boot has to create.
@@ -37,6 +39,7 @@ RED_HAT = Family(
     # runs as an ordinary service.
     interpreter=("/usr/bin/python3", "-I"),
     renderer="network-manager",
+    prefers_fqdn=True,
     more_system_users=("adm", "chrony", "dbus", "ftp", "halt", "operator", "shutdown", "tss"),
     missing_users=("backup",),
 )

@@ -181,6 +181,15 @@ class MemberSpec:
         default=1,
     )
 
+    def get_placeholder_values(self, cluster: str, domain: str | None) -> dict[str, str]:
+        """Return what the placeholders in `extra_user_data` stand for on this member."""
+        return {
+            "name": self.name,
+            "fqdn": self.get_full_name(domain),
+            "address": str(self.address),
+            "cluster": cluster,
+        }
+
     def get_full_name(self, domain: str | None) -> str:
         """Return the name that `hostname -f` prints."""
         return f"{self.name}.{domain}" if domain else self.name

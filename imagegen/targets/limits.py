@@ -6,15 +6,18 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import TypeAlias
 
-from imagegen.base.problems import Problem, Severity, create_note
+from imagegen.base.problems import Problem, Severity, create_note, create_warning
 from imagegen.base.yaml import load_trusted_yaml
-from imagegen.documents.node_documents import NodeDocuments
+from imagegen.documents.node_documents import NodeDocuments, Safeguards
+from imagegen.media.encodings import Encoding, encode_document
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import Payload, Target, list_targets
 
 #: Warn if less than this share of a limit is free.
 SIZE_WARNING_MARGIN = 0.10
+#: The bytes of compressed user-data that EC2 accepts.
+_SMALLEST_LIMIT = 16 * 1024
 
 
 #: The algorithm with the smallest certificates that all clients support.
@@ -29,6 +32,13 @@ def has_room(target: Target, payload: Payload) -> bool:
     """Tell whether a payload is well below the platform's limit, if there is one."""
     limit = payload.limit or target.limit
     return limit is None or payload.counted_size <= limit.bytes * (1 - SIZE_WARNING_MARGIN)
+
+
+def fits(target: Target, documents: NodeDocuments, payload: Payload) -> bool:
+    """Tell whether a payload is within the platform's limit. An unknown platform may be EC2."""
+    if limit := payload.limit or target.limit:
+        return payload.counted_size <= limit.bytes
+    return len(encode_document(documents.user_data.encode(), Encoding.GZIP)) <= _SMALLEST_LIMIT
 
 
 def needs_separate_programs(target: Target, documents: NodeDocuments, payload: Payload) -> bool:
@@ -52,6 +62,12 @@ def check_size(
     With ``measure``, the hint lists alternatives with their measured sizes.
     """
     limit, where = payload.limit or target.limit, f"{documents.member.name}: target {target.name}"
+    if documents.safeguards is Safeguards.NONE and fits(target, documents, payload):
+        yield create_warning(
+            where,
+            "to keep user-data small, it lacks the protection against a second run of cloud-init",
+            "once the member is healthy, add that protection: imagegen apply SPEC --ssh",
+        )
     if limit is None or has_room(target, payload):
         return
     is_too_large = payload.counted_size > limit.bytes

@@ -9,13 +9,15 @@ from imagegen.specification.first_boot import NEEDS_PROGRAM
 from tests.documents.rendered import documents
 
 _PEM = re.compile(r"-----BEGIN .*?-----END [^\n]*", re.DOTALL)
+_BOOTCMD = re.compile(r"(?m)(^bootcmd:\n.*\n  - \|\n)(?:    .*\n)+")
 _SHOWN = re.compile(r"(?<=```yaml\n)#cloud-config\n.*?(?=```)", re.DOTALL)
 _SETTINGS = re.compile(r"(?<=are an error with `plain`: ).*")
 
 
 def show_user_data() -> str:
-    """Return the plain user-data of the example's first member, with dots instead of PEM blocks."""
-    return _PEM.sub("...", documents("icc-etcd-plain").user_data)
+    """Return the plain user-data of the example's first member, without keys and `bootcmd`."""
+    text = _PEM.sub("...", documents("icc-etcd-plain").user_data)
+    return _BOOTCMD.sub(r"\1    ...\n", text)
 
 
 def insert_user_data(page: Path) -> str:

@@ -61,7 +61,7 @@ def test_a_seed_has_the_files_of_the_spec():
     assert TIMER in json.loads(files[guest.CONFIG]["content"])["files"]
     command = yaml.safe_load(user_data)["runcmd"][-1].split()
     assert (command[:2], command[-1]) == (["systemctl", "enable"], "imagegen-example.timer")
-    assert "example" not in render(SPEC).user_data
+    assert TIMER not in files_in(render(SPEC).user_data)
 
 
 @pytest.mark.usefixtures("_example_timer")
@@ -72,6 +72,7 @@ def test_running_members_lose_timers_that_the_spec_no_longer_has(section):
     obsolete = set(update.list_obsolete_paths(files))
     assert [file.path for file in files] == [
         guest.NEEDRESTART,
+        guest.SEED_GUARD,
         *([TIMER] if section else []),
         guest.PROGRAM,
     ]

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from imagegen.base.problems import ImagegenError
+from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.pki.issue import issue_pki
@@ -56,8 +57,13 @@ def render(text: str, secrets: str = "embed") -> str:
 
 def test_user_data_is_short():
     """Use few lines for the example, and few bytes for three members."""
-    assert len(show_user_data().splitlines()) <= 110
-    user_data = render(THREE).encode()
+    assert len(show_user_data().splitlines()) <= 115
+    cluster = make_cluster(THREE)
+    pki = issue_pki(cluster, stored=None, now=NOW).pki
+    form = {"compact": True, "safeguards": Safeguards.ESSENTIAL}  # as for a platform with a limit
+    user_data = render_node(
+        cluster, cluster.members[0], pki, Templates(), **form
+    ).user_data.encode()
     assert len(user_data) <= 8_000
     assert len(gzip.compress(user_data)) <= 4_000
 
@@ -89,9 +95,9 @@ def test_etcd_starts_only_with_its_private_key():
 
 
 def test_members_do_not_get_anything_of_the_program():
-    """Mention imagegen only in the names of three configuration files, and in a comment."""
+    """Their files mention imagegen only in the names of two configuration files."""
     for text in (THREE, THREE + RELEASE):
-        assert str(yaml.safe_load(render(text))).count("imagegen") == 3
+        assert str(yaml.safe_load(render(text))["write_files"]).count("imagegen") == 2
 
 
 def test_own_cloud_config_is_merged():

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from imagegen.documents import guest
+from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.media.encodings import Encoding, encode_document
@@ -94,6 +95,40 @@ def test_the_compact_form_is_not_larger_than_the_seeds_of_0_4_0(example, more, p
     spec = (EXAMPLES / f"{example}.yaml").read_text().replace("etcd:\n  auto_compaction: 1h\n", "")
     cluster = make_cluster(spec + more)
     pki = issue_pki(cluster, stored=None, now=NOW).pki
-    node = render_node(cluster, cluster.members[0], pki, Templates(), secrets="split", compact=True)
+    node = render_node(
+        cluster,
+        cluster.members[0],
+        pki,
+        Templates(),
+        secrets="split",
+        compact=True,
+        safeguards=Safeguards.ESSENTIAL,
+    )
     assert len(node.user_data) <= plain
     assert len(encode_document(node.user_data.encode(), Encoding.GZIP)) <= compressed
+
+
+@pytest.mark.parametrize(
+    ("more", "separate_programs", "size"),
+    [
+        ("", False, 14_700),
+        ("after_boot: scrub", False, 14_897),
+        ("domain: a.org\nextra_user_data: {runcmd: [a], mounts: [[a, /srv]]}", False, 15_019),
+        ("domain: a.org\nextra_user_data: {mounts: [[a, /srv]]}", True, 7_803),
+        ("first_boot: plain", False, 2_825),
+    ],
+)
+def test_the_smallest_form_is_not_larger_than_the_seeds_of_0_6_0(more, separate_programs, size):
+    """Otherwise a spec could stop building for EC2. Random keys change a size by a few bytes."""
+    cluster = make_cluster(spec_of("c") + more)
+    node = render_node(
+        cluster,
+        cluster.members[0],
+        issue_pki(cluster, stored=None, now=NOW).pki,
+        Templates(),
+        secrets="split" if separate_programs else "embed",
+        separate_programs=separate_programs,
+        compact=True,
+        safeguards=Safeguards.NONE,
+    )
+    assert len(encode_document(node.user_data.encode(), Encoding.GZIP)) <= size + 20

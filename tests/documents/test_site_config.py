@@ -12,6 +12,7 @@ from imagegen.documents.readback import parse_unit
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.pki.issue import issue_pki
+from imagegen.specification.read import parse_spec
 from tests.conftest import NOW, make_cluster
 from tests.documents.rendered import files_in
 
@@ -51,7 +52,10 @@ def test_settings_that_do_not_conflict_are_merged():
     [
         (["a", "until etcdctl endpoint health; do sleep 1; done"], 1),
         (["while ! systemctl is-active -q etcd; do :; done"], 0),
-        (["a", "sleep 90", "curl https://localhost:2379"], 1),
+        (["a", "sleep 90", "curl https://localhost:2379"], None),
+        (["for n in 1 2 3; do etcdctl endpoint health && break; sleep 9; done"], 0),
+        (["while [ ! -b /dev/vdb ]; do sleep 1; done\nid etcd || useradd etcd"], None),
+        (["until etcdctl endpoint health; do sleep 1; done", "mount -a"], None),
         (["chmod +x /wait", ["bash", "/wait"]], 1),
         (["sleep 9", "mount /var/lib/etcd", "sleep 1; ufw allow 2379:2380/tcp"], None),
     ],
@@ -84,3 +88,27 @@ def test_etcd_needs_the_mount_for_its_data(base, first_boot):
     assert (
         files[guest.ETCD_DROPIN] == render("{}", f"first_boot: {first_boot}")[1][guest.ETCD_DROPIN]
     )
+
+
+@pytest.mark.parametrize(
+    ("base", "warnings"),
+    [
+        ("{}", 0),
+        ("{hostname: a, fqdn: '${imagegen.name}.e.test'}", 0),
+        ("{hostname: web}", 1),
+        ("{hostname: web, fqdn: web.example.org}", 1),
+    ],
+)
+def test_the_members_names_replace_those_of_the_site(base, warnings):
+    config, _ = render(base, "domain: e.test")
+    assert (config["hostname"], config["fqdn"]) == ("a", "a.e.test")
+    _, problems = parse_spec(f"{SPEC}extra_user_data: {base}\ndomain: e.test", source="c")
+    assert sum("own name replaces" in problem.what for problem in problems) == warnings
+
+
+@pytest.mark.parametrize(
+    ("own", "options"), [("", "defaults,nofail"), ("mount_default_fields: [a, b, c, ro]", "ro")]
+)
+def test_a_mount_does_not_depend_on_cloud_init(own, options):
+    config, _ = render(f"{{mounts: [[LABEL=data, /srv]], {own}}}")
+    assert config["mount_default_fields"][3] == options

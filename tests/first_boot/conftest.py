@@ -9,7 +9,7 @@ from types import ModuleType
 import pytest
 
 from tests.first_boot.program import load_program
-from tests.harness.loopback.members import Loopback, Member
+from tests.harness.loopback.members import Loopback, Member, write
 
 
 @pytest.fixture(scope="session")
@@ -34,3 +34,12 @@ def alone(tmp_path: Path) -> Iterator[Member]:
     member.stand_in("etcd", "echo 'etcd Version: 3.4.23'")
     yield member
     loopback.close()
+
+
+@pytest.fixture
+def job(alone: Member):
+    """Return a file that is systemd's list of jobs, in which cloud-init is still running."""
+    path, systemctl = alone.root / "jobs", alone.folder / "bin/systemctl"
+    write(path, "1 cloud-final.service start running\n")
+    systemctl.write_text(systemctl.read_text() + f'[ "$1" != list-jobs ] || grep . {path}\n')
+    return path

@@ -1057,7 +1057,7 @@ def test_keep(alone: Member, guest_files: dict[str, bool]) -> None:
 
 
 @pytest.mark.programs
-def test_scrub(alone: Member, guest_files: dict[str, bool]) -> None:
+def test_scrub(alone: Member, guest_files: dict[str, bool], job) -> None:
     """Wait until cloud-init has finished, then remove its copies of the keys and disable it."""
     (alone.root / "etc/cloud/cloud.cfg.d").mkdir()
     alone.configure(after_boot="scrub")
@@ -1065,7 +1065,7 @@ def test_scrub(alone: Member, guest_files: dict[str, bool]) -> None:
     alone.unit(ActiveState="active")
     process = alone.run()
     eventually(lambda: alone.result.get("step") == "scrub")
-    assert alone.state == "starting"
+    assert alone.state == "waiting"
     assert all((alone.root / path).exists() for path in guest_files)
 
     write(alone.root / "run/cloud-init/result.json", "{}")

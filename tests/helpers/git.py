@@ -3,7 +3,9 @@
 import subprocess
 from pathlib import Path
 
-from tests.conftest import require_program
+import pytest
+
+from tests.conftest import ROOT, require_program
 
 
 def git(folder, *arguments: str) -> str:
@@ -21,3 +23,12 @@ def commit_and_clone(folder: Path, clone: Path) -> Path:
     git(folder, "clone", ".", str(clone))
     subprocess.run(("chmod", "-R", "go=", clone / "pki"), check=True)
     return clone
+
+
+def export(commit: str, folder: Path) -> Path:
+    """Return a new directory with the source of a commit."""
+    (source := folder / "source").mkdir()
+    command = f"{require_program('git')} archive {commit} | tar -x -C {source}"
+    if subprocess.run(("sh", "-c", command), cwd=ROOT, check=False).returncode:
+        pytest.skip(f"this checkout does not have commit {commit}")
+    return source

@@ -38,11 +38,11 @@ class GuestRoot:
 
     def add_program(self, name: str, script: str) -> None:
         """Replace a program of this machine with a shell script."""
-        self.write(f"/bin/{name}", f"#!/bin/sh\n{self._relocate(script)}\n").chmod(0o755)
+        self.write(f"/bin/{name}", f"#!/bin/sh\n{self.relocate(script)}\n").chmod(0o755)
 
     def run(self, script: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run a shell script with its absolute paths moved below the directory."""
-        file = self.write("/script.sh", self._relocate(script))
+        file = self.write("/script.sh", self.relocate(script))
         environment = os.environ | {"PATH": f"{self.locate('/bin')}:{os.environ['PATH']}"}
         return subprocess.run(
             ["sh", file, *arguments],
@@ -60,5 +60,6 @@ class GuestRoot:
             done = self.run(script)
             assert done.returncode == 0, done.stderr
 
-    def _relocate(self, script: str) -> str:
+    def relocate(self, script: str) -> str:
+        """Return a text with its absolute paths moved below the directory."""
         return _ABSOLUTE_PATH.sub(lambda _: str(self._directory), script)

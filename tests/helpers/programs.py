@@ -19,7 +19,18 @@ OWN_SUITES = ("clients", "crashes", "etcd", "kubernetes")
 _STABLE = {
     *("awk", "base64", "bash", "cat", "chmod", "cp", "dash", "grep", "gzip", "ln", "mkdir", "mv"),
     *("printf", "rm", "sed", "sh", "sha256sum", "tar", "true", "uname", "unshare"),
-    *("git", "id", "ip", "jq", "mkfs.ext4", "mkswap", "wipefs", "openssl", "ssh-keygen", sys.executable),
+    *(
+        "git",
+        "id",
+        "ip",
+        "jq",
+        "mkfs.ext4",
+        "mkswap",
+        "wipefs",
+        "openssl",
+        "ssh-keygen",
+        sys.executable,
+    ),
     *(
         "blkid",
         "bsdtar",

@@ -27,7 +27,9 @@ from tests.harness.virtual.scripted import script_first_member
 from tests.harness.virtual.testbed import Testbed, example
 
 from . import drill
+from .attempts import ATTEMPTS
 from .drill import DRILLS as INCIDENTS
+from .events import EVENT_SCENARIOS
 from .life import LIFE, restored
 from .red_hat import RED_HAT
 from .report import Report, Trial
@@ -36,7 +38,9 @@ from .sites import SITES
 from .ubuntu import UBUNTU
 
 DRILLS = INCIDENTS | LIFE
-SCENARIOS = ARRIVALS | {"restored": restored} | SITES | UBUNTU | RED_HAT
+#: These need the guest that the Makefile selects for them.
+WITH_OWN_GUEST = UBUNTU | RED_HAT | EVENT_SCENARIOS | ATTEMPTS
+SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 
 
 def main() -> int:
@@ -96,7 +100,7 @@ def parse_arguments() -> argparse.Namespace:
     if unknown := set(arguments.names) - set(names):
         parser.error(f"no drill or scenario: {', '.join(sorted(unknown))}")
     if not arguments.names:
-        arguments.names = [name for name in names if name not in UBUNTU | RED_HAT]
+        arguments.names = [name for name in names if name not in WITH_OWN_GUEST]
     return arguments
 
 

@@ -138,3 +138,17 @@ def test_every_example_builds_for_every_platform(example, tmp_path):
     ]
     run = Run("build", EXAMPLES / f"{example}.yaml", *targets, "--dry-run", cwd=tmp_path)
     assert run.status == 0, run.err
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("target", ["ec2", "generic"])
+@pytest.mark.parametrize(("noise", "is_protected"), [(800, True), (1400, False)])
+def test_safeguards_give_way_to_the_limit_of_ec2(target, noise, is_protected, tmp_path):
+    spec = f"{SMALL}extra_user_data: {{final_message: {make_noise(noise)}}}\n"
+    flags = ("--target", target, "--secrets", "embed", "--allow-secrets-over-network")
+    run = build(tmp_path, spec, *flags, "--encoding", "gzip")
+    assert run.status == 0, run.err
+    payload = (tmp_path / f"out/demo/members/demo-1/{target}/user-data.gz").read_bytes()
+    assert len(payload) <= 16_384
+    assert (b"write_files_deferred" in gzip.decompress(payload)) is is_protected
+    assert ("a second run of cloud-init" in run.err) is not is_protected

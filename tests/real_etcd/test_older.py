@@ -12,11 +12,12 @@ import pytest
 
 from imagegen import __version__
 from imagegen.documents import guest
-from tests.conftest import FROZEN, ROOT, require_program
+from tests.conftest import FROZEN, ROOT
 from tests.docs.pages import list_inline_code, read
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
+from tests.helpers.git import export
 from tests.real_etcd.specs import spec_with
 from tests.real_etcd.typist import Typist
 from tests.real_etcd.upgrade import Upgrades
@@ -74,15 +75,6 @@ def change_renew_and_upgrade(
     assert upgrades.versions() == [NEW, OLD, OLD]
 
 
-def export(commit: str, folder: Path) -> Path:
-    """Return a new directory with the source of a commit."""
-    (source := folder / "source").mkdir()
-    command = f"{require_program('git')} archive {commit} | tar -x -C {source}"
-    if subprocess.run(("sh", "-c", command), cwd=ROOT, check=False).returncode:
-        pytest.skip(f"this checkout does not have commit {commit}")
-    return source
-
-
 @pytest.mark.parametrize(
     "commit",
     ["457a81a", "ad013b90", "0efb2293", "ae87d2e8", "d4ef3162"],
@@ -90,7 +82,7 @@ def export(commit: str, folder: Path) -> Path:
 )
 def test_the_upgrade_steps_of_the_manual(commit, releases, tmp_path):
     """The user has exported all templates, and has added a variable to one of them."""
-    steps = read(Path("docs/upgrade-imagegen.md"))
+    steps = read(Path("docs/upgrade-imagegen.md")).partition("\n## ")[0]
     source, templates = export(commit, tmp_path), tmp_path / "templates"
     command = (sys.executable, "-m", "imagegen", "templates", "export", str(templates))
     subprocess.run(command, cwd=tmp_path, env={"PYTHONPATH": str(source)}, check=True)

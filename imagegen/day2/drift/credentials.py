@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
 from cryptography import x509
 
@@ -14,11 +15,13 @@ from imagegen.day2.drift.difference import (
     DifferenceKind,
     MemberPair,
 )
+from imagegen.documents import guest
 from imagegen.documents.member_files import FileKind, RenderedFile
+from imagegen.live.machine_check import MemberStamp
 from imagegen.pki.chain import format_ca_name
 from imagegen.pki.pem import parse_certificates
 from imagegen.store.earlier import list_all_authorities
-from imagegen.store.received import compute_digest
+from imagegen.store.received import Item, compute_digest
 
 _ROTATE = "imagegen certs rotate-ca SPEC --ssh"
 _RENEW = "imagegen certs renew SPEC --ssh --member NAME"
@@ -28,16 +31,35 @@ def compare_credentials(pair: MemberPair, files: Sequence[RenderedFile]) -> Iter
     """Compare the files of these kinds. A member needs its certificates before it needs its CAs."""
     by_kind = {kind: [item for item in files if item.file.kind is kind] for kind in FileKind}
     leaves = list(_compare_leaves(pair, by_kind[FileKind.CERTIFICATE], by_kind[FileKind.KEY]))
+    is_reverted = bool(leaves) and _is_back_at_seed(pair, by_kind[FileKind.CERTIFICATE])
+    if is_reverted:
+        leaves = [replace(leaf, remedy=APPLY) for leaf in leaves]
     yield from leaves
     remedy = APPLY
     if pair.sources.pki.rotation:
         remedy = _ROTATE
-    elif leaves:
+    elif leaves and not is_reverted:
         remedy = f"first correct the member's certificates, then run: {APPLY}"
     for item in by_kind[FileKind.CA]:
         yield from _compare_authorities(pair, item, remedy)
     for item in by_kind[FileKind.CRL]:
         yield from _compare_crl(pair, item, remedy)
+
+
+def _is_back_at_seed(pair: MemberPair, certificates: Iterable[RenderedFile]) -> bool:
+    """Tell whether cloud-init has replaced the member's certificates with those of its seed."""
+    stamp = MemberStamp.parse(pair.state.read(guest.STAMP).decode(errors="replace"))
+    if stamp.command or pair.sources.pki.rotation:
+        return False
+    changed = [
+        item
+        for item in certificates
+        if pair.state.read_certificates(item.path) != parse_certificates(item.encoded)
+    ]
+    had_newer = all(pair.received.files.get(item.path, Item()).confirmed for item in changed)
+    # The store does not know of a renewal by hand. But cloud-init also gives the keys to root.
+    key = pair.state.report["files"].get(pair.sources.cluster.credential_paths.peer_key)
+    return bool(changed) and (had_newer or (key is not None and key["owner"] == "root"))
 
 
 def _compare_leaves(

@@ -10,7 +10,14 @@ from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.documents.member_files import list_member_files
 
 _REMOVED = (DifferenceKind.UNKNOWN_SETTING, DifferenceKind.UNWANTED_FILE)
-_INSTALLED = (DifferenceKind.CA, DifferenceKind.UNKNOWN_CA, DifferenceKind.CRL, DifferenceKind.FILE)
+_INSTALLED = (
+    DifferenceKind.CERTIFICATE,
+    DifferenceKind.KEY,
+    DifferenceKind.CA,
+    DifferenceKind.UNKNOWN_CA,
+    DifferenceKind.CRL,
+    DifferenceKind.FILE,
+)
 
 
 def is_repaired(difference: Difference, *, remove_unknown: bool) -> bool:

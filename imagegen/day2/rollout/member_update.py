@@ -65,7 +65,8 @@ class MemberUpdate:
         ]
 
     def _includes(self, file: MemberFile) -> bool:
-        if file.path == guest.NEEDRESTART:  # the scripts of imagegen 0.2.0 cannot install it
+        # The scripts of imagegen 0.2.0 cannot install these files.
+        if file.path in (guest.NEEDRESTART, guest.SEED_GUARD):
             return self.has_timers and not self.sources.templates.has_old_programs
         is_timer = self.has_timers and file.section in TIMER_SECTIONS
         is_named = file.path in (guest.PROGRAM, *self.repaired_paths)

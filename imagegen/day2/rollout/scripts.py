@@ -136,6 +136,8 @@ def _compose_config(
         },
         "restarts": update.may_restart(files),
         "must_restart": update.must_restart,
+        "restores_credentials": cluster.credential_paths.peer in update.repaired_paths
+        or cluster.credential_paths.server in update.repaired_paths,
         "pending": guest.PENDING,
         "saved_settings": guest.KEPT_DEFAULTS,
         "tls": compose_tls_config(cluster),
@@ -171,6 +173,7 @@ def _describe_file(update: MemberUpdate, item: RenderedFile) -> FileEntry:
         "urls": update.list_served_urls(file.path),
         # Members with `first_boot: plain` do not get the program.
         "only_replace": file.path == guest.PROGRAM,
+        "only_from_seed": file.path == guest.SEED_GUARD,
     }
     if file.is_secret:
         return {**entry, "beside": update.name_beside(file)}

@@ -126,6 +126,8 @@ class OptionalSettings(TypedDict, total=False):
     programs: list[SeparateProgram]
     #: How long to wait for the site's commands.
     site_seconds: int
+    #: The file in which to look for the errors of the site's cloud-config.
+    site_log: str
     #: The site's mount points for etcd's data.
     mounts: list[str]
 
@@ -228,6 +230,8 @@ class FileEntry(TypedDict):
     ca: str
     urls: dict[str, str]
     only_replace: bool
+    #: Whether a machine that has not booted from a seed must not get the file.
+    only_from_seed: bool
     beside: NotRequired[str]
     encoding: NotRequired[str]
     content: NotRequired[str]
@@ -250,6 +254,8 @@ class ApplyConfig(SettingsConfig):
     restarts: bool
     #: Whether the running etcd is known to have read other files than the present ones.
     must_restart: bool
+    #: Whether the member gets certificates back that it has lost, perhaps together with their CA.
+    restores_credentials: bool
     pending: str
     tls: dict[str, str]
     http_url: str

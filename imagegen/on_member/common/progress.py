@@ -31,6 +31,7 @@ class Progress:
         self.seconds: dict[str, float] = {}
         self.spent_before: dict[str, float] = self.read().get("seconds", {})
         self.step, self.began = step, time.monotonic()
+        self.site_errors: list[str] = []
         self.reported: tuple[Any, ...] = ()
 
     def enter(self, step: str) -> None:
@@ -85,6 +86,7 @@ class Progress:
             "updated_at": now,
             "step": self.step,
             **changes,
+            "site_errors": self.site_errors or before.get("site_errors", []),
             "seconds": {**before.get("seconds", {}), **self.seconds},
         }
         write_file(self.path, json.dumps(result, indent=2) + "\n")

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-import time
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.files import exists, locate, write_file
+from imagegen.on_member.common.files import locate, write_file
 from imagegen.on_member.common.progress import Progress
+from imagegen.on_member.firstboot.cloud_init import wait_for_cloud_init
 
 # Files in which cloud-init stores user-data (its paths.py), also in a seed directory.
 COPIES = ("user-data", "user-data.txt", "user-data.txt.i", "cloud-config.txt", "obj.pkl")
@@ -17,10 +17,8 @@ COPIES = ("user-data", "user-data.txt", "user-data.txt.i", "cloud-config.txt", "
 def scrub(config: FirstBootConfig, progress: Progress) -> None:
     """Disable cloud-init, then delete its copies of the private keys."""
     lock = locate(config, "etc/cloud/cloud-init.disabled")
-    # A running cloud-init could write some of the copies again.
-    while not exists(lock) and not exists(locate(config, "run/cloud-init/result.json")):
-        progress.report("starting", "etcd is healthy; waiting for cloud-init to finish")
-        time.sleep(2)
+    # A running cloud-init could write some of the copies again. The site has already had its time.
+    wait_for_cloud_init(progress, 300, locate(config, "run/cloud-init/result.json"))
     write_file(lock, "imagegen removed the private keys. To use a new seed, delete this file.\n")
     for tree in ("var/lib/cloud", "run/cloud-init"):
         for folder, _, names in os.walk(locate(config, tree)):

@@ -22,13 +22,12 @@ from imagegen.on_member.common.system import (
     show_unit,
 )
 from imagegen.on_member.firstboot.data_disk import prepare_data_disk
+from imagegen.on_member.firstboot.datasource import ignore_missing_seed, is_seed_detachable
 from imagegen.on_member.firstboot.disk_space import describe_small_disk
 from imagegen.on_member.firstboot.install import install, run_seed_script
 from imagegen.on_member.firstboot.keys import take_keys
 from imagegen.on_member.firstboot.machine import (
     check_files,
-    ignore_missing_seed,
-    is_seed_detachable,
     wait_for_addresses,
     wait_for_clock,
 )

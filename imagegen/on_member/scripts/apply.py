@@ -22,7 +22,7 @@ from tempfile import TemporaryDirectory
 from imagegen.on_member.common.certificates import install_certificate
 from imagegen.on_member.common.contract import ApplyConfig, ScriptResult
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, open_path, write_file
+from imagegen.on_member.common.files import EXISTING, exists, locate, open_path, write_file
 from imagegen.on_member.common.openssl import read_field
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.new_files import (
@@ -67,11 +67,14 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
 
         check_named_files(config)
         check_new_files(files, staged, config["member"])
-        check_new_cas(config, files, tls)
+        if not config.get("restores_credentials"):
+            check_new_cas(config, files, tls)
         has_new_settings = bool(
             settings or list_inactive_settings(config) or config["must_restart"]
         )
         must_restart = always_restart or has_new_settings or any(map(needs_restart, files))
+        if config["permissions"] and restart.is_stopped:  # etcd may now be able to read its files
+            must_restart = True
         if must_restart or (may_restart and restart.is_due):
             restart.check()
 
@@ -130,8 +133,7 @@ def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
     """Install the files that differ from those of the member."""
     keys = {str(file.path): file for file in files if file.kind == "key" and file.is_new}
     for file in files:
-        is_unused = file.entry.get("only_replace") and not exists(file.path)
-        if file.content is None or file.kind == "key" or is_unused:
+        if file.content is None or file.kind == "key" or is_unused(config, file):
             continue
         key = keys.get(file.entry["key"]) if file.kind == "certificate" else None
         if not key and not file.is_new:
@@ -146,6 +148,13 @@ def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
             run_systemctl("daemon-reload")
         for replaced in filter(None, (key, file)):
             announce(config, f"replaced {replaced.path}")
+
+
+def is_unused(config: ApplyConfig, file: NewFile) -> bool:
+    """Tell whether this kind of member does not get a file."""
+    if file.entry.get("only_from_seed"):
+        return exists(locate(config, EXISTING))
+    return bool(file.entry.get("only_replace")) and not exists(file.path)
 
 
 def find_owner(config: ApplyConfig, file: NewFile) -> tuple[int, int]:
@@ -170,8 +179,7 @@ def check_result(
             raise FailedError(f"etcd is unhealthy: {trouble}", "check its log")
     except FailedError:
         others = [other["peer_url"] for other in config["others"]]
-        is_renewal = any(file.kind == "certificate" for file in files)
-        if is_renewal and others and not has_any_quorum(tls, (config["peer_url"], *others)):
+        if others and not has_any_quorum(tls, (config["peer_url"], *others)):
             return False
         raise
     return True

@@ -100,7 +100,7 @@ def check_new_files(files: Sequence[NewFile], staged: dict[str, str], member: st
         if file.kind == "certificate":
             check_new_certificate(file, staged, member)
         elif file.kind == "crl":
-            check_new_crl(file)
+            check_new_crl(file, staged)
         elif file.kind == "token-key" and file.content is None and not exists(file.path):
             raise FailedError(
                 f"{file.path.name} is not in this script's directory; etcd cannot start without it"
@@ -159,10 +159,10 @@ def check_new_cas(config: ApplyConfig, files: Sequence[NewFile], tls: dict[str, 
         raise FailedError(f"the new {ca.path} lacks the CA that issued {installed}", hint)
 
 
-def check_new_crl(file: NewFile) -> None:
+def check_new_crl(file: NewFile, staged: dict[str, str]) -> None:
     """Check that a CRL is from the member's CA, and revokes all that the installed CRL revokes."""
     new, ca = file.content or b"", file.entry["ca"]
-    if not is_signed_crl(new, ca):
+    if not is_signed_crl(new, staged.get(ca, ca)):
         raise FailedError(f"the CRL is not signed by the CA in {ca}")
     if missing := list_lost_revocations(new, read_file(file.path)):
         options = " ".join(f"--serial {serial}" for serial in missing)

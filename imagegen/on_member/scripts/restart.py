@@ -24,13 +24,25 @@ from imagegen.on_member.scripts.questions import (
     check_health,
     check_membership,
     check_quorum,
+    has_any_quorum,
     wait_until,
 )
 from imagegen.on_member.scripts.restart_safety import find_unsafe_alarm
 from imagegen.on_member.scripts.script import announce, is_forced
 
 #: How many seconds to wait for etcd after a restart, and how many if it cannot have a quorum yet.
-RESTART_TIMEOUT, EXPIRED_TIMEOUT = 180, 20
+RESTART_TIMEOUT, NO_QUORUM_TIMEOUT = 180, 20
+
+
+def is_etcd_stopped() -> bool:
+    """Tell whether systemd confirms that etcd is off, or has not become ready."""
+    with suppress(FailedError, OSError):
+        return show_unit("etcd", "ActiveState")["ActiveState"] in (
+            "inactive",
+            "failed",
+            "activating",
+        )
+    return False
 
 
 class Restart:
@@ -38,7 +50,7 @@ class Restart:
 
     A CA or the peer certificates expire on all members together. They then reject each other's
     connections, so a script cannot check them, and etcd becomes healthy only when a majority has
-    the new files.
+    the new files. The same holds if all members have stopped.
     """
 
     def __init__(self, config: ApplyConfig, tls: dict[str, str], files: Sequence[NewFile]) -> None:
@@ -50,7 +62,13 @@ class Restart:
         expiries = [parse_date(read_field(read_file(path), "-enddate")) for path in renewed]
         was_expired = bool(renewed and read_file(self.pending))
         self.is_expired = was_expired or any(0 < expiry < time.time() for expiry in expiries)
-        default = f"systemctl {'--no-block ' * self.is_expired}restart etcd"
+        others = [other["peer_url"] for other in config["others"]]
+        self.is_stopped = is_etcd_stopped() and not has_any_quorum(tls, [config["peer_url"]])
+        #: Whether etcd can become healthy only after other members have run their scripts.
+        self.needs_others = self.is_expired or bool(
+            self.is_stopped and others and not has_any_quorum(tls, others)
+        )
+        default = f"systemctl {'--no-block ' * self.needs_others}restart etcd"
         self.command = os.environ.get("IMAGEGEN_RESTART") or default
 
     @property
@@ -72,7 +90,7 @@ class Restart:
     def check(self) -> None:
         """Check that etcd's next settings are safe, and that the cluster tolerates the restart."""
         check_next_start(self.config, self.config["lines"])
-        if is_forced() or self.is_expired:
+        if is_forced() or self.is_expired or self.is_stopped:
             return
         own_tls = create_client_tls(self.tls, "client")
         if problem := find_unsafe_alarm(self.config["http_url"], own_tls):
@@ -107,9 +125,9 @@ class Restart:
                 reason = explain_exit(show_unit("etcd", "InvocationID")["InvocationID"])
             self._restore_settings()
             raise FailedError(f"etcd did not start with the new files: {reason}")
-        seconds = EXPIRED_TIMEOUT if self.is_expired else RESTART_TIMEOUT
+        seconds = NO_QUORUM_TIMEOUT if self.needs_others else RESTART_TIMEOUT
         trouble = wait_until(partial(check_health, self.tls, self.config["http_url"]), seconds)
-        if trouble and not self.is_expired:
+        if trouble and not self.needs_others:
             raise FailedError(f"etcd is unhealthy: {trouble}", "check its log and rerun the script")
         self.forget()
         if trouble:

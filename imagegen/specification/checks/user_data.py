@@ -11,7 +11,12 @@ from imagegen.specification.cloud_config import commands as shell
 from imagegen.specification.cloud_config.accounts import find_group_conflicts
 from imagegen.specification.cloud_config.disks import check_erased_disks
 from imagegen.specification.cloud_config.file_modes import suggest_mode
-from imagegen.specification.cloud_config.placeholders import NAMES, PLACEHOLDER, PLACEHOLDER_HINT
+from imagegen.specification.cloud_config.placeholders import (
+    NAMES,
+    PLACEHOLDER,
+    PLACEHOLDER_HINT,
+    fill_placeholders,
+)
 from imagegen.specification.distributions import (
     GROUPS,
     SYSTEM_USERS,
@@ -21,7 +26,7 @@ from imagegen.specification.distributions import (
 from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.families import get_family
 from imagegen.specification.first_boot import FirstBoot
-from imagegen.specification.model import APPENDED, Apt, DataDisk, EtcdSpec, Ntp, User
+from imagegen.specification.model import APPENDED, Apt, DataDisk, EtcdSpec, MemberSpec, Ntp, User
 from imagegen.specification.yaml_nodes import Path, format_path, is_in_named_file
 
 #: Keys of cloud-config that only imagegen may set, with a hint.
@@ -34,10 +39,10 @@ NOT_EXTRA: Mapping[str, str] = {
     "manage_etc_hosts": "remove it, and list host names under `hosts`",
     "network": "use the spec's top-level `network` setting: user-data cannot configure the network",
 }
-#: The values of those keys that ask for what imagegen does anyway.
+#: The member's names replace the values of these keys.
+_NAME_KEYS = ("hostname", "fqdn")
+#: The values of the other keys that ask for what imagegen does anyway.
 _AGREEING: Mapping[str, object] = {
-    "hostname": "${imagegen.name}",
-    "fqdn": "${imagegen.fqdn}",
     "preserve_hostname": False,
     "manage_etc_hosts": False,
 }
@@ -81,9 +86,10 @@ def check_extra_keys(draft: Draft) -> Iterator[SettingProblem]:
 
 def check_host_name_keys(draft: Draft) -> Iterator[SettingProblem]:
     """Check that extra_user_data leaves the machine's names and its network to the spec."""
+    yield from _check_replaced_names(draft)
     for path, value in draft.iterate(object, "extra_user_data", str):
         key = str(path[-1])
-        if key not in NOT_EXTRA or value == _AGREEING.get(key):
+        if key not in NOT_EXTRA or key in _NAME_KEYS or value == _AGREEING.get(key):
             continue
         hint = NOT_EXTRA[key]
         if is_in_named_file(draft.places[path].start_mark):
@@ -93,6 +99,26 @@ def check_host_name_keys(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(path, message, hint)
         else:
             yield SettingProblem(path, "is set by imagegen", hint)
+
+
+def _check_replaced_names(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn once if `hostname` or `fqdn` would give a member another name than the spec does."""
+    extra, domain = draft.get(dict, "extra_user_data") or {}, draft.get(str, "domain")
+    given = {key: extra[key] for key in _NAME_KEYS if extra.get(key) is not None}
+    differing: dict[str, None] = {}
+    for _, member in draft.iterate(MemberSpec, "members", int):
+        own = {"hostname": member.name, "fqdn": member.get_full_name(domain)}
+        values = member.get_placeholder_values(draft.get(str, "cluster") or "", domain)
+        filled = fill_placeholders(given, values)
+        differing |= {key: None for key in given if filled[key] != own[key]}
+    if differing:
+        nulls = ", ".join(f"{key}: null" for key in differing)
+        yield create_warning(
+            ("extra_user_data", next(iter(differing))),
+            f"each member's own name replaces {' and '.join(differing)}",
+            f"for full names, set `domain` in the spec. To end this warning, list `{{{nulls}}}` as"
+            " the last part of extra_user_data",
+        )
 
 
 def check_shared_sections(draft: Draft) -> Iterator[SettingProblem]:

@@ -10,11 +10,13 @@ import pytest
 from imagegen.documents import guest
 from imagegen.on_member.timers.published import choose_certificate
 from tests.conftest import TEMPLATES, require_program
+from tests.documents.rendered import files_in
 from tests.harness.simulation.operator import (
     APPLY,
     BUILD,
     DIFF,
     RENEW,
+    REVOKE,
     SSH,
     add_backups,
 )
@@ -89,4 +91,19 @@ def test_a_build_after_a_run_over_ssh_does_not_blame_the_members(simulated):
     shutil.copy(TEMPLATES / "etcd-dropin.conf.j2", simulated.folder / "own")
     append(simulated.folder / "own/etcd-dropin.conf.j2", "Nice=-5\n")
     simulated.imagegen(*BUILD, "--templates", "own")
+    simulated.imagegen(*DIFF)
+
+
+def test_one_run_repairs_members_that_have_all_stopped_with_the_files_of_their_seeds(simulated):
+    seeds = {
+        name: files_in((simulated.output / "members" / name / "user-data").read_text())
+        for name in simulated.names
+    }
+    simulated.imagegen(*RENEW, "--new-keys", *SSH)
+    simulated.imagegen(*REVOKE, *SSH)
+    for name, files in seeds.items():
+        simulated.stop(name)
+        for path, file in files.items():
+            simulated[name].write(path, file["content"].encode())
+    simulated.imagegen(*APPLY, *SSH)
     simulated.imagegen(*DIFF)

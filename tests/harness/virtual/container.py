@@ -10,52 +10,54 @@ from pathlib import Path
 from typing import Self
 
 from imagegen.lab.network import BRIDGE
+from tests.harness.virtual.cloud_image import ROOT_OFFSET
 from tests.harness.virtual.host import BootError, run, wait_for
 from tests.harness.virtual.testbed import Testbed
 
 #: systemd-nspawn reports a reboot with exit status 133. All mounts end with their namespace.
 _BOOT = f"""
+    name=$0 disk=$1 offset=$2
     mount -t tmpfs tmpfs /run
     umount --lazy /sys/fs/cgroup
     mount -t cgroup2 cgroup2 /sys/fs/cgroup
-    mkdir -p /sys/fs/cgroup/imagegen-container
-    echo 0 >/sys/fs/cgroup/imagegen-container/cgroup.procs
-    mount -t overlay overlay -o "lowerdir=$0,upperdir=upper,workdir=work" root
+    mkdir -p /sys/fs/cgroup/imagegen-$name
+    echo 0 >/sys/fs/cgroup/imagegen-$name/cgroup.procs
+    flock "$disk" mount -o "loop,ro,noload,offset=$offset" "$disk" lower
+    mount -t overlay overlay -o lowerdir=lower,upperdir=upper,workdir=work root
     while :; do
         echo >>boots
-        ip link delete vb-member 2>/dev/null || true
-        systemd-nspawn --boot --directory=root --machine=member --register=no --keep-unit \\
+        ip link delete vb-$name 2>/dev/null || true
+        systemd-nspawn --boot --directory=root --machine=$name --register=no --keep-unit \\
             --console=read-only --resolv-conf=off --network-bridge={BRIDGE} && exit
         [ $? = 133 ]
     done
 """
+#: Where cloud-init finds a container's seed.
+SEED = "/var/lib/cloud/seed/nocloud"
+_PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
 #: The name of a container's network interface.
 INTERFACE = "host0"
 
 
 class Container:
-    """A new machine with the seed in a member's folder. Only one can run at a time."""
+    """A new machine with the seed in a member's folder. It has the name of that folder."""
 
     def __init__(self, testbed: Testbed, seed: Path) -> None:
-        self._testbed, self._folder = testbed, testbed.work / "container"
-        self._image = testbed.work / "container-image"
-        if not self._image.exists():
-            self._unpack_image()
+        self.name = seed.name
+        self._testbed, self._folder = testbed, testbed.work / f"container-{self.name}"
         _copy_seed(seed, self._folder / "upper")
-        for name in ("work", "root"):
+        for name in ("lower", "work", "root", "upper/etc"):
             (self._folder / name).mkdir()
-
-    def _unpack_image(self) -> None:
-        self._image.mkdir()
-        run("debugfs", "-R", f"rdump / {self._image}", str(self._testbed.image.disk), timeout=600)
-        (self._image / "etc/fstab").write_text("")  # a container does not have a root disk
+        (self._folder / "upper/etc/fstab").touch()  # a container does not have a root disk
 
     def __enter__(self) -> Self:
         lan = ("nsenter", f"--target={self._testbed.network.lan.process}", "--net")
         apart = ("unshare", "--mount", "--pid", "--mount-proc", "--kill-child")
+        image = self._testbed.image
+        offset = ROOT_OFFSET if image.has_bootloader else 0
         with (self._folder / "console").open("wb") as console:
             self._process = subprocess.Popen(
-                (*lan, *apart, "sh", "-ec", _BOOT, str(self._image)),
+                (*lan, *apart, "sh", "-ec", _BOOT, self.name, str(image.disk), str(offset)),
                 cwd=self._folder,
                 stdin=subprocess.DEVNULL,
                 stdout=console,
@@ -84,7 +86,8 @@ class Container:
     def sh(self, script: str) -> str:
         """Run a shell script in the container, and return its output."""
         _, _, _, init = self._list_ancestors()
-        return run("nsenter", f"--target={init}", "--all", "/bin/sh", "-ec", script, timeout=300)
+        enter = ("nsenter", f"--target={init}", "--all")
+        return run(*enter, "/bin/sh", "-ec", script, timeout=300, env={"PATH": _PATH})
 
     def reboot(self, seed: Path | None = None) -> None:
         """Begin a reboot, optionally with another seed."""
@@ -127,7 +130,7 @@ class Container:
 
 
 def _copy_seed(seed: Path, root: Path) -> None:
-    folder = root / "var/lib/cloud/seed/nocloud"
+    folder = root / SEED.lstrip("/")
     folder.mkdir(parents=True, exist_ok=True)
     for name in ("user-data", "meta-data", "network-config"):
         shutil.copy(seed / name, folder)

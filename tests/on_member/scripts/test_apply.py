@@ -126,7 +126,7 @@ def test_the_old_settings_return_if_etcd_does_not_start(cluster):
 def test_the_old_settings_survive_a_second_change_before_the_restart(cluster):
     server = cluster["b"].server
     server.fails_with, before = frozenset({QUOTA}), server.settings
-    run_script(cluster["b"], cluster.get_script("b", "apply"), steps=4)
+    run_script(cluster["b"], cluster.get_script("b", "apply"), steps=5)
     assert QUOTA in server.locate(guest.ETCD_DEFAULTS).read_text()
     edit(cluster.path, "4GiB", "3GiB")
     cluster.imagegen("apply", "cluster.yaml")
@@ -303,3 +303,10 @@ def test_only_an_outdated_or_damaged_program_is_replaced(simulated, is_short):
     installed = [simulated[name].server.locate(guest.PROGRAM).read_text() for name in programs]
     assert installed == [seed, join_program("firstboot"), join_program("firstboot")]
     assert {server.starts for server in simulated.etcd.servers} == {0}
+
+
+def test_the_cloud_init_of_a_machine_that_exists_stays_unchanged(cluster):
+    cluster["b"].write(guest.EXISTING, b"")
+    for name, is_guarded in (("a", True), ("b", False)):
+        assert cluster.run_script(name, "apply").returncode == 0
+        assert cluster[name].server.locate(guest.SEED_GUARD).exists() is is_guarded

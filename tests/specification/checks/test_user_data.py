@@ -32,7 +32,7 @@ FAULTS = {
         ("extra_user_data.write_files[0]: ", "mapping"),
     ),
     "key that only imagegen sets": Fault(
-        PLAIN + "extra_user_data: {hostname: x}\n", ("extra_user_data.hostname: ",)
+        PLAIN + "extra_user_data: {network: x}\n", ("extra_user_data.network: ",)
     ),
     "missing module for first boot": Fault(
         PLAIN + "extra_user_data: {cloud_final_modules: [package_update_upgrade_install]}\n",

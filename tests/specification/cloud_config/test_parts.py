@@ -54,7 +54,7 @@ def test_a_script_runs_in_its_turn_and_its_failure_is_reported(read, tmp_path):
 @pytest.mark.parametrize(
     ("text", "place", "way"),
     [
-        ("#cloud-config\nfqdn: a.test", "2:7", "`domain`"),
+        ("#cloud-config\npreserve_hostname: true", "2:20", "{preserve_hostname: null}"),
         ("runcmd:\n  - a\n  - b: c", "3:5", "quote it"),
         ("runcmd: [a]\nruncmd: [b]", "2:1", ""),
         ("runcmd: a", "1:9", "lists"),

@@ -1,0 +1,102 @@
+"""An operator's directory, and a container for each member of its spec."""
+
+import json
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, Self
+
+from tests.conftest import ROOT
+from tests.harness.virtual.container import INTERFACE, Container
+from tests.harness.virtual.host import BootError
+from tests.harness.virtual.testbed import Testbed
+from tests.machines.logins import prepare_ssh
+
+
+class ContainerCluster:
+    """The machines run while this context is open. Each command gets the present ``spec``."""
+
+    def __init__(self, testbed: Testbed, members: int, **settings: object) -> None:
+        self.testbed, self.folder = testbed, Path(tempfile.mkdtemp(dir=testbed.work))
+        self.spec: dict[str, Any] = {
+            "cluster": "demo",
+            "distribution": testbed.image.release.distribution,
+            "members": [
+                {"name": f"demo-{n}", "address": f"10.240.0.1{n}", "interface": INTERFACE}
+                for n in range(1, members + 1)
+            ],
+            "network": {"prefix": 24},
+            "ssh_authorized_keys": [prepare_ssh(self.folder)],
+            "ssh": {"user": "debian"},
+            **settings,
+        }
+        #: The source of the imagegen that the operator uses.
+        self.source = ROOT
+        self.machines: list[Container] = []
+        self._power = ExitStack()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._power.close()
+
+    def get_seed(self, name: str) -> Path:
+        """Return the folder with a member's documents."""
+        return self.folder / "out/demo/members" / name
+
+    def boot(self, seed: Path) -> Container:
+        """Start a new machine."""
+        self.machines.append(self._power.enter_context(Container(self.testbed, seed)))
+        return self.machines[-1]
+
+    def build_and_boot(self) -> None:
+        """Start a new machine for each member."""
+        self.imagegen("build")
+        for member in self.spec["members"]:
+            self.boot(self.get_seed(member["name"]))
+
+    def reboot(self, *, with_new_seeds: bool = False) -> None:
+        """Reboot all machines, and wait for their login prompts."""
+        boots = [machine.boots for machine in self.machines]
+        for machine in self.machines:
+            machine.reboot(self.get_seed(machine.name) if with_new_seeds else None)
+        for machine, boot in zip(self.machines, boots, strict=True):
+            machine.wait_for_success("true", boot=boot + 1)
+        # A new run of cloud-init creates new host keys.
+        (self.folder / "known-hosts").unlink(missing_ok=True)
+
+    def wait_until_healthy(self) -> None:
+        """Wait for etcd, and for the rest of each machine's boot."""
+        self.imagegen("status --wait 5m")
+        for machine in self.machines:
+            machine.wait_for_success(
+                'test -z "$(systemctl list-jobs --no-legend)";'
+                " ! systemctl is-active imagegen-firstboot"
+            )
+
+    def try_sh(self, script: str) -> subprocess.CompletedProcess[str]:
+        """Run the operator's shell commands on the LAN."""
+        (self.folder / "cluster.yaml").write_text(json.dumps(self.spec))
+        prepare = 'cd "$0"; PATH=$0:$PATH; imagegen() { "$PYTHON" -m imagegen "$@"; }'
+        variables = (f"PYTHON={sys.executable}", f"PYTHONPATH={self.source}")
+        shell = ("sh", "-ec", f"{prepare}\n{script}", str(self.folder))
+        return self.testbed.network.client("env", *variables, *shell, timeout=1200)
+
+    def sh(self, script: str) -> str:
+        """Run commands that must succeed, and return their output."""
+        done = self.try_sh(script)
+        if done.returncode:
+            consoles = "\n".join(machine.console[-2000:] for machine in self.machines)
+            raise BootError(f"{script}: {done.stdout}{done.stderr}\n{consoles}")
+        return done.stdout
+
+    def imagegen(self, arguments: str) -> str:
+        """Run a command of imagegen that must succeed."""
+        return self.sh(f"imagegen {arguments}")
+
+    def etcdctl(self, arguments: str) -> str:
+        """Run etcdctl with the client files of the build."""
+        return self.sh(f"cd out/demo/client; set -a; . ./etcdctl.env; etcdctl {arguments}").strip()
