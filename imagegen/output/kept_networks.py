@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.cluster.identity import is_instance_id_of
 from imagegen.documents.network_config import identifies_by_mac
 from imagegen.specification.nics import find_addresses, iterate_values, list_avoidable_names
 from imagegen.store.last_build import LastBuild, SeedSummary
@@ -27,7 +28,7 @@ def keep_networks(cluster: Cluster, record: ClusterRecord, last: LastBuild) -> C
     """Return the cluster with the members marked whose last seed had an earlier form."""
     with_default_dhcp_id, with_renamed_nics = set(), set()
     for member in cluster.members:
-        seed = last.get_seed(member.name)
+        seed = _find_seed(record, last, member.name)
         if _is_new_machine(cluster, member, seed):
             continue
         if _has_default_dhcp_id(record, seed):
@@ -41,6 +42,14 @@ def keep_networks(cluster: Cluster, record: ClusterRecord, last: LastBuild) -> C
         with_renamed_nics=frozenset(with_renamed_nics),
     )
     return replace(cluster, identity=identity)
+
+
+def _find_seed(record: ClusterRecord, last: LastBuild, name: str) -> SeedSummary | None:
+    """Return a member's last seed, unless it is of another cluster, as after `store use`."""
+    seed = last.get_seed(name)
+    if seed and is_instance_id_of(record.store_id, record.cluster, name, seed.instance_id):
+        return seed
+    return None
 
 
 def _is_new_machine(cluster: Cluster, member: Member, seed: SeedSummary | None) -> bool:

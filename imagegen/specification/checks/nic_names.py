@@ -40,7 +40,8 @@ def check_first_nic(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(path, message, _IDENTIFY)
         elif not has_netplan:
             message = f"requires `mac` or `interface`, because NIC names vary on {distribution}"
-            yield create_seed_error(path, message, _IDENTIFY)
+            hint = f"{_IDENTIFY}. If your platform configures the network, remove `network`"
+            yield create_seed_error(path, message, hint)
 
 
 def check_renamed_nics(draft: Draft) -> Iterator[SettingProblem]:
