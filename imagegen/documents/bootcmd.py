@@ -13,6 +13,7 @@ planned leaves a mark of its own.
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Sequence
 from types import SimpleNamespace
 
@@ -22,11 +23,12 @@ from imagegen.documents.contents import MachineSources
 from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.removal import render_removal
 from imagegen.documents.site_config import EARLY_REBOOTS, has_late_steps
-from imagegen.etcd.ids import format_id
 
 _PATHS = SimpleNamespace(
     console=guest.CONSOLE,
     dropin=guest.ETCD_DROPIN,
+    dropins=posixpath.dirname(guest.ETCD_DROPIN),
+    any_finished=guest.get_finished_path("*"),
     gate=guest.GATE,
     result=guest.RESULT,
     settings=guest.ETCD_DEFAULTS,
@@ -40,7 +42,6 @@ def render_bootcmd(sources: MachineSources, private: Sequence[str] = ()) -> str:
     return sources.seed_templates.render(
         "bootcmd.sh.j2",
         member=member,
-        member_id=format_id(member.member_id),
         is_plain=spec.is_plain,
         guest=_PATHS,
         finished=guest.get_finished_path(member.instance_id),

@@ -18,6 +18,11 @@ from tests.helpers.guest_root import GuestRoot
 
 SPEC = "cluster: c\nmembers: [{name: a, address: 10.0.0.1, generation: 1}]\n"
 PLAIN = f"{SPEC}first_boot: plain\n"
+#: With these settings, bootcmd may run before etcd's data is mounted.
+LATE_DISKS = (
+    "data_disk: {device: /dev/vdb}\n",
+    "extra_user_data: {mounts: [[/dev/vdb, /var/lib/etcd, ext4, nofail]]}\n",
+)
 KEY, DATA = "/etc/etcd/peer-key.pem", "/var/lib/etcd/member/wal/0.wal"
 MEMBER = make_cluster(SPEC).members[0]
 FINISHED = guest.get_finished_path(MEMBER.instance_id)
@@ -67,7 +72,8 @@ def test_a_member_that_has_run_keeps_its_files(spec, files, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("spec", "files"), [(SPEC, {guest.RESULT: format_result("healthy")}), (PLAIN, {DATA: ""})]
+    ("spec", "files"),
+    [(SPEC + LATE_DISKS[0], {guest.RESULT: format_result("healthy")}), (PLAIN, {DATA: ""})],
 )
 def test_a_new_generation_is_applied_and_removes_nothing(spec, files, tmp_path):
     root = create_machine(tmp_path, spec, files | {FINISHED: ""})
@@ -96,3 +102,10 @@ def test_a_foreign_seed_removes_nothing_from_a_machine_with_data(tmp_path):
     root = create_machine(tmp_path, f"{SPEC}renewal: {{}}\n", {DATA: ""})
     boot(root, SPEC.replace("name: a", "name: b"))
     assert root.locate(guest.RENEWAL_TIMER).exists()
+
+
+@pytest.mark.parametrize("disk", LATE_DISKS)
+def test_a_foreign_seed_removes_nothing_before_the_data_is_mounted(disk, tmp_path):
+    root = create_machine(tmp_path, SPEC + disk, {FINISHED: ""})
+    boot(root, SPEC.replace("name: a", "name: b"))
+    assert root.locate(guest.ETCD_DEFAULTS).exists()

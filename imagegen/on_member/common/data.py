@@ -67,8 +67,8 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
             f"{path.parent} belongs to {names.get(owner[0], 'an unknown member')} "
             f"(member {owner[0]:x} of cluster {owner[1]:x}), not to {config['member']} "
             f"(member {expected[0]:x} of cluster {expected[1]:x})",
-            "attach this member's own disk, or boot with the data owner's seed. Do not wipe this"
-            " disk: it may hold the only copy",
+            "attach this member's own disk, or the data owner's seed with a new generation. Do not"
+            " wipe this disk: it may hold the only copy",
         )
     if progress.read().get("state") == "refused":
         # At an earlier start, this member was refused because of another member's data.
