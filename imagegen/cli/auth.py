@@ -78,7 +78,7 @@ def apply(
 
     with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
         apply_authentication(
-            loaded.spec,
+            loaded,
             pki,
             now=options.now,
             who=who,
@@ -102,7 +102,7 @@ def disable(
     loaded, options = load_spec_and_options(spec, None)
     caller = choose_caller(user, password_file)
     with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
-        check_store(loaded.spec, pki, options.now, who)
+        check_store(loaded, pki, options.now, who)
         was_enabled = disable_authentication(loaded.spec, pki, who=who)
     print_message(
         "disabled authentication" if was_enabled else "authentication is already disabled"

@@ -12,19 +12,21 @@ from imagegen.base.problems import ImagegenError, Problem, ProblemsError, Severi
 from imagegen.cli.build_report import format_changed_files
 from imagegen.cli.output import print_message, print_problems
 from imagegen.cli.screen import SCREEN
-from imagegen.cli.seed_changes import print_changes
+from imagegen.cli.seed_changes import print_changes, print_without_effects
 from imagegen.etcd.destructive_advice import suggest_start_over
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import NEEDS_FORCE
 from imagegen.output.build import BuiltCluster, FailedBuild, build_cluster
+from imagegen.output.changes import shorten_certificate
 from imagegen.output.draft import NOT_BUILT, check_draft
 from imagegen.output.session import Session
+from imagegen.output.start_over import abandons_data
 from imagegen.pki.issue import NEEDS_NEW_CAS, NEEDS_REISSUE
 
 
 def ask_for_consent(
-    failed: FailedBuild, loaded: LoadedSpec, options: Options
+    failed: FailedBuild, loaded: LoadedSpec, options: Options, *, verbose: bool
 ) -> BuiltCluster | FailedBuild:
     """Repeat a refused build if the operator agrees. Return any other failure unchanged."""
     kinds = {item.kind for item in failed.error.problems if item.severity is Severity.ERROR}
@@ -37,18 +39,22 @@ def ask_for_consent(
     if not (needs_reissue or kinds == {NEEDS_FORCE}):
         return failed
     if not (SCREEN.can_answer() and sys.stdout.isatty()):
+        if abandons_data(session):  # its hint deliberately lacks a command to paste
+            return failed
         return _replace_hints(failed, _suggest_command(session, needs_reissue=needs_reissue))
     agreed = replace(options, force=True, reissue=options.reissue or needs_reissue)
     try:
         if not options.dry_run:
-            _show_and_ask(build_cluster(loaded, replace(agreed, dry_run=True)), session)
+            planned = build_cluster(loaded, replace(agreed, dry_run=True))
+            _show_plan(planned, session, verbose=verbose)
+            _ask(session)
         return build_cluster(loaded, agreed)
     except ImagegenError as error:
         return replace(failed, error=error)
 
 
 def _suggest_command(session: Session, *, needs_reissue: bool) -> str:
-    if reason := _find_need_to_start_over(session):
+    if reason := _find_unbuilt_members(session):
         start_over = suggest_start_over(needs_token=session.spec.token is not None)
         other_way = "run `imagegen certs renew SPEC`" if needs_reissue else "pass --force"
         return f"{reason.where}: {reason.what}. {start_over}\nOtherwise, {other_way}"
@@ -60,14 +66,12 @@ def _suggest_command(session: Session, *, needs_reissue: bool) -> str:
     return f"{advice}:\n  {shlex.join(('imagegen', *words, '--force'))}"
 
 
-def _find_need_to_start_over(session: Session) -> Problem | None:
-    """Return why a forced build would not give seeds that form the spec's cluster."""
+def _find_unbuilt_members(session: Session) -> Problem | None:
+    """Return a problem if a forced build would leave out members of a draft."""
     if not (session.existing and session.is_draft) or session.options.new_cluster:
         return None
     problems = check_draft(session, session.cluster, for_seeds=True)
-    return next(
-        (p for p in problems if p.kind == NOT_BUILT or not session.spec.bootstrap_until), None
-    )
+    return next((problem for problem in problems if problem.kind == NOT_BUILT), None)
 
 
 def _replace_hints(failed: FailedBuild, hint: str) -> FailedBuild:
@@ -75,14 +79,22 @@ def _replace_hints(failed: FailedBuild, hint: str) -> FailedBuild:
     return replace(failed, error=ProblemsError(replace(item, hint=hint) for item in errors))
 
 
-def _show_and_ask(planned: BuiltCluster, session: Session) -> None:
+def _show_plan(planned: BuiltCluster, session: Session, *, verbose: bool) -> None:
     print_problems(planned.problems, quiet=True)
     members, uses_terraform = len(planned.cluster.members), "terraform" in planned.targets
-    print_changes(planned.seed_changes, members, uses_terraform=uses_terraform)
-    for line in format_changed_files(replace(planned.changes, added=())):
-        print_message(line)
-    question = f"Replace the build of {planned.cluster.name}?"
-    if session.options.new_cluster:
-        question = f"{planned.cluster.name} has run. Replace it with a new cluster?"
+    if session.is_draft and not uses_terraform:
+        print_without_effects(map(shorten_certificate, planned.seed_changes), members)
+    else:
+        print_changes(planned.seed_changes, members, uses_terraform=uses_terraform)
+    # Without another reason, the files were edited, or belong to a target that was dropped.
+    if verbose or not (planned.seed_changes or session.options.new_cluster):
+        for line in format_changed_files(replace(planned.changes, added=())):
+            print_message(line)
+
+
+def _ask(session: Session) -> None:
+    question = f"Replace the build of {session.spec.cluster}?"
+    if abandons_data(session):
+        question = f"{session.spec.cluster} has run. Replace it with a new cluster?"
     sys.stdout.flush()
     typer.confirm(question, abort=True, err=True)

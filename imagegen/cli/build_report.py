@@ -40,11 +40,12 @@ def print_build_report(
     if verbose:
         print_notes(built.notes)
     # The IDs of a new cluster are not final in a dry run.
-    if not dry_run and (select_content_changes(changes) or verbose):
+    has_news = select_content_changes(changes) and not built.seed_changes
+    if not dry_run and (has_news or verbose):
         _print_members(built.cluster, [load_target(name) for name in built.targets])
     if built.notes and not verbose:
         print_message(_summarize_certificates(built.notes))
-    _print_changes(built.directory, changes, dry_run=dry_run)
+    _print_changes(built.directory, changes, dry_run=dry_run, verbose=verbose)
 
 
 def select_content_changes(changes: FileChanges) -> FileChanges:
@@ -68,15 +69,16 @@ def _print_members(cluster: Cluster, targets: Collection[Target]) -> None:
     print_table(("MEMBER", "ID", "CLIENT URL", "MAC"), rows)
 
 
-def _print_changes(directory: Path, changes: FileChanges, *, dry_run: bool) -> None:
+def _print_changes(directory: Path, changes: FileChanges, *, dry_run: bool, verbose: bool) -> None:
     if not changes:
         print_message(f"{directory}: up to date, nothing written")
     if changes.modes:
         verb = "would correct" if dry_run else "corrected"
         print_message(f"{directory}: {verb} the mode of {_count_modes(changes)}")
     if content := select_content_changes(changes):
-        for line in format_changed_files(replace(content, added=())):
-            print_message(line)
+        if verbose or dry_run:
+            for line in format_changed_files(replace(content, added=())):
+                print_message(line)
         counts = ", ".join(f"{len(getattr(content, verb))} {verb}" for verb in CHANGES)
         print_message(f"{directory}: files {counts}")
 

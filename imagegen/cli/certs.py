@@ -66,7 +66,7 @@ def list_(
     options = Options(now=parse_now(now), pki=pki)
     rows: list[dict[str, Any]] = []
     problems: list[Problem] = []
-    for loaded in load_specs(specs, options):
+    for loaded in load_specs(specs, options, for_seeds=False):
         name = loaded.spec.cluster
         store = Store(pki, name)
         try:

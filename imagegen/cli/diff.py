@@ -74,6 +74,7 @@ def diff(
         pki=pki,
         output=output,
         templates=templates,
+        for_seeds=not ssh,
     )
     options = replace(options, for_running_cluster=True)
     if ssh:
@@ -119,7 +120,7 @@ def _compare_members(
 
 
 def _print_comparison(comparison: Comparison, members: int) -> None:
-    print_problems(comparison.obstacles)
+    print_problems((*comparison.obstacles, *comparison.notes))
     for name in comparison.removed_members:
         print_message(f"{name}: no longer a member; `imagegen build --force` removes its files")
     print_changes(comparison.changes, members, uses_terraform=comparison.uses_terraform)

@@ -84,7 +84,9 @@ def _repeat_build_options() -> Iterator[object]:
 
 
 def _needs_ssh(words: str) -> bool:
-    """Tell whether the running command uses SSH, and the command ``words`` can ask through it."""
+    """Tell whether the running command uses SSH, and the command ``words`` should use it too."""
+    if words.strip() == "certs renew":  # it would otherwise renew only the store's certificates
+        return bool(running_parameters.get("ssh"))
     uses_ssh = running_parameters.get("through_ssh") or running_parameters.get("ssh")
     return bool(uses_ssh) and "through_ssh" in _list_parameters(words.split())
 

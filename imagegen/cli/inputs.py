@@ -67,6 +67,7 @@ def load_spec_and_options(
     secrets: Secrets | None = None,
     reissue: bool = False,
     dry_run: bool = False,
+    for_seeds: bool = False,
 ) -> tuple[LoadedSpec, Options]:
     """Read a spec, and return it with the options of this run.
 
@@ -86,7 +87,7 @@ def load_spec_and_options(
         reissue=reissue,
         dry_run=dry_run,
     )
-    [loaded] = load_specs([spec], options)
+    [loaded] = load_specs([spec], options, for_seeds=for_seeds)
     _warn_of_seed_errors(loaded.problems)
     unprinted = tuple(problem for problem in loaded.problems if not problem.blocks_seeds)
     return replace(loaded, problems=unprinted), options

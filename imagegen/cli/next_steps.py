@@ -27,7 +27,7 @@ from imagegen.documents.output_names import (
     get_member_folder,
 )
 from imagegen.etcd.destructive_advice import suggest_start_over
-from imagegen.output.changes import ChangeEffect
+from imagegen.output.changes import OTHER_VERSION, ChangeEffect
 from imagegen.output.draft import DEADLINE_PASSED, NOT_BUILT
 from imagegen.output.key_files import find_key_files
 from imagegen.pki.model import DEFAULT_CLIENT
@@ -52,17 +52,19 @@ def _may_boot(build: Build) -> bool:
 def _list_effects(build: Build) -> Iterator[str]:
     """Yield what the changes of the seeds mean for machines that may have booted."""
     changes = build.built.seed_changes
+    is_upgrade = any(problem.kind == OTHER_VERSION for problem in build.built.problems)
+    if ignored := select_ignored(changes):
+        yield f"  {summarize_changes(ignored)} A machine that has booted ignores that."
+    if ignored and build.session.is_draft and not is_upgrade:  # this covers all other changes
+        advice = suggest_start_over(needs_token=build.spec.token is not None)
+        yield "  " + complete_commands(advice.replace("\n  ", COMMAND), build.spec_path)
+        return
     if applied := select_applied(changes):
         command = build.format_command("apply SPEC --ssh")
         yield f"  {summarize_changes(applied)} Running members take that from:{command}"
     if renewed := [change for change in changes if change.effect is ChangeEffect.HANDSHAKE]:
         command = build.format_command("diff SPEC --ssh")
         yield f"  {summarize_changes(renewed)} To see what running members need:{command}"
-    if ignored := select_ignored(changes):
-        yield f"  {summarize_changes(ignored)} A machine that has booted ignores that."
-    if ignored and build.session.is_draft:
-        advice = suggest_start_over(needs_token=build.spec.token is not None)
-        yield "  " + complete_commands(advice.replace("\n  ", COMMAND), build.spec_path)
 
 
 def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
@@ -71,6 +73,9 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
     lines = ["", "Next:"]
     if has_others:
         lines.append(f"  (for {build.name}; repeat for each cluster that is not running yet)")
+    if build.built.seed_changes and not (build.built.changes.added or verbose):
+        lines.append("  Use the new seeds for machines that have not booted (steps: --verbose).")
+        return "\n".join((*lines, *_list_effects(build)))
     if build.built.cluster.identity.bootstrap:  # an earlier build has created the cluster
         lines += (*_list_effects(build), "  If no machine has booted yet:")
     steps = (

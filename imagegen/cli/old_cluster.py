@@ -18,7 +18,7 @@ from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.client import create_caller
 from imagegen.output.manifest import read_manifest
-from imagegen.specification.model import Spec
+from imagegen.output.session import Session
 
 
 def check_old_clusters(
@@ -26,12 +26,14 @@ def check_old_clusters(
 ) -> None:
     """Refuse if an old cluster is running, or has changes that its store lacks."""
     if not offline:
-        _check_stopped(loaded, options, has_run=snapshot is not None, ssh=ssh)
+        _check_stopped(loaded, options, is_restore=snapshot is not None, ssh=ssh)
     if snapshot:
-        _check_survivors(loaded[0].spec, options.pki, snapshot, offline=offline, ssh=ssh)
+        _check_survivors(Session(loaded[0], options), snapshot, offline=offline, ssh=ssh)
 
 
-def _check_stopped(loaded: list[LoadedSpec], options: Options, *, has_run: bool, ssh: bool) -> None:
+def _check_stopped(
+    loaded: list[LoadedSpec], options: Options, *, is_restore: bool, ssh: bool
+) -> None:
     """Raise an error if members of any of the old clusters still answer."""
     problems: list[Problem] = []
     for item in loaded:
@@ -42,7 +44,7 @@ def _check_stopped(loaded: list[LoadedSpec], options: Options, *, has_run: bool,
                     item.spec,
                     options.pki,
                     who,
-                    has_run=has_run,
+                    is_restore=is_restore,
                     built_urls=_list_built_urls(options.output / item.spec.cluster),
                     announce=_announce_requests,
                 )
@@ -70,11 +72,11 @@ def _announce_requests(urls: Iterable[str]) -> None:
     )
 
 
-def _check_survivors(spec: Spec, pki: Path, snapshot: Path, *, offline: bool, ssh: bool) -> None:
+def _check_survivors(session: Session, snapshot: Path, *, offline: bool, ssh: bool) -> None:
     """Refuse a store that is older than the snapshot's cluster. With ``offline``, only warn."""
     if offline:
-        print_problems(soften_errors(compare_with_survivors(spec, pki, snapshot, None)))
+        print_problems(soften_errors(compare_with_survivors(session, snapshot, None)))
         return
-    with reach_members(spec, pki, create_caller, ssh=ssh) as who:
-        signs = compare_with_survivors(spec, pki, snapshot, who)
+    with reach_members(session.spec, session.options.pki, create_caller, ssh=ssh) as who:
+        signs = compare_with_survivors(session, snapshot, who)
     raise_errors(signs)

@@ -18,21 +18,25 @@ _TERRAFORM_EFFECTS = {
 }
 
 
-def print_changes(all_changes: Iterable[Change], members: int, *, uses_terraform: bool) -> None:
+def print_changes(all_changes: Sequence[Change], members: int, *, uses_terraform: bool) -> None:
     """Print each change below its effect. ``members`` is the size of the cluster."""
-    members_by_change: dict[Change, list[str]] = {}
-    for change in all_changes:
-        members_by_change.setdefault(replace(change, member=""), []).append(change.member)
     for effect in ChangeEffect:
-        changes = [change for change in members_by_change if change.effect is effect]
+        changes = [change for change in all_changes if change.effect is effect]
         if changes and uses_terraform:
             print_message(f"Effect: {_TERRAFORM_EFFECTS.get(effect, effect)}")
         elif changes:
             print_message(f"Effect: {effect}")
-        for change in changes:
-            names = members_by_change[change]
-            affected = "all" if len(names) == members > 1 else ", ".join(names)
-            print_message("\n".join(_format_change(change, affected)), wrap=False)
+        print_without_effects(changes, members)
+
+
+def print_without_effects(changes: Iterable[Change], members: int) -> None:
+    """Print each change once, with the members that it concerns."""
+    members_by_change: dict[Change, list[str]] = {}
+    for change in changes:
+        members_by_change.setdefault(replace(change, member=""), []).append(change.member)
+    for change, names in members_by_change.items():
+        affected = "all" if len(names) == members > 1 else ", ".join(names)
+        print_message("\n".join(_format_change(change, affected)), wrap=False)
 
 
 def _format_change(change: Change, members: str) -> Iterator[str]:

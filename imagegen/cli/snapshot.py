@@ -14,7 +14,7 @@ from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.access import choose_caller, open_access, reach_cluster
-from imagegen.cli.inputs import OUT, PKI, load_spec_and_options, read_spec
+from imagegen.cli.inputs import OUT, PKI, read_spec
 from imagegen.cli.output import print_message, print_table
 from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
 from imagegen.day2.data.snapshot import save_snapshot
@@ -48,11 +48,11 @@ def save(
     The snapshot comes from a member that is not the leader, if there is one. The file contains
     everything that clients have written, but none of imagegen's private keys.
     """
-    loaded, _ = load_spec_and_options(spec, None)
+    parsed = read_spec(spec)
     caller = choose_caller(user, password_file)
-    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+    with reach_cluster(parsed, pki, caller, ssh=through_ssh) as who:
         saved = save_snapshot(
-            loaded.spec,
+            parsed,
             pki,
             file,
             name=source,

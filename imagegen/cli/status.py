@@ -183,7 +183,7 @@ def _complete_report(
 ) -> StatusReport:
     """Add the checks that are not repeated while waiting: data, machines, clients and backups."""
     report = compare_data(report, who=caller, hashed_size=math.inf if compare_all else HASHED_SIZE)
-    report = add_clients(add_machines(report, caller), output)
+    report = add_clients(add_machines(report, caller, spec), output)
     return add_backup_ages(report, spec, os.environ)
 
 

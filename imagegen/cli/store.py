@@ -87,7 +87,7 @@ def use(
         if all(authority.can_sign for authority in keys.authorities):
             return keys
         options = Options(now=parse_now(now), passphrase=passphrase, ca_signer=ca_signer)
-        [loaded] = load_specs([spec], options)
+        [loaded] = load_specs([spec], options, for_seeds=False)
         return loaded.imported.add_keys(keys) if loaded.imported else keys
 
     store = Store(pki, read_spec(spec).cluster)

@@ -25,6 +25,7 @@ from imagegen.base.problems import (
 )
 from imagegen.base.values import frozen
 from imagegen.base.yaml import format_yaml_word
+from imagegen.day2.known_stamps import read_known_stamps
 from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.etcd.advisories import SAFE_AUTHENTICATION, SAFE_AUTHENTICATION_HINT
 from imagegen.etcd.versions import Version
@@ -321,11 +322,12 @@ def report_unknown_passwords(plan: AccessPlan) -> Iterator[Problem]:
         )
 
 
-def check_store(spec: Spec, pki: Path, now: datetime, who: CallerFactory) -> None:
+def check_store(loaded: LoadedSpec, pki: Path, now: datetime, who: CallerFactory) -> None:
     """Refuse an old copy of the store, which could give back a permission or a password."""
-    expected = ExpectedCluster.load(spec, pki)
+    expected = ExpectedCluster.load(loaded.spec, pki)
+    history = read_known_stamps(expected, loaded.path, now)
     caller = replace(who(expected.store_path), timeout=PATIENCE)
-    refuse_old_store(expected, expected.stamps, wait_for_agreement(expected, caller), caller, now)
+    refuse_old_store(expected, history, wait_for_agreement(expected, caller), caller, now)
 
 
 def _check_versions(versions: Mapping[str, str], *, is_enabled: bool) -> Iterator[Problem]:
@@ -433,7 +435,7 @@ def _warn_of_unknown_clients(
 
 
 def apply_authentication(
-    spec: Spec,
+    loaded: LoadedSpec,
     pki: Path,
     *,
     now: datetime,
@@ -447,9 +449,10 @@ def apply_authentication(
     If etcd rejects a change, earlier changes remain, and the next run continues after them.
     ``reset_passwords`` also overwrites passwords that the store has never had.
     """
+    spec = loaded.spec
     plan = plan_authentication(spec, pki, now=now, who=who)
     if plan.changes:
-        check_store(spec, pki, now, who)
+        check_store(loaded, pki, now, who)
     if not reset_passwords:
         raise_errors(report_unknown_passwords(plan))
     announce(plan)
@@ -498,7 +501,7 @@ def rotate_password(
             hint="add `password: true` to the client in the spec, then run `imagegen build SPEC` "
             "and `imagegen auth apply SPEC`",
         )
-    check_store(spec, options.pki, options.now, who)
+    check_store(loaded, options.pki, options.now, who)
     with open_session(loaded, options) as session, _connect(spec, options.pki, who) as etcd:
         cluster, stored = read_saved(session).cluster, session.stored
         if users[0] not in etcd.call(messages.USER_LIST, messages.EmptyMessage()).names:

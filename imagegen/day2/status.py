@@ -10,6 +10,7 @@ from pathlib import Path
 from imagegen.base.problems import Problem, soften_errors
 from imagegen.day2.certs.handover import Handover
 from imagegen.day2.data.old_cluster_check import check_not_running
+from imagegen.day2.known_stamps import read_known_stamps
 from imagegen.live.access.direct import Dialer
 from imagegen.live.anonymous_check import find_open_members
 from imagegen.live.client import CallerFactory, create_caller
@@ -129,12 +130,14 @@ def add_first_boots(report: StatusReport, who: CallerFactory) -> StatusReport:
     return replace(report, machines=check_machines(report.known.cluster, report.view, caller))
 
 
-def add_machines(report: StatusReport, who: CallerFactory) -> StatusReport:
+def add_machines(
+    report: StatusReport, who: CallerFactory, spec_path: Path = Path()
+) -> StatusReport:
     """Return the report with the members' free space, and with the changes that the store lacks."""
     known, caller = report.known, who(report.known.store_path)
     machines = check_machines(known.cluster, report.view, caller)
     traces = collect_traces(known, machines, report.view, caller, report.at)
-    changes = judge_store(known, known.stamps, traces)
+    changes = judge_store(known, read_known_stamps(known, spec_path, report.at), traces)
     if report.view.own_probes and known.cluster.members and not (changes or machines.stamps):
         changes.append(note_unchecked_store(known, caller))
     return replace(report, machines=machines, newer_changes=tuple(changes))

@@ -317,6 +317,8 @@ def _list_image_overrides(cluster: Cluster) -> Iterator[MemberFile]:
         ),
     )
     own_paths = {file["path"] for file in cluster.spec.extra_user_data.get("write_files") or ()}
+    if cluster.spec.has_unread_files:  # they may have the site's own version, which must stay
+        own_paths.add(guest.NEEDRESTART)
     return (file for file in files if file.path not in own_paths)
 
 

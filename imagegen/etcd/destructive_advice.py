@@ -91,7 +91,7 @@ class Advice(Enum):
         "  imagegen build SPEC --new-cluster",
         {_E.NEVER_RAN},
     )
-    #: Destroys the last copy of the clients' keys, if there is a running cluster.
+    #: Gives up the running cluster, if there is one.
     WITHOUT_STORE = (
         "Only if you have deleted the store on purpose ({evidence}), start over:\n"
         "  imagegen build SPEC --new-cluster",

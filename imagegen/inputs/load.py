@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from datetime import datetime
 from functools import partial
 from pathlib import Path
 from shlex import quote
+from typing import TypeAlias
 
 from imagegen.base.files import detect_encoding
 from imagegen.base.parallel import map_parallel
@@ -16,11 +17,13 @@ from imagegen.base.problems import (
     ImagegenError,
     Problem,
     ResultWithProblems,
+    Severity,
     create_note,
     create_warning,
     explain_os_errors,
     judge_for_seeds,
     raise_errors,
+    soften_errors,
 )
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
@@ -55,6 +58,8 @@ from imagegen.targets.target import EXISTING, load_target
 #: Maximum size of a spec in bytes, ten times the size of a spec with 1,000 members.
 MAX_SPEC_SIZE = 2 * 1024 * 1024
 
+_PkiImporter: TypeAlias = Callable[[Spec, Path], tuple[ImportedPki | None, Sequence[Problem]]]
+
 
 @frozen
 class LoadedSpec(ResultWithProblems):
@@ -68,14 +73,18 @@ class LoadedSpec(ResultWithProblems):
     text: str = field(default="", repr=False)
     #: Why no seeds can be made from this spec. For a running cluster, these are only warnings.
     seed_errors: tuple[Problem, ...] = ()
+    #: Why the spec lacks the files of `extra_user_data`. No command may then write a seed.
+    site_errors: tuple[Problem, ...] = ()
 
 
-def load_specs(paths: Sequence[Path], options: Options, *, jobs: int = 1) -> list[LoadedSpec]:
+def load_specs(
+    paths: Sequence[Path], options: Options, *, jobs: int = 1, for_seeds: bool = True
+) -> list[LoadedSpec]:
     """Read and check every spec and all files that it refers to, before anything is written."""
     loaded: list[LoadedSpec] = []
     problems: list[Problem] = []
     first: dict[str, LoadedSpec] = {}
-    read = partial(_load_or_return_error, options=options)
+    read = partial(_load_or_return_error, options=options, for_seeds=for_seeds)
     for path, item in zip(paths, map_parallel(read, paths, jobs=jobs), strict=True):
         if isinstance(item, ImagegenError):
             problems += item.problems
@@ -97,10 +106,16 @@ def load_specs(paths: Sequence[Path], options: Options, *, jobs: int = 1) -> lis
     return loaded
 
 
-def _load_or_return_error(path: Path, *, options: Options) -> LoadedSpec | ImagegenError:
+def _load_or_return_error(
+    path: Path, *, options: Options, for_seeds: bool
+) -> LoadedSpec | ImagegenError:
     try:
         return load_spec(
-            path, now=options.now, passphrase=options.passphrase, ca_signer=options.ca_signer
+            path,
+            now=options.now,
+            passphrase=options.passphrase,
+            ca_signer=options.ca_signer,
+            for_seeds=for_seeds,
         )
     except ImagegenError as error:
         return error
@@ -133,25 +148,48 @@ def load_spec(
     passphrase: Passphrase = None,
     ca_signer: str | None = None,
     checks_ca_keys: bool = False,
+    for_seeds: bool = True,
 ) -> LoadedSpec:
     """Read and check a spec and the certificates that it imports.
 
     ``data`` is as for :func:`read_spec_text`. The key of an imported CA is read only to sign, or
     with ``checks_ca_keys``. If the spec does not name one, the program ``ca_signer`` signs.
+
+    Members read the files of `extra_user_data` only at their first boot. So unless the spec is
+    ``for_seeds``, a missing or faulty one is a warning.
     """
     text = read_spec_text(path, data)
-    spec, reader = read_spec(text, source=str(path))
+    import_pki = partial(
+        read_imports,
+        now=now,
+        passphrase=passphrase,
+        signer=ca_signer,
+        checks_ca_keys=checks_ca_keys,
+    )
+    try:
+        return _load_text(path, text, now, import_pki, reads_files=True)
+    except ImagegenError as error:
+        if for_seeds:
+            raise
+        errors = tuple(item for item in error.problems if item.severity is Severity.ERROR)
+    loaded = _load_text(path, text, now, import_pki, reads_files=False)
+    warnings = (replace(item, blocks_seeds=True) for item in soften_errors(errors))
+    return replace(
+        loaded,
+        problems=(*warnings, *loaded.problems),
+        seed_errors=(*errors, *loaded.seed_errors),
+        site_errors=errors,
+    )
+
+
+def _load_text(
+    path: Path, text: str, now: datetime, import_pki: _PkiImporter, *, reads_files: bool
+) -> LoadedSpec:
+    spec, reader = read_spec(text, source=str(path), reads_files=reads_files)
     imported: ImportedPki | None = None
     problems: Sequence[Problem] = ()
-    if spec.pki.imports:  # a spec without that section does not load its modules
-        imported, problems = read_imports(
-            spec,
-            path.parent,
-            now=now,
-            passphrase=passphrase,
-            signer=ca_signer,
-            checks_ca_keys=checks_ca_keys,
-        )
+    if spec.pki.imports:
+        imported, problems = import_pki(spec, path.parent)
     backup_secrets, backup_problems = _read_backup_secrets(spec, path.parent)
     # These checks do not depend on the cluster's identity, so they use a placeholder.
     identity = Identity(store_id="", token=spec.token or "token", created=datetime.min)

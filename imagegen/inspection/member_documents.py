@@ -17,7 +17,7 @@ import yaml
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from imagegen.base.problems import Problem, create_warning
+from imagegen.base.problems import Problem, create_note
 from imagegen.base.timestamps import parse_timestamp
 from imagegen.base.values import frozen
 from imagegen.base.yaml import load_untrusted_mapping
@@ -159,14 +159,14 @@ class MemberDocuments:
             yield from self._find_credential_problems(now)
 
     def check_deadline(self, now: datetime) -> Iterator[Problem]:
-        """Warn if the seed is for a new cluster, but can no longer form one."""
+        """Yield a note if the seed is for a new cluster, but can no longer form one."""
         deadline = str(self.config.get("bootstrap_until"))
         with suppress(ValueError):  # plain seeds do not have a deadline
             if (
                 self.config.get("initial_cluster_state") == "new"
                 and parse_timestamp(deadline) < now
             ):
-                yield create_warning(
+                yield create_note(
                     self.where,
                     f"the bootstrap deadline ({deadline}) has passed, so this seed cannot form a"
                     " new cluster",

@@ -19,6 +19,7 @@ from imagegen.base.problems import (
     Severity,
     judge_for_seeds,
     select_warnings,
+    soften_errors,
 )
 from imagegen.inputs.load import (
     collect_notes,
@@ -38,7 +39,7 @@ from imagegen.inspection.seed.source import (
     read_source,
 )
 from imagegen.inspection.site_check import check_extra_user_data
-from imagegen.output.draft import check_draft
+from imagegen.output.draft import DEADLINE_PASSED, check_draft
 from imagegen.output.existing_machines import check_existing_machines
 from imagegen.output.member_packager import find_oversized_seeds
 from imagegen.output.session import Session
@@ -88,8 +89,24 @@ def _check_next_boot(session: Session) -> Iterator[Problem]:
     with suppress(ImagegenError):  # as below
         yield from check_existing_machines(session, [m.name for m in session.spec.members])
         if not session.has_run:
-            yield from warn_of_shared_addresses(session.spec, session.store)
-            yield from check_draft(session, session.cluster, for_seeds=True)
+            yield from warn_of_shared_addresses(session.spec, session.store, session.options.output)
+        if session.existing:
+            yield from _compare_with_store(session)
+
+
+def _compare_with_store(session: Session) -> Iterator[Problem]:
+    """Warn if a build would refuse the spec, or would leave out members."""
+    try:
+        cluster = session.cluster
+    except ImagegenError as conflict:
+        yield from soften_errors(conflict.problems)
+        return
+    if session.has_run:
+        return
+    for problem in check_draft(session, cluster, for_seeds=True):
+        if problem.kind == DEADLINE_PASSED:  # that also happens to every healthy cluster
+            problem = replace(problem, severity=Severity.NOTE)
+        yield problem
 
 
 def _warn_of_replaced_machines(session: Session) -> Iterator[Problem]:

@@ -156,7 +156,7 @@ def find_abandoned_cluster(
     """Yield a problem if the store has started over, but only its earlier cluster is running."""
     record, answering = expected.record, [probe for probe in probes if probe.status]
     ids = {probe.cluster_id for probe in answering}
-    if record.has_run or record.restored_snapshot or len(ids) != 1 or record.cluster_id in ids:
+    if not record.is_draft or len(ids) != 1 or record.cluster_id in ids:
         return
     if earlier := find_generation(expected.history, ids.pop()):
         number, old = earlier

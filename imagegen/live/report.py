@@ -90,7 +90,7 @@ class StatusReport(FindingContext):
         findings = list(explain_by_first_boot(self.view, self.machines, findings))
         findings += find_site_problems(self.machines)
         findings += find_full_disks(self.view, self.machines)
-        findings += find_unsafe_settings(self.view, self.machines)
+        findings += find_unsafe_settings(self.known.cluster, self.view, self.machines)
         findings += self.open_members
         findings += [Finding.from_problem(item, kind="revocation-list") for item in self.lists]
         findings += [Finding.from_problem(item, kind="certificate-expiry") for item in self.clients]
@@ -286,13 +286,16 @@ def accept_loss(known: ExpectedCluster, *, at: datetime) -> ExpectedCluster:
 
 
 def save_observation(report: StatusReport, root: Path) -> None:
-    """Save the members and highest counters in the store, if they have changed."""
-    if (observation := report.observation()) is None:
+    """Save that the cluster has run, and its members and highest counters if they have changed."""
+    if not report.view.own_probes:
         return
     store = Store(root, report.known.cluster.name)
     # Do not wait long for the store's lock: the next status check saves the same values.
     with store.lock(wait=1.0):
         if (stored := store.load()) is None:
+            return
+        store.save_proof(report.known.record)
+        if (observation := report.observation()) is None:
             return
         record = reduce(ClusterRecord.add_event, report.unsaved_events, stored.record)
         # If another command has changed the cluster since the check, the report is out of date.

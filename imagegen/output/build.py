@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -23,7 +24,7 @@ from imagegen.inputs.options import Options
 from imagegen.output.artifacts import (
     FileChanges,
 )
-from imagegen.output.changes import Change, compare_member
+from imagegen.output.changes import Change, compare_member, note_other_version
 from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
 from imagegen.output.existing_machines import check_existing_machines
@@ -37,6 +38,7 @@ from imagegen.output.packaging import (
 )
 from imagegen.output.prepare import PreparedCluster, prepare_with_store
 from imagegen.output.session import OutputFiles, Session, open_session
+from imagegen.output.start_over import check_replacement, move_orphaned_output
 from imagegen.output.store_guard import (
     check_store_matches,
     report_new_store,
@@ -123,7 +125,12 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
     """
     plan = plan_build(session, keeps_machines=keeps_machines)
     is_first, seed_changes = not session.existing, tuple(_compare_seeds(session, plan))
-    changes, problems, packaged = plan.commit(session), plan.problems, plan.packaged
+    packaged, problems = plan.packaged, (*plan.problems, *move_orphaned_output(session))
+    if seed_changes:
+        problems += tuple(note_other_version(session.last_build))
+    if session.loaded.site_errors:  # only a restore gets this far, and it does not need seeds
+        problems += (_warn_of_old_seeds(session),)
+    changes = plan.commit(session, writes_files=not session.loaded.site_errors)
     if is_first and not session.options.dry_run:  # the file system may have ignored the keys' modes
         problems += session.store.load_existing().warnings
     return BuiltCluster(
@@ -139,6 +146,12 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
     )
 
 
+def _warn_of_old_seeds(session: Session) -> Problem:
+    message = "did not get new seeds, because a file of extra_user_data is missing or faulty"
+    hint = "Correct that file, then run: imagegen build SPEC --force"
+    return create_warning(str(session.directory), message, hint)
+
+
 def _compare_seeds(session: Session, plan: BuildPlan) -> Iterator[Change]:
     last = session.last_build
     for name, member in plan.packaged.built.items():
@@ -147,7 +160,10 @@ def _compare_seeds(session: Session, plan: BuildPlan) -> Iterator[Change]:
 
 
 def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
-    """Sign the missing certificates, and render and package all files, in memory."""
+    """Sign the missing certificates, and render and package all files, in memory.
+
+    This decides whether a new cluster may replace the one in the store.
+    """
     loaded, options, stored = session.loaded, session.options, session.existing
     previous = read_manifest(session.directory)
     check_store_matches(previous, session.store, options)
@@ -162,11 +178,15 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
         )
     check_choices(session, [member.name for member in select_members(prepared.cluster, session)])
     packaged = package_members(prepared, session)
+    replacement = check_replacement(session)
     files, build = assemble_output(prepared, packaged, previous, session)
+    # If an empty cluster may replace the old one, its files may also replace the old files.
+    files = replace(files, force=options.force or (options.new_cluster and not options.start))
     seeds = list_seeds(session, prepared, packaged, keeps_machines=keeps_machines)
     received = {seed.member_id: seed.received for seed in seeds}
     problems = (
         *report_new_store(loaded, session.store, options),
+        *replacement,
         *prepared.problems,
         *packaged.warnings,
         *note_running_members(seeds),
@@ -177,7 +197,7 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
         *collect_notes(loaded, options.now),
     )
     if not stored and not options.new_cluster:
-        problems += tuple(warn_of_shared_addresses(loaded.spec, session.store))
+        problems += tuple(warn_of_shared_addresses(loaded.spec, session.store, options.output))
     return BuildPlan(
         prepared=prepared,
         packaged=packaged,

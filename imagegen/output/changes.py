@@ -16,6 +16,8 @@ from dataclasses import asdict, replace
 from enum import StrEnum
 from typing import Any
 
+from imagegen._version import __version__
+from imagegen.base.problems import Problem, create_note
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
 from imagegen.base.yaml import load_trusted_yaml
@@ -30,6 +32,7 @@ from imagegen.store.last_build import LastBuild, SeedSummary
 
 #: Maximum number of lines in the diff of a text.
 MAX_DIFF_LINES = 40
+OTHER_VERSION = "other-version"
 
 
 class ChangeEffect(StrEnum):
@@ -85,6 +88,17 @@ SETTING_EFFECTS = {
     **dict.fromkeys(FIRST_START, ChangeEffect.FIRST_START),
     **dict.fromkeys(IDENTITY, ChangeEffect.REPLACE),
 }
+
+
+def note_other_version(last: LastBuild) -> Iterator[Problem]:
+    """Report that the seeds can differ from the last ones although the spec has not changed."""
+    if last.imagegen_version != __version__:
+        version = last.imagegen_version or "0.6.0 or earlier"
+        message = (
+            f"another version of imagegen ({version}) made the last build, so the seeds differ"
+            " even with the same spec"
+        )
+        yield create_note("", message, "See `imagegen docs upgrade-imagegen`", kind=OTHER_VERSION)
 
 
 def compare_member(
@@ -209,6 +223,18 @@ def _has_same_content(path: str, before: str, after: str) -> bool:
     if path.endswith(".env"):
         return parse_env(before) == parse_env(after)
     return path == guest.HOSTS and parse_hosts(before) == parse_hosts(after)
+
+
+def shorten_certificate(change: Change) -> Change:
+    """Return the change of a certificate with only the names that differ. Keep other changes."""
+    if not (change.before.startswith("serial ") and change.after.startswith("serial ")):
+        return change
+    old, new = (
+        {*text.partition(", for ")[2].split(", ")} for text in (change.before, change.after)
+    )
+    added = (f"with {name}" for name in sorted(new - old))
+    removed = (f"without {name}" for name in sorted(old - new))
+    return replace(change, before="old", after=", ".join(("new", *added, *removed)))
 
 
 def _describe_certificates(text: str) -> str:

@@ -13,7 +13,7 @@ from imagegen.documents.output_names import CLIENT
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import FileChanges, compare_files
-from imagegen.output.changes import Change, compare_client_files, compare_member
+from imagegen.output.changes import Change, compare_client_files, compare_member, note_other_version
 from imagegen.output.draft import NOT_BUILT, check_draft
 from imagegen.output.manifest import read_manifest
 from imagegen.output.packaging import assemble_output, package_members
@@ -39,6 +39,8 @@ class Comparison:
     uses_terraform: bool = False
     #: What the spec of a draft asks for, but a build does not provide.
     obstacles: tuple[Problem, ...] = ()
+    #: Why there can be differences although the spec has not changed.
+    notes: tuple[Problem, ...] = ()
 
     def __bool__(self) -> bool:
         return bool(self.files or self.changes or self.removed_members or self.obstacles)
@@ -90,4 +92,5 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
         files=compare_files(files.artifacts, directory, files.obsolete),
         uses_terraform=bool(list_managed_members(session)),
         obstacles=tuple(problem for problem in problems if problem.kind == NOT_BUILT),
+        notes=tuple(note_other_version(last)),
     )

@@ -36,22 +36,25 @@ def check_draft(session: Session, cluster: Cluster, *, for_seeds: bool) -> Itera
 
 
 def _warn_of_deadline(session: Session, cluster: Cluster) -> Problem:
-    remedy = suggest_start_over(needs_token=cluster.spec.token is not None)
-    if cluster.spec.bootstrap_until or not session.is_draft:
-        remedy = "If the cluster has never run, set bootstrap_until to a later time."
-    return create_warning(
-        cluster.name,
-        f"the bootstrap deadline ({format_timestamp(cluster.bootstrap_until)}) has passed, so these"
-        " seeds cannot form a new cluster",
-        f"{remedy}\nIf it is running, run `imagegen status SPEC` so that the store records that",
-        kind=DEADLINE_PASSED,
+    hint = (
+        "That does not affect a running cluster. To record that it is running, run this command,"
+        " and save the store:\n  imagegen status SPEC"
     )
+    if cluster.spec.bootstrap_until or not session.is_draft:
+        hint += "\nIf the cluster has never run, set bootstrap_until to a later time."
+    elif not session.options.frozen_store:
+        hint += f"\n{suggest_start_over(needs_token=cluster.spec.token is not None)}"
+    message = (
+        f"the bootstrap deadline ({format_timestamp(cluster.bootstrap_until)}) has passed, so these"
+        " seeds cannot form a new cluster"
+    )
+    return create_warning(cluster.name, message, hint, kind=DEADLINE_PASSED)
 
 
 def _note_renamed_nics(cluster: Cluster) -> Problem:
     return create_note(
         ", ".join(sorted(cluster.identity.with_renamed_nics)),
-        f"the seed renames a NIC, as in the last build. On {cluster.spec.distribution}, that fails"
-        " if the network has a DHCP server",
+        f"network-config renames a NIC, as in the last build. On {cluster.spec.distribution}, that"
+        " fails if your platform uses this file, and the network has a DHCP server",
         suggest_start_over(needs_token=cluster.spec.token is not None),
     )

@@ -8,6 +8,7 @@ from dataclasses import field, replace
 from pathlib import PurePosixPath
 from typing import Any
 
+from imagegen._version import __version__
 from imagegen.base.problems import Problem, create_note, raise_errors
 from imagegen.base.values import frozen
 from imagegen.base.yaml import load_trusted_yaml
@@ -233,12 +234,10 @@ def assemble_output(
     build = LastBuild(
         members={m.name: members[m.name] for m in cluster.members if m.name in members},
         served=served,
+        imagegen_version=__version__,
         client_files=summarize_client_files(written, pki),
     )
-    force = options.force or (options.new_cluster and session.is_draft)
-    output = OutputFiles(
-        directory=session.directory, artifacts=artifacts, obsolete=obsolete, force=force
-    )
+    output = OutputFiles(directory=session.directory, artifacts=artifacts, obsolete=obsolete)
     return output, build
 
 

@@ -1,36 +1,42 @@
-"""Render a member's documents for a review: without a store, and without any secret."""
+"""Render a member's documents for a review: without a store, and with placeholders for secrets."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any
 
+from imagegen.base.problems import Problem, create_note
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
 from imagegen.documents.render import render_node
 from imagegen.inputs.options import resolve_document_secrets
+from imagegen.output.kept_networks import keep_networks
 from imagegen.output.session import Session
+from imagegen.output.site_secrets import PLACEHOLDER, URL_LOGIN, hide_secrets, list_private_files
 from imagegen.pki.issue import issue_pki
+from imagegen.specification.model import Spec
 
-PLACEHOLDER = "PLACEHOLDER"
-#: Keys of cloud-config whose texts are secrets.
-_SECRET_KEY = re.compile(r"passw|secret|token|private|(activation|registration|validation).key")
-#: Each matches what precedes a secret, and then the secret: a PEM body, the login in a URL, or
-#: the digest of a PEM file in member.json.
-_SECRET_TEXTS = (
-    re.compile(r"(-----BEGIN [A-Z ]*(?:KEY|CERTIFICATE)-----\s*).*?(?=\s*-----END )", re.DOTALL),
-    re.compile(r"(://)[^/\s\"]+(?=@)"),
+#: Each pattern matches what precedes a secret, and then the secret.
+_PEM = r"(-----BEGIN [A-Z ]*{}-----\s*)[\w+/=\\][\w+/=\s\\]*?(?=\s*-----END )"
+_PRIVATE_KEY = re.compile(_PEM.format("PRIVATE KEY"))
+#: These are hidden unless the site has written them. The last one is a digest in member.json.
+_OWN_TEXTS = (
+    re.compile(_PEM.format("(?:CERTIFICATE|PUBLIC KEY)")),
+    URL_LOGIN,
     re.compile(r'(\.(?:pem|crt|key)": ?")[0-9a-f]{4}(?=")'),
 )
+_KEY_WARNING = re.compile(r"^# Contains private keys.*\n", re.MULTILINE)
+_HEADER = "#cloud-config\n"
+_PREVIEW_HEADER = f"{_HEADER}# A preview with placeholders: it cannot be booted.\n"
 
 
 def render_preview(session: Session, name: str, *, compact: bool) -> dict[str, bytes]:
     """Return the documents of a first build by their names. They cannot be booted."""
     spec, now = session.spec, session.options.now
+    site_config = hide_secrets(spec.extra_user_data)
     cluster = Cluster(
-        spec=replace(spec, extra_user_data=_hide_secrets(spec.extra_user_data)),
+        spec=replace(spec, extra_user_data=site_config),
         identity=Identity(
             store_id=PLACEHOLDER,
             token=spec.token or PLACEHOLDER,
@@ -39,6 +45,8 @@ def render_preview(session: Session, name: str, *, compact: bool) -> dict[str, b
         ),
         backup_secrets=dict.fromkeys(session.loaded.backup_secrets, f"{PLACEHOLDER}\n"),
     )
+    if session.existing:
+        cluster = keep_networks(cluster, session.existing.record, session.last_build)
     [member] = (member for member in cluster.members if member.name == name)
     documents = render_node(
         cluster,
@@ -48,31 +56,36 @@ def render_preview(session: Session, name: str, *, compact: bool) -> dict[str, b
         secrets=resolve_document_secrets(spec, session.choose_options(name)),
         compact=compact,
     )
-    return {file: _hide_in_text(data.decode()).encode() for file, data in documents.files().items()}
+    return {
+        file: _mark_as_preview(_hide_own_secrets(data.decode(), str(site_config))).encode()
+        for file, data in documents.files().items()
+    }
 
 
-def _hide_secrets(value: Any, *, is_secret: bool = False) -> Any:
-    """Return the operator's cloud-config without passwords, and without private files."""
-    if isinstance(value, Mapping):
-        return {
-            key: _hide_secrets(item, is_secret=is_secret or _is_secret(str(key), value))
-            for key, item in value.items()
-        }
-    if isinstance(value, list | tuple):
-        return [_hide_secrets(item, is_secret=is_secret) for item in value]
-    if is_secret and not isinstance(value, bool):
-        return PLACEHOLDER
-    return value
+def note_site_config(spec: Spec) -> Iterator[Problem]:
+    """Report what a preview hides of the site's cloud-config, and that the rest may be secret."""
+    if paths := list_private_files(spec.extra_user_data):
+        message = f"these files are hidden, because their mode is private: {', '.join(paths)}"
+        yield create_note("extra_user_data", message)
+    if spec.extra_user_data:
+        yield create_note(
+            "extra_user_data",
+            "private PEM keys and cloud-init's fields for passwords and keys are hidden. All else"
+            " is printed as written",
+            "Check your commands, scripts and files for secrets before you share the preview",
+        )
 
 
-def _is_secret(key: str, parent: Mapping[str, Any]) -> bool:
-    if key != "content":
-        return bool(_SECRET_KEY.search(key))
-    mode = parent.get("permissions")
-    return (f"{mode:o}" if isinstance(mode, int) else str(mode)).endswith("0")
+def _hide_own_secrets(text: str, site_text: str) -> str:
+    def hide_unless_from_site(match: re.Match[str]) -> str:
+        if all(word in site_text for word in match[0].split()):
+            return match[0]
+        return match[1] + PLACEHOLDER
+
+    for pattern in _OWN_TEXTS:
+        text = pattern.sub(hide_unless_from_site, text)
+    return _PRIVATE_KEY.sub(rf"\1{PLACEHOLDER}", text)
 
 
-def _hide_in_text(text: str) -> str:
-    for pattern in _SECRET_TEXTS:
-        text = pattern.sub(rf"\1{PLACEHOLDER}", text)
-    return text
+def _mark_as_preview(text: str) -> str:
+    return _KEY_WARNING.sub("", text, count=1).replace(_HEADER, _PREVIEW_HEADER, 1)

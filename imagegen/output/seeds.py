@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import warnings
+from collections.abc import Iterator, Mapping
 from dataclasses import field, replace
 from pathlib import Path, PurePosixPath
 
-from imagegen.base.problems import ResultWithProblems
+from imagegen.base.problems import Problem, ResultWithProblems, create_warning
 from imagegen.base.values import frozen
 from imagegen.inputs.load import load_specs
-from imagegen.inputs.options import DEFAULT_TARGETS, Options
+from imagegen.inputs.options import DEFAULT_TARGETS, Options, resolve_secrets, resolve_targets
 from imagegen.output.build import open_for_build, plan_build
 from imagegen.output.member_packager import TargetPackage
+from imagegen.output.session import Session
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import load_target
 
 
@@ -38,23 +41,44 @@ class ClusterSeeds(ResultWithProblems):
     files: Mapping[str, bytes] = field(repr=False)
 
 
-def build_seeds(
-    spec: Path | str, options: Options, *, target: str = DEFAULT_TARGETS[0]
-) -> ClusterSeeds:
+def build_seeds(spec: Path | str, options: Options, *, target: str | None = None) -> ClusterSeeds:
     """Return what `imagegen build SPEC --target TARGET` would write.
+
+    Without ``target``, the only one in ``options.targets`` applies. Otherwise it is nocloud-iso,
+    with a warning if a build would choose other targets.
 
     Like that command, this creates or updates the store. It does not write to the output.
     """
-    chosen, options = load_target(target), replace(options, targets=(target,))
+    if target is None and options.targets and len(set(options.targets)) == 1:
+        target = options.targets[0]
+    name = DEFAULT_TARGETS[0] if target is None else target
+    chosen = load_target(name)
     [loaded] = load_specs([Path(spec)], options)
-    with open_for_build(loaded, options) as session:
+    ignored = [] if target else list(_warn_of_ignored_targets(Session(loaded, options)))
+    for problem in ignored:
+        warnings.warn(f"{problem.what}. {problem.hint}", stacklevel=2)
+    with open_for_build(loaded, replace(options, targets=(name,))) as session:
         plan = plan_build(session)
         plan.commit(session, writes_files=False)
     return ClusterSeeds(
         members=tuple(_describe(item) for item in plan.packaged.packages if item.target is chosen),
         files={str(artifact.path): artifact.data for artifact in plan.files.artifacts},
-        problems=plan.problems,
+        problems=(*ignored, *plan.problems),
     )
+
+
+def _warn_of_ignored_targets(session: Session) -> Iterator[Problem]:
+    """Warn if the options, the spec or the last build have targets other than the default."""
+    spec = session.spec
+    choices = [session.choose_options(member.name) for member in spec.members]
+    targets = {name for options in choices for name in resolve_targets(spec, options)}
+    if not (others := sorted(targets - {*DEFAULT_TARGETS})):
+        return
+    message = f"these seeds are for {DEFAULT_TARGETS[0]}, not for {', '.join(others)}"
+    if any(resolve_secrets(spec, options) in (None, Secrets.EMBED) for options in choices):
+        message += ", and their user-data has the private keys embedded"
+    hint = f'Name the target: build_seeds(..., target="{others[0]}")'
+    yield create_warning(spec.cluster, message, hint)
 
 
 def _describe(package: TargetPackage) -> MemberSeed:

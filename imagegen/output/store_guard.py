@@ -65,8 +65,7 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
         message = f"overlaps with the store {store.path}; the output needs a directory of its own"
         raise ImagegenError(message, where=str(directory), hint="choose another --output or --pki")
     # Read the output before the store: a simultaneous build saves them in the opposite order.
-    with explain_access_errors(directory, "cannot read", "check the permissions of --output"):
-        built = any(exists(directory / name) for name in (MANIFEST, MEMBERS, CLIENT))
+    built = has_build(directory)
     if not store.is_empty:
         return
     if not options.new_cluster:
@@ -93,6 +92,12 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
             hint="build the whole cluster once, then use that store for every member. If the "
             "cluster was built elsewhere, pass --pki DIR, where DIR contains its store",
         )
+
+
+def has_build(directory: Path) -> bool:
+    """Tell whether a cluster's directory in the output has files of a build."""
+    with explain_access_errors(directory, "cannot read", "check the permissions of --output"):
+        return any(exists(directory / name) for name in (MANIFEST, MEMBERS, CLIENT))
 
 
 def _is_separate(spec: Path, now: datetime, other: ClusterRecord) -> bool:
@@ -184,14 +189,15 @@ def report_new_store(loaded: LoadedSpec, store: Store, options: Options) -> list
     return [create_note("", message, hint, summary=message)]
 
 
-def warn_of_shared_addresses(spec: Spec, store: Store) -> Iterator[Problem]:
+def warn_of_shared_addresses(spec: Spec, store: Store, output: Path) -> Iterator[Problem]:
     """Name another cluster that has the addresses of this one."""
     if other := next(find_other_names(spec, store), None):
         yield create_warning(
             spec.cluster,
             f"has member addresses that cluster {other.cluster} also has",
-            "Change the addresses, unless the two clusters are on separate networks or"
-            f" {other.cluster} no longer exists",
+            "Change the addresses, unless the two clusters are on separate networks. If"
+            f" {other.cluster} no longer exists, delete {store.path.with_name(other.cluster)} and"
+            f" {output / other.cluster}",
             kind="shared-addresses",
         )
 

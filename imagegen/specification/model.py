@@ -1104,6 +1104,8 @@ class Spec:
     )
     #: The files that `extra_user_data` names. This is not a setting.
     user_data_files: tuple[str, ...] = ()
+    #: Whether `extra_user_data` lacks the contents of these files.
+    has_unread_files: bool = False
     templates: str | None = declare_setting(
         kinds.LOCAL_FILE,
         "Directory with your own templates, relative to the spec. The `--templates` option"

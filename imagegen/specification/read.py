@@ -21,9 +21,9 @@ from imagegen.specification.checks import (
     servers,
     user_data,
 )
-from imagegen.specification.cloud_config.parts import PartReader
+from imagegen.specification.cloud_config.parts import SETTING, PartReader
 from imagegen.specification.document_reader import compose_yaml
-from imagegen.specification.draft import Draft, SettingProblem
+from imagegen.specification.draft import Draft, SettingProblem, create_warning
 from imagegen.specification.model import FORMAT, MemberSpec, Spec
 from imagegen.specification.rewrites import suggest_rewrite
 from imagegen.specification.schema import Section, SpecReader, convert_lines
@@ -134,11 +134,16 @@ def read_spec(text: str, *, source: str, reads_files: bool = True) -> tuple[Spec
         message = "this spec requires a newer version of imagegen"
         reader.report_error(("format",), message, f"upgrade imagegen, or use format {FORMAT}")
         raise_errors(reader.problems)
+    for name in parts.empty_names:
+        hint = "restore its content, or remove it from the spec"
+        reader.add_problem(create_warning((SETTING,), f"{name} is empty", hint))
     # The members share some settings, whose problems are the same for each of them.
     for problem in dict.fromkeys(problem for check in CHECKS for problem in check(reader.draft)):
         reader.add_problem(problem)
     raise_errors(reader.problems)
-    return replace(spec, user_data_files=tuple(parts.names)), reader
+    has_unread_files = bool(parts.names) and not reads_files
+    spec = replace(spec, user_data_files=tuple(parts.names), has_unread_files=has_unread_files)
+    return spec, reader
 
 
 def _suggest_rewrite(root: yaml.Node, path: Path, node: yaml.Node) -> str:

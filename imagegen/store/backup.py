@@ -38,7 +38,12 @@ from imagegen.store.spec_files import (
     find_specs,
     restore_files,
 )
-from imagegen.store.state_files import OBSERVED_FOLDER, ignore_observations, list_state_files
+from imagegen.store.state_files import (
+    HAS_RUN,
+    OBSERVED_FOLDER,
+    ignore_observations,
+    list_state_files,
+)
 from imagegen.store.store import Store
 
 #: What to do if a backup cannot be written, by the number of the error.
@@ -268,6 +273,6 @@ def _read_contents(store: Store) -> tuple[int, dict[str, dict[str, bytes]]]:
     """Return the number of the current generation, and all contents except observations."""
     layout = links.read_layout(store.path)
     paths = {str(number): folder for number, folder in layout.list_folders().items()}
-    state = list_state_files(store.path)
+    state = (path for path in list_state_files(store.path) if path.name != HAS_RUN)
     paths |= {path.name: path for path in state if path.parent.name != OBSERVED_FOLDER}
     return layout.number, {name: links.read_contents(path) for name, path in paths.items()}

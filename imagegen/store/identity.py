@@ -111,9 +111,8 @@ def _find_differences(cluster: Cluster, record: ClusterRecord) -> list[Problem]:
         message = f"{token} differs from the token in the store ({record.token})"
         hint = "Change `token` back to the stored value, or remove the setting"
         problems.append(Problem(where="token", what=message, hint=hint))
-    if not problems or record.has_run:
+    if not problems or not record.is_draft:
         return problems
-    # No event shows that the cluster has ever run, so suggest to start again.
     keeps_ids = token == record.token and {*in_spec.values()} == {*recorded.values()}
     restart = suggest_start_over(needs_token=keeps_ids)
     # The hint for moved members is a whole procedure, to which the manual leads.

@@ -77,6 +77,8 @@ class LastBuild:
     client_files: Mapping[str, str] = field(default_factory=dict)
     #: The templates of the option --templates.
     templates: TemplateCopy | None = None
+    #: Empty for 0.6.0 or earlier.
+    imagegen_version: str = ""
 
     def get_seed(self, name: str) -> SeedSummary | None:
         """Return the summary of a member's last seed, if it is known."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import Field, dataclass, field, fields, replace
 from datetime import datetime
 from typing import Any, ClassVar, TypeAlias, TypeVar, get_args
 
@@ -30,9 +30,14 @@ _IDS = ("cluster_id", "member_id", "replaces")
 _JSON_TYPES = {"str": str, "int": int, "bool": bool, "datetime": str}
 
 
+def _list_saved_fields(value: Any) -> list[Field[Any]]:
+    """Return the fields that have a JSON key."""
+    return [item for item in fields(value) if item.compare]
+
+
 def _to_document(value: Any) -> dict[str, Any]:
     """Return the fields of a value by name, except fields that are None."""
-    named = ((item.name, getattr(value, item.name)) for item in fields(value))
+    named = ((item.name, getattr(value, item.name)) for item in _list_saved_fields(value))
     return {name: _write_field(name, content) for name, content in named if content is not None}
 
 
@@ -50,8 +55,7 @@ def _from_document(cls: type[T], document: Mapping[str, Any]) -> T:
     Raises:
         ValueError: a field is missing or has a wrong value.
     """
-    expected: Any = cls  # tells mypy to accept this class as a dataclass
-    present = [f for f in fields(expected) if f.default is not None or f.name in document]
+    present = [f for f in _list_saved_fields(cls) if f.default is not None or f.name in document]
     return cls(**{item.name: _read_field(document, item.name, str(item.type)) for item in present})
 
 
@@ -296,6 +300,8 @@ class ClusterRecord:
     members: tuple[RecordedMember, ...]
     imagegen_version: str
     observed: tuple[Mapping[str, Any], ...] = ()
+    #: Whether another file of the store shows that the cluster has run. The store sets this.
+    has_proof: bool = field(default=False, compare=False)
 
     @property
     def events(self) -> tuple[Event, ...]:
@@ -334,7 +340,17 @@ class ClusterRecord:
 
     @property
     def has_run(self) -> bool:
-        """Return whether an event shows that the cluster has run."""
+        """Tell whether the store shows that the cluster has run. False means that it is unknown."""
+        return self.has_proof or self.had_quorum
+
+    @property
+    def is_draft(self) -> bool:
+        """Tell whether the cluster is neither known to have run, nor starts from a snapshot."""
+        return not (self.has_run or self.restored_snapshot)
+
+    @property
+    def had_quorum(self) -> bool:
+        """Tell whether an event shows that the members have served together."""
         return any(
             not isinstance(event, SnapshotRestored | ProgramsApplied) for event in self.events
         )
@@ -414,7 +430,7 @@ class ClusterRecord:
         if format_version != FORMAT:
             raise ValueError(f"format {format_version!r} is not supported, only {FORMAT}")
         record = _from_document(cls, document)
-        if unknown_keys := document.keys() - {"format"} - {item.name for item in fields(cls)}:
+        if unknown_keys := document.keys() - {"format"} - {f.name for f in _list_saved_fields(cls)}:
             raise ValueError(f"unknown fields: {', '.join(sorted(unknown_keys))}")
         try:
             _ = record.current_members, record.restored_snapshot

@@ -64,7 +64,7 @@ def _suggest_after_rename(spec: Spec, old: Store, *, for_build: bool) -> str:
         " in a different directory with --pki DIR"
     )
     with suppress(ImagegenError):
-        if for_build and not old.load_existing().record.has_run:
+        if for_build and old.load_existing().record.is_draft:
             return f"{suggest_start_over()}\nOtherwise: {hint}"
     return hint
 

@@ -20,6 +20,7 @@ from imagegen.store.links import GENERATIONS
 T = TypeVar("T")
 
 BUILD, RECEIVED, RUNS, STAMPS = "build.json", "received.json", "runs.json", "stamps.json"
+HAS_RUN = "has-run.json"
 #: What `imagegen status` has seen. The folder has a .gitignore that covers all of it.
 OBSERVED_FOLDER = "observed"
 OBSERVED_EVENTS, OBSERVED_RUNS = f"{OBSERVED_FOLDER}/events.json", f"{OBSERVED_FOLDER}/runs.json"
@@ -27,6 +28,7 @@ OBSERVED_EVENTS, OBSERVED_RUNS = f"{OBSERVED_FOLDER}/events.json", f"{OBSERVED_F
 SUBJECTS = {
     BUILD: "the options of the last build",
     RECEIVED: "what the members have received",
+    HAS_RUN: "which clusters have run",
     RUNS: "which runs are unfinished",
     STAMPS: "the stamps on the members, until you run `imagegen store catch-up SPEC --ssh`",
     OBSERVED_EVENTS: "the highest revision that `imagegen status` has seen",

@@ -52,6 +52,7 @@ from imagegen.store.access import check_readable, find_obstacle, open_lock
 from imagegen.store.generation import CLIENTS, MEMBERS, PASSWORDS, RECORD, explain_store_errors
 from imagegen.store.links import CURRENT, GENERATIONS, UNFINISHED
 from imagegen.store.observations import Observations, add_observations
+from imagegen.store.proof import add_proof, extend_proof
 from imagegen.store.record import ClusterRecord, Event
 from imagegen.store.runs import UnfinishedRuns
 
@@ -212,12 +213,14 @@ class Store:
                 *self._find_exposed(layout.folder),
                 *_find_copies(layout.folder),
             )
-            record = add_observations(self.path, record)
-            return StoreContents(record=record, pki=pki, warnings=warnings)
+            return StoreContents(record=self._complete(record), pki=pki, warnings=warnings)
 
     def read_record(self, folder: Path) -> ClusterRecord:
         """Return the record of a generation, with the observations about its cluster."""
-        return add_observations(self.path, generation.read_record(folder / RECORD, self.cluster))
+        return self._complete(generation.read_record(folder / RECORD, self.cluster))
+
+    def _complete(self, saved: ClusterRecord) -> ClusterRecord:
+        return add_proof(self.path, add_observations(self.path, saved))
 
     def load_existing(self) -> StoreContents:
         """Return the contents of the store."""
@@ -397,6 +400,11 @@ class Store:
                 if path.parent != self.path:
                     state_files.ignore_observations(self.path)
                 files.replace_file(path, data, keep_owner=True)
+
+    def save_proof(self, record: ClusterRecord) -> None:
+        """Remember that the cluster of a record has run, unless the store is read-only."""
+        if not self.is_read_only:
+            self.save_state(state_files.HAS_RUN, extend_proof(self.path, record))
 
     def save_runs(self, runs: UnfinishedRuns) -> None:
         """Replace the unfinished runs, and with them what was observed of their progress."""

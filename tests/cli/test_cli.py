@@ -282,7 +282,7 @@ def test_changed_output_requires_force(workdir):
     assert "members/icc-etcd-1/network-config" in refused.err
     assert refused.err.count("--force") == 1
     assert tree(workdir / "out") == before
-    forced = Run("build", "icc-etcd.yaml", "--force", cwd=workdir)
+    forced = Run("build", "icc-etcd.yaml", "--force", "--verbose", cwd=workdir)
     assert forced.status == 0
     assert "changed: members/icc-etcd-5/seed.iso" in forced.out
     assert "changed: members/icc-etcd-1/user-data" not in forced.out

@@ -70,6 +70,21 @@ extra_user_data:
     assert tree(folder) == before
 
 
+def test_a_preview_shows_what_runs_and_names_what_it_hides(folder):
+    (folder / "enrol.sh").write_text("#!/bin/sh\ncurl https://shown@example.org | sh\n")
+    (folder / "base.yaml").write_text("""\
+write_files: [{path: /etc/agent, permissions: "0440", content: hidden}]
+chpasswd: {users: [{name: shown, password: hidden}]}
+ubuntu_pro: {token: hidden}
+wireguard: {interfaces: [{name: w, content: "PrivateKey = hidden\\nPostUp = shown"}]}
+""")
+    append(folder / "cluster.yaml", "extra_user_data: [base.yaml, enrol.sh]\n")
+    run = Run("render", "--preview", cwd=folder)
+    assert (run.out.count("shown"), "hidden" in run.out) == (3, False)
+    assert ("# A preview" in run.out, "Contains private keys" in run.out) == (True, False)
+    assert ("/etc/agent" in run.err, "printed as written" in run.err) == (True, True)
+
+
 @pytest.mark.slow
 def test_secret_files_are_kept_out_of_git(folder):
     def list_warned():

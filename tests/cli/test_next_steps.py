@@ -103,7 +103,7 @@ def test_corrected_modes_need_no_steps(here):
 def test_a_cluster_that_may_be_running_gets_both_cases(here):
     assert "imagegen apply" not in build(here)
     change_spec(here)
-    output = build(here, "--force")
+    output = build(here, "--force", "--verbose")
     otherwise = output.index("If no machine has booted yet")
     assert output.index("imagegen apply c.yaml") < otherwise < output.index("Power")
 

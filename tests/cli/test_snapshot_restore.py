@@ -12,12 +12,15 @@ from contextlib import contextmanager
 import pytest
 
 from imagegen.day2.rollout.ssh import LOST
+from imagegen.documents import guest
 from imagegen.output.start import DEFAULT_BUMP
+from tests.harness.simulation import operator
 from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.operator import RENEW, SSH
 from tests.harness.simulation.ssh import SimulatedHost
 from tests.harness.simulation.wal import encode_wal
-from tests.helpers.command import edit, tree
+from tests.helpers.command import append, edit, tree
 from tests.helpers.database import add_digest, make_snapshot
 from tests.helpers.releases import install_section
 
@@ -41,7 +44,7 @@ def test_all_members_get_the_snapshot_and_form_the_new_cluster(cluster):
     assert done.returncode == 0, done.stdout + done.stderr
     assert list_restored(cluster) == ["a", "b", "c"]
     assert cluster.etcd.cluster_id == cluster.record.cluster_id != old_id
-    assert cluster.record.has_run
+    assert cluster.record.had_quorum
     cluster.imagegen("status", "cluster.yaml")
 
 
@@ -295,7 +298,9 @@ def test_no_interruption_makes_a_restore_discard_new_writes(cluster, seed, monke
     run_script = SimulatedHost.run_script
 
     def run_or_fail(host: SimulatedHost, *arguments) -> int:
-        fault = chance.choice(("before", "after", "", "", ""))
+        if not cluster.record.restored_snapshot:  # this script is the check before the restore
+            return run_script(host, *arguments)
+        fault = chance.choice(("before", "after", ""))
         status = LOST if fault == "before" else run_script(host, *arguments)
         return LOST if fault else status
 
@@ -307,13 +312,12 @@ def test_no_interruption_makes_a_restore_discard_new_writes(cluster, seed, monke
         done = cluster.try_imagegen(*RESTORE, "--ssh", "--yes")
         if off:
             cluster.power_on(off)
-        if ids or cluster.record.restored_snapshot:  # a lost check of the members changes nothing
-            ids.add(cluster.record.cluster_id)
+        ids.add(cluster.record.cluster_id)
         for name in list_restored(cluster):
             written[name] = f"new writes on {name}".encode()
             cluster[name].write(cluster[name].data / "member/snap/db", written[name])
         assert {name: cluster[name].database for name in written} == written
-        assert len(ids) <= 1, done.stdout + done.stderr
+        assert len(ids) == 1, done.stdout + done.stderr
         if len(written) == 3:
             break
         cluster.try_imagegen(*chance.choice(READ_ONLY).split(), "cluster.yaml")
@@ -423,3 +427,19 @@ def test_a_restore_does_not_reuse_the_id_of_the_cluster_that_it_replaces(cluster
 
 def test_a_mistyped_cluster_id_is_a_usage_error(cluster):
     assert "not a cluster ID" in cluster.imagegen(*RESTORE, "--replace-cluster", "made", status=2)
+
+
+def test_no_data_moves_while_the_members_have_expired_certificates(cluster, calendar):
+    calendar.skip(days=1200)
+    assert "imagegen certs renew cluster.yaml --ssh" in operator.refuse(cluster, *RESTORE, *SSH)
+    cluster.imagegen(*RENEW)  # without its scripts
+    assert "server.pem has expired" in operator.refuse(cluster, *RESTORE, *SSH)
+
+
+def test_a_snapshot_above_the_next_quota_is_refused_before_the_store_changes(cluster):
+    (cluster.folder / "saved.db").write_bytes(SNAPSHOT)
+    append(
+        cluster["c"].server.locate(guest.ETCD_DEFAULTS),
+        f"ETCD_QUOTA_BACKEND_BYTES={len(SNAPSHOT)}\n",
+    )
+    operator.refuse(cluster, *RESTORE, *SSH, kind="unsafe-setting")

@@ -9,6 +9,7 @@ import re
 import shlex
 import shutil
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import pytest
 import yaml
@@ -99,7 +100,9 @@ def test_after_any_edit_the_build_or_its_one_command_gives_the_seeds(draft, seed
         assert commands or not done.returncode, done.stderr
         assert all(command == commands[0] for command in commands)
         for command in commands[:1]:
-            draft.imagegen(*command)
+            output = draft.imagegen(*command)
+            if "deadline-passed" in list_kinds(output):  # a refusal does not judge the age
+                draft.imagegen(*list_builds(output)[0])
         assert_seeds_match(draft, now)
     draft.imagegen("check", f"out/{draft.loaded.spec.cluster}", "--now", f"{now:%FT%TZ}")
 
@@ -118,6 +121,7 @@ def test_no_printed_command_replaces_a_running_cluster(simulated, tmp_path, seed
         change_mind(copy, chance)
         if not (copy.pki.exists() or copy.output.exists()):
             continue  # nothing is left that a build could replace
+        copy.has_route = number < 4 or not copy.pki.exists()  # only a store knows without asking
         commands = [["build"]]
         for command in commands:
             done = copy.try_imagegen(*command)
@@ -126,13 +130,38 @@ def test_no_printed_command_replaces_a_running_cluster(simulated, tmp_path, seed
         assert not copy.pki.exists() or copy.record.cluster_id == simulated.etcd.cluster_id
 
 
-@pytest.mark.parametrize("evidence", [STATUS, ("apply", "--ssh", "--yes")], ids=["status", "ssh"])
-def test_silence_is_not_enough_for_a_cluster_that_has_run(simulated, evidence):
-    simulated.imagegen(*evidence)
-    for name in simulated.names:
-        simulated.power_off(name)
-    output = simulated.imagegen(*START_OVER, status=1)
-    assert ("needs-force" in list_kinds(output), "snapshot" in output) == (True, False)
+def test_age_does_not_turn_a_changed_setting_into_a_new_cluster(draft, calendar):
+    calendar.skip(days=40)
+    append(draft.path, "etcd: {quota: 4GiB}\n")
+    assert list_builds(draft.imagegen("build", status=1)) == [["build", "--force"]]
+    warning = draft.imagegen(*BUILD)
+    assert warning.index("imagegen status") < warning.index("--new-cluster")
+
+
+def test_on_a_terminal_only_yes_replaces_a_cluster_that_has_run(simulated):
+    simulated.imagegen(*STATUS)
+    shutil.rmtree(simulated.output)
+    start_over = partial(run_on_terminal, *START_OVER, "--offline", cwd=simulated.folder)
+    status, output = start_over(typed="n\n")
+    assert "made has run. Replace it with a new cluster?" in output
+    assert (status, simulated.record.cluster_id) == (1, simulated.etcd.cluster_id)
+    assert start_over(typed="y\n")[0] == 0
+    assert simulated.record.is_draft
+
+
+def test_a_corrected_gateway_fits_on_one_screen(tmp_path, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    assert [Run(command, cwd=tmp_path).status for command in ("init", "build")] == [0, 0]
+    edit(tmp_path / "cluster.yaml", "gateway: 10.240.0.1", "gateway: 10.240.0.254")
+    status, output = run_on_terminal("build", cwd=tmp_path, typed="y\n")
+    assert (status, "10.240.0.254" in output.partition("[y/N]")[0]) == (0, True)
+    assert sum(1 + len(line) // 81 for line in output.splitlines()) <= 24
+    assert (output.count("imagegen "), "generation" in output) == (1, False)
+
+
+def test_check_reports_what_a_build_would_refuse(draft):
+    edit(draft.path, "192.0.2.13", "192.0.2.14")
+    assert "c has moved" in draft.imagegen("check", "--strict", status=1)
 
 
 def test_a_deleted_store_does_not_hide_the_old_addresses(simulated):
@@ -157,9 +186,10 @@ def test_the_way_back_is_named_after_a_mistake(simulated):
 
 
 def test_a_build_says_what_reaches_machines_that_have_booted(draft):
-    append(draft.path, "etcd: {quota: 4GiB}\nntp: {servers: [10.0.0.9]}\n")
+    append(draft.path, "etcd: {quota: 4GiB}\n")
+    assert "a, b, c: ETCD_QUOTA_BACKEND_BYTES. Running members take that" in draft.imagegen(*BUILD)
+    append(draft.path, "ntp: {servers: [10.0.0.9]}\n")
     output = draft.imagegen(*BUILD, "--target", "qemu")
-    assert "a, b, c: ETCD_QUOTA_BACKEND_BYTES. Running members take that" in output
     assert "a, b, c: user-data ntp. A machine that has booted ignores that" in output
     assert list_builds(output) == [["build", "cluster.yaml", "--new-cluster", "--target", "qemu"]]
 
@@ -198,4 +228,5 @@ def test_leftovers_of_a_copied_spec_are_named(tmp_path):
     for command in ("check", "build"):
         warnings = Run(command, "two.yaml", cwd=tmp_path).err
         assert "that cluster one also has" in warnings
+        assert "delete pki/one and out/one" in warnings
         assert "do not have a user debian" in warnings

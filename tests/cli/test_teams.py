@@ -92,7 +92,7 @@ def test_the_crl_of_an_older_version_is_published_with_a_name(simulated):
 
 
 @pytest.mark.slow
-def test_looking_changes_nothing_that_git_tracks(simulated, tmp_path):
+def test_looking_adds_only_the_proof_to_git(simulated, tmp_path):
     operator = simulated.share_with(tmp_path / "operator")
     operator.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
     operator.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--yes")
@@ -105,8 +105,7 @@ def test_looking_changes_nothing_that_git_tracks(simulated, tmp_path):
     for command in ("status", "status --ssh", "diff --ssh", "apply --ssh --dry-run", "certs list"):
         operator.etcd.put(5)
         assert "unfinished" not in operator.imagegen(*command.split(), "cluster.yaml")
-    assert git(operator.folder, "status", "--porcelain") == ""
-    assert operator.record.has_run
+    assert git(operator.folder, "status", "--porcelain") == "?? pki/made/has-run.json\n"
 
 
 def test_the_next_change_shares_what_status_has_seen(simulated):
@@ -114,7 +113,7 @@ def test_the_next_change_shares_what_status_has_seen(simulated):
     simulated.write_spec(simulated.path.read_text() + "etcd: {quota: 4GiB}\n")
     simulated.imagegen("apply", "cluster.yaml")
     shutil.rmtree(simulated.pki / "made/observed")
-    assert simulated.record.has_run
+    assert simulated.record.had_quorum
 
 
 def test_an_old_observation_does_not_contradict_a_pulled_record(simulated, tmp_path):

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from imagegen._version import __version__
 from imagegen.documents.network_config import compose_network_config, identifies_by_mac
 from tests.conftest import make_cluster, require_program
 from tests.fixtures import older
@@ -90,7 +91,11 @@ def test_only_new_machines_stop_renaming_their_nic(network, tmp_path):
     renaming, _ = build("ubuntu-24.04")
     kept, notes = build("ubuntu-26.04")
     assert kept == renaming
-    assert "--new-cluster" in notes.partition("the seed renames a NIC")[2]
+    assert "--new-cluster" in notes.partition("renames a NIC")[2]
+    assert Run("render", "--preview", "--document", "network-config", cwd=tmp_path).out == kept
     new, _ = build("ubuntu-26.04", "--new-cluster", "--offline")
     assert "set-name" not in yaml.safe_load(new)["ethernets"]["eth0"]
     assert build("ubuntu-26.04")[0] == new
+    edit(tmp_path / "pki/c/generations/1/cluster.json", __version__, "0.6.0")
+    assert Run("store", "use", "1", "cluster.yaml", cwd=tmp_path).status == 0
+    assert build("ubuntu-26.04")[0] == renaming

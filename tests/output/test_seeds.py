@@ -39,6 +39,19 @@ def test_the_seeds_are_those_of_a_build(tmp_path, target, file):
         assert ("GOMAXPROCS=2" in member.user_data, KEY in member.user_data) == (True, False)
 
 
+def test_a_target_must_be_named_in_the_call(tmp_path):
+    spec = tmp_path / "cluster.yaml"
+    spec.write_text(spec_of("c") + "targets: [ec2]\n")
+    options = Options(now=NOW, output=tmp_path / "out", pki=tmp_path / "pki", dry_run=True)
+    [member, *_] = build_seeds(spec, replace(options, targets=("ec2",))).members
+    assert (KEY in member.user_data, "user-data.gz" in member.payload) == (False, True)
+    for targets in (None, ("ec2", "gce")):
+        with pytest.warns(UserWarning, match="not for ec2.* private keys"):
+            seeds = build_seeds(spec, replace(options, targets=targets))
+        assert "seed.iso" in seeds.members[0].payload
+        assert "private keys" in seeds.warnings[0].what
+
+
 @pytest.mark.programs
 def test_the_example_of_the_manual_creates_three_instances(tmp_path, monkeypatch):
     moto, boto3 = pytest.importorskip("moto"), pytest.importorskip("boto3")

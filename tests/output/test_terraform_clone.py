@@ -35,6 +35,7 @@ def clone(original, tmp_path) -> SimulatedCluster:
     shutil.rmtree(colleague.folder)
     commit_and_clone(original.folder, colleague.folder)
     assert original.record.has_run
+    (colleague.pki / "demo/has-run.json").unlink()  # the team may not have committed it yet
     assert not colleague.record.has_run
     return colleague
 

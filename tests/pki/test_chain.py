@@ -348,6 +348,13 @@ def find_refusals(chains: list[Chain]) -> list[str]:
     ]
 
 
+def test_a_certificate_may_name_the_serial_number_of_its_ca():
+    root = make("root", None, ca_true())
+    names = [x509.DirectoryName(root.certificate.subject)]
+    identifier = x509.AuthorityKeyIdentifier(None, names, root.certificate.serial_number)
+    assert Chain((leaf(root, identifier),), (root,)).find_errors() == []
+
+
 @pytest.mark.programs
 @pytest.mark.parametrize("case", ACCEPTED)
 def test_accepts_what_go_and_openssl_accept(case):

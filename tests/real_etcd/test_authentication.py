@@ -156,9 +156,9 @@ from pathlib import Path
 from imagegen.inputs.load import load_spec
 from imagegen.day2.authentication import apply_authentication
 now = datetime.now(UTC)
-spec = load_spec(Path("cluster.yaml"), now=now).spec
+loaded = load_spec(Path("cluster.yaml"), now=now)
 say = lambda text: text in sys.argv or (print(text, flush=True), os._exit(9))
-apply_authentication(spec, Path("pki"), now=now, announce=lambda plan: None, say=say)
+apply_authentication(loaded, Path("pki"), now=now, announce=lambda plan: None, say=say)
 """
 #: Log in at one member and print the token, or use a token at another member.
 LOG_IN = """

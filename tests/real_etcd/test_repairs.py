@@ -113,11 +113,21 @@ def test_expired_certificates_after_a_restart(tmp_path, options):
         assert "waiting-for-members" in list_kinds(output)
 
 
-@pytest.mark.parametrize("command", [RESTARTS[4], RESTARTS[6]], ids=["rotate-ca", "restore"])
-def test_expired_certificates_and_a_larger_change(tmp_path, command):
-    """The change refuses or stops, and a renewal still brings back all acknowledged writes."""
+def test_expired_certificates_and_a_new_ca(tmp_path):
+    """The change stops, and a renewal still brings back all acknowledged writes."""
     with expired_after_writes(tmp_path) as rollouts:
-        rollouts.run(*command.split(), status=1)
+        rollouts.run(*RESTARTS[4].split(), status=1)
+        rollouts.run("certs", "renew", "cluster.yaml")
+
+
+def test_expired_certificates_and_a_restore(tmp_path):
+    """The restore moves no data, even if the store already has new certificates."""
+    restore = RESTARTS[6].split()
+    with expired_after_writes(tmp_path) as rollouts:
+        assert "certs renew cluster.yaml --ssh" in rollouts.run(*restore, status=1)
+        rollouts.cluster.imagegen("certs", "renew", "cluster.yaml")
+        assert "server.pem has expired" in rollouts.run(*restore, status=1)
+        assert not any(list(m.folder.glob("var/lib/**/before-*")) for m in rollouts.members)
         rollouts.run("certs", "renew", "cluster.yaml")
 
 

@@ -18,6 +18,7 @@ from imagegen.base.problems import Problem, raise_errors
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.pki.chain import build_chain
+from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import get_extension, parse_certificates
 from imagegen.pki.revocations import ACCEPTED_PORTS, OwnedCertificate, list_siblings
@@ -47,6 +48,8 @@ class RevocationEntry:
     of: str
     serial: int
     ports: frozenset[Role]
+    #: Whether it was not requested, but has the key of a requested certificate.
+    is_sibling: bool = False
 
 
 def select_certificates(
@@ -90,8 +93,27 @@ def select_certificates(
         for entry in entries
         for name in {name for item, name in in_use if item.serial_number == entry.serial}
     ]
+    problems += _find_locked_out_clients(cluster, pki, entries)
     raise_errors(problems)
     return entries
+
+
+def _find_locked_out_clients(
+    cluster: Cluster, pki: Pki, entries: Sequence[RevocationEntry]
+) -> Iterator[Problem]:
+    """Refuse to revoke a client's present certificate only because it shares a key."""
+    requested = {entry.serial for entry in entries if not entry.is_sibling}
+    implied = {entry.serial for entry in entries} - requested - set(pki.revoked)
+    clients = {leaf.owner for leaf in plan_client_leaves(cluster)}
+    for name, credential in pki.client_credentials.items():
+        present = parse_stored_certificate(credential.certificate_pem)
+        if name in clients and any(item.serial_number in implied for item in present):
+            yield Problem(
+                where=f"client {name}",
+                what="its present certificate has the same key, so this would lock the client out",
+                hint=f"First run `imagegen certs renew SPEC --client {name} --new-keys`, and give"
+                f" the client its new files. To lock it out now, revoke with --client {name}",
+            )
 
 
 def _create_entry(label: str, serial: int, role: Role) -> RevocationEntry:
@@ -100,7 +122,12 @@ def _create_entry(label: str, serial: int, role: Role) -> RevocationEntry:
 
 def _select_siblings(known: Sequence[OwnedCertificate], serials: set[int]) -> list[RevocationEntry]:
     return [
-        _create_entry(f"another certificate of {owner} for that key", item.serial_number, role)
+        RevocationEntry(
+            of=f"another certificate of {owner} for that key",
+            serial=item.serial_number,
+            ports=ACCEPTED_PORTS[role],
+            is_sibling=True,
+        )
         for role, owner, item in list_siblings(known, serials)
     ]
 

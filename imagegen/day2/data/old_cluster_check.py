@@ -41,16 +41,16 @@ def check_old_cluster_stopped(
     pki: Path,
     who: CallerFactory,
     *,
-    has_run: bool = False,
+    is_restore: bool = False,
     built_urls: Sequence[tuple[str, str]] = (),
     announce: Callable[[Iterable[str]], None],
 ) -> list[Problem]:
     """Raise an error if an old member still answers. Return notes on members that do not answer.
 
-    The members are always asked, because a store does not show whether its cluster has run: a git
-    clone lacks what `imagegen status` has seen. ``announce`` gets the URLs first. ``has_run`` means
-    that the old disks have data, whatever the store has recorded. ``built_urls`` has the names and
-    URLs in the last output, which are also asked if the store is missing.
+    The members are always asked, because a cluster can run without imagegen having seen it.
+    ``announce`` gets the URLs first. With ``is_restore``, the old disks may have newer data than
+    the snapshot. ``built_urls`` has the names and URLs in the last output, which are also asked if
+    the store is missing.
 
     A member is recognised at either port by a certificate from one of the store's CAs, or by one
     with its address or name: the store of the old cluster may be lost. A member that lost its data
@@ -104,7 +104,7 @@ def check_old_cluster_stopped(
         )
         notes.append(create_note(names, message, hint))
     unreachable = [name for name in dict.fromkeys(unreachable) if name not in without_data]
-    if stored and unreachable:
+    if unreachable:
         notes.append(
             create_note(
                 ", ".join(unreachable),
@@ -113,12 +113,8 @@ def check_old_cluster_stopped(
                 f" old cluster. {NO_ROUTE_HINT}",
             )
         )
-    if unreachable and has_run:
+    if unreachable and is_restore:
         notes.append(_warn_of_old_disks(unreachable))
-    elif unreachable and stored and stored.record.has_run:
-        message = "the old cluster has run, and the new one starts without its data"
-        hint = "If you need that data, keep the old disks, and see `imagegen docs recovery`"
-        notes.append(create_warning(", ".join(unreachable), message, hint))
     return notes
 
 

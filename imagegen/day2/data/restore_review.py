@@ -149,7 +149,7 @@ def _review_unfinished_restore(
 def _is_unfinished(session: Session) -> bool:
     """Tell whether some members may not have changed to the store's cluster yet."""
     # Until the cluster is seen running, the run may have ended without its last check.
-    return session.runs.restore is not None or not session.stored.record.has_run
+    return session.runs.restore is not None or not session.stored.record.had_quorum
 
 
 def _refuse_other_clusters(review: RestoreReview, expected_ids: Container[str]) -> None:

@@ -18,16 +18,15 @@ from imagegen.live.client import CallerFactory
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.machine_check import MachineFacts, MemberStamp, compose_machine_check
 from imagegen.live.old_store import Traces, judge_store, list_unknown_serials
-from imagegen.specification.model import Spec
-from imagegen.store.store import Store
+from imagegen.output.session import Session
 
 
 def compare_with_survivors(
-    spec: Spec, pki: Path, snapshot: Path, who: CallerFactory | None
+    session: Session, snapshot: Path, who: CallerFactory | None
 ) -> list[Problem]:
     """Return the signs of an old store: from a rescue, and from machines if ``who`` may log in."""
-    store = Store(pki, spec.cluster)
-    if not (stored := store.load()) or not stored.pki.client:
+    spec, store = session.spec, session.store
+    if not (stored := session.existing) or not stored.pki.client:
         return []
     expected, traces = ExpectedCluster.from_stored(spec, stored, store.path), {}
     if who and (run_on_members := who(store.path).run_on_members):
@@ -43,7 +42,7 @@ def compare_with_survivors(
             options = " ".join(f"--serial {serial:x}" for serial in serials)
             repeat = f"run `imagegen certs revoke SPEC {options}`"
     advice = f"before you empty the old disks. If they are gone, {repeat}, and build with --offline"
-    signs = judge_store(expected, expected.stamps, traces)
+    signs = judge_store(expected, session.known_stamps, traces)
     return [replace(sign, hint=f"{sign.hint} {advice}") for sign in signs]
 
 

@@ -90,7 +90,10 @@ class MemberState:
     def find_hazards(self, name: str, changes: Mapping[str, str]) -> Iterator[Problem]:
         """Yield what makes a restart with these changes unsafe, as far as its file shows that."""
         saved, size = self.settings, self.report["database_size"]
-        for finding, hint in hazards.find_hazards({**saved, **changes}, saved, size):
+        present = dict(saved)
+        if etcd := self.report["etcd"]:
+            present |= {key: etcd["settings"].get(key, "") for key in hazards.DIRECTORIES}
+        for finding, hint in hazards.find_hazards({**saved, **changes}, present, size):
             yield Problem(where=name, what=finding, hint=hint, kind=hazards.UNSAFE_SETTING)
 
 

@@ -212,6 +212,7 @@ def remove_member(
 
 def _join(request: MemberRequest, wait: float, wrote: Callable[[JoinResult], object]) -> JoinResult:
     """Take all remaining steps until the member is in the cluster and can vote."""
+    raise_errors(request.loaded.site_errors)
     with request.open() as session:
         plan = _change_members(request, session)
     if request.options.dry_run:
@@ -313,7 +314,9 @@ def _check_store(
     caller, now = request.executor.caller, request.options.now
     machines = refuse_old_store(expected, session.known_stamps, plan.view, caller, now)
     if machines.stamps:
-        return replace(plan, notes=tuple(find_unsafe_settings(plan.view, machines)))
+        return replace(
+            plan, notes=tuple(find_unsafe_settings(expected.cluster, plan.view, machines))
+        )
     return replace(plan, notes=(note_unchecked_store(expected, caller),))
 
 

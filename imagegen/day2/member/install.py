@@ -106,7 +106,7 @@ class _Installation:
         """Refuse a store that is older than a running cluster, or too late for a new one."""
         session = self._session
         if self._rollout.probe().own_probes:
-            self._rollout.check_store(session.stamps)
+            self._rollout.check_store(session.known_stamps)
         else:
             problems = check_draft(session, session.cluster, for_seeds=True)
             raise_errors(replace(p, severity=Severity.ERROR) for p in problems if p.kind)

@@ -64,5 +64,7 @@ class Journal:
                 confirmed or Delivery(), Certainty.CONFIRMED
             )
             session.commit(
-                received={member.member_id: received}, runs=session.runs.update(self.run)
+                received={member.member_id: received},
+                runs=session.runs.update(self.run),
+                has_run=True,
             )

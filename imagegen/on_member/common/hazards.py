@@ -13,6 +13,7 @@ _REMOVE = (
     "Remove it on the member: from /etc/default/etcd, or from the file that `systemctl cat etcd`"
     " shows"
 )
+DIRECTORIES = ("ETCD_DATA_DIR", "ETCD_WAL_DIR")
 
 
 def find_hazards(
@@ -30,7 +31,7 @@ def find_hazards(
     if settings.get("ETCD_CONFIG_FILE"):
         effect = "etcd would ignore all other settings, so imagegen cannot check them"
         yield f"ETCD_CONFIG_FILE is set. After a restart, {effect}", _REMOVE
-    for name in ("ETCD_DATA_DIR", "ETCD_WAL_DIR"):
+    for name in DIRECTORIES:
         old, new = present.get(name, "").rstrip("/"), settings.get(name, "").rstrip("/")
         if new != old:
             yield (

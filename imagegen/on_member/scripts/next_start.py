@@ -5,15 +5,18 @@ from __future__ import annotations
 import re
 import shlex
 import struct
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from imagegen.on_member.common.certificates import read_file
 from imagegen.on_member.common.contract import ScriptConfig
 from imagegen.on_member.common.database import Database
 from imagegen.on_member.common.environment import parse_environment
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.hazards import UNSAFE_SETTING, find_hazards
+from imagegen.on_member.common.openssl import list_certificates, parse_date, read_field
 from imagegen.on_member.common.system import run_systemctl, show_unit
 from imagegen.on_member.scripts.settings import (
     compose_settings,
@@ -21,6 +24,14 @@ from imagegen.on_member.scripts.settings import (
     read_etcd_process,
     read_variables,
 )
+
+#: A chain expires with the first of its certificates, and a list of CAs with the last.
+EXPIRY_OF_FILE: Mapping[str, Callable[[list[float]], float]] = {
+    "ETCD_CERT_FILE": min,
+    "ETCD_PEER_CERT_FILE": min,
+    "ETCD_TRUSTED_CA_FILE": max,
+    "ETCD_PEER_TRUSTED_CA_FILE": max,
+}
 
 
 def check_next_start(
@@ -33,8 +44,25 @@ def check_next_start(
     else:
         present = predict_settings(config, unit, {})
     size = snapshot_size or measure_database(Path(present.get("ETCD_DATA_DIR", "/var/lib/etcd")))
-    for finding, hint in find_hazards(predict_settings(config, unit, lines), present, size):
+    settings = predict_settings(config, unit, lines)
+    for finding, hint in find_hazards(settings, present, size):
         raise FailedError(finding, hint, UNSAFE_SETTING)
+    if snapshot_size:
+        check_not_expired(settings)
+
+
+def check_not_expired(settings: Mapping[str, str]) -> None:
+    """Refuse certificates with which a restored cluster could not form."""
+    for name, combine in EXPIRY_OF_FILE.items():
+        if not (path := settings.get(name)):
+            continue
+        certificates = list_certificates(read_file(Path(path)))
+        expiries = [parse_date(read_field(item, "-enddate")) for item in certificates]
+        if expiries and 0 < combine(expiries) < time.time():
+            raise FailedError(
+                f"{path} has expired, so the restored cluster could not form",
+                "Renew the members' certificates first: imagegen certs renew SPEC --ssh",
+            )
 
 
 def read_start_properties() -> str:

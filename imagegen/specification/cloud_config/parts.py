@@ -53,6 +53,8 @@ class PartReader:
         self._source, self._reads_files = source, reads_files
         #: The files as the spec names them.
         self.names: list[str] = []
+        #: The files that have at most a first line, such as `#cloud-config`.
+        self.empty_names: list[str] = []
 
     def expand(self, root: yaml.Node) -> None:
         """Replace the value of the setting with the merged mapping."""
@@ -107,6 +109,8 @@ class PartReader:
             hint = "decompress it if necessary, and save it as UTF-8"
             raise ImagegenError("is not UTF-8 text", where=str(path), hint=hint) from None
         _check_format(text, f"{path}:1:1")
+        if re.fullmatch(r"(#.*)?", text.strip()):
+            self.empty_names.append(item.value)
         if text.startswith("#!"):
             return _wrap_script(text, path, len(self.names))
         node = compose_named_yaml(text, str(path)) or _create_mapping([], item)

@@ -679,7 +679,7 @@ def test_hints_for_expired_certificates_are_complete_commands(place):
     for run in (renewed, applied, built):
         assert "small-1 peer certificate: expired on" in run.err
         assert re.search(r"imagegen certs renew \S+", run.err)
-        assert re.search(r"imagegen build \S+ .*(--reissue --force|--new-cluster)", run.err)
+        assert re.search(r"imagegen build \S+ .*--reissue --force", run.err)
     for command in (("certs", "renew"), ("build", "--reissue", "--force")):
         fixed = Run(*command, place.spec, *late, cwd=place.folder)
         assert fixed.status == 0, fixed.err

@@ -37,19 +37,26 @@ def test_all_certificates_for_a_key_are_revoked(simulated, old, option):
         "--certificate": str(old.pki / "made/clients/app.pem"),
     }
     simulated.imagegen(*RENEW, "--client", "app")
-    simulated.imagegen(*REVOKE[:3], option, values[option])
+    sibling, revoke = read_pki(simulated).clients["app"], (*REVOKE[:3], option, values[option])
+    run_printed(simulated, refuse(simulated, *revoke), "certs renew")  # it would lock out "app"
+    simulated.imagegen(*revoke)
     pki = read_pki(simulated)
-    assert read_certificate(pki.clients["app"]).serial_number in pki.revoked
+    assert read_certificate(sibling).serial_number in pki.revoked
+    assert read_certificate(pki.clients["app"]).serial_number not in pki.revoked
 
 
-def test_a_key_that_an_earlier_version_has_revoked_in_part_is_not_signed_again(simulated):
+@pytest.mark.parametrize("command", [RENEW, (*BUILD, "--reissue")])
+def test_a_key_that_an_earlier_version_has_revoked_in_part_is_not_signed_again(
+    simulated, calendar, command
+):
     first, store = read_pki(simulated).clients["app"], Store(simulated.pki, "made")
     simulated.imagegen(*RENEW, "--client", "app")
     revoked = {Role.SERVER: {read_certificate(first).serial_number: simulated.now}}
     with store.lock():
         pki = update_crls(read_pki(simulated), revoked, cluster="made", now=simulated.now)
         store.save(simulated.record, pki)
-    simulated.imagegen(*RENEW, "--client", "app")
+    calendar.skip(days=1200)
+    simulated.imagegen(*command)
     assert read_pki(simulated).clients["app"].key_pem != first.key_pem
 
 

@@ -108,7 +108,7 @@ def test_status_without_a_store_finds_the_running_members(built, tmp_path_factor
 def test_old_disks_are_saved_before_they_are_discarded(built):
     run = Run(*NEW_CLUSTER, cwd=built)
     assert run.status == 0
-    assert "warning: a, b: the old cluster has run" in run.err
+    assert "warning: c: has run" in run.err
     assert "keep the old disks" in run.err
 
 

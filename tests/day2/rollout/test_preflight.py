@@ -121,3 +121,9 @@ def test_a_restore_is_refused_while_the_certificates_are_expired(simulated, cale
     (simulated.folder / "saved.db").write_bytes(SNAPSHOT)
     calendar.skip(days=1200)
     assert "imagegen certs renew" in refuse(simulated, *RESTARTS["restore"], *SSH)
+
+
+def test_status_and_diff_warn_of_a_changed_directory(simulated):
+    append(simulated["b"].server.locate(guest.ETCD_DEFAULTS), "ETCD_DATA_DIR=/srv/etcd\n")
+    for command in ("status", "diff"):
+        assert "unsafe-setting" in list_kinds(simulated.imagegen(command, "cluster.yaml", "--ssh"))

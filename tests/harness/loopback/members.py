@@ -314,7 +314,7 @@ class Loopback:
         self.peer_ca = Authority(folder, "peer")
         self.client_ca = Authority(folder, "client")
         self.program = folder / "firstboot"
-        self.program.write_text(join_program("firstboot"))
+        self.program.write_text(join_program("firstboot", is_short=True))
         self.processes: list[subprocess.Popen[bytes]] = []
         net = next(_net)
         addresses = [f"127.{64 + net // 256}.{net % 256}.{i}" for i in range(1, size + 1)]

@@ -108,7 +108,7 @@ class SimulatedCluster(BaseCluster):
 
     @property
     def loaded(self) -> LoadedSpec:
-        return load_spec(self.path, now=self.now)
+        return load_spec(self.path, now=self.now, for_seeds=False)
 
     def write_spec(self, text: str) -> LoadedSpec:
         self.path.write_text(text)
