@@ -155,6 +155,10 @@ boot-events-full: boot-events-trixie boot-events-bookworm  ## the same for each 
 	$(BOOT) --cloud-image all-stopped provisioner
 	$(BOOT) --cloud-image --release bookworm lost-address
 
+boot-existing: venv  ## install, correct, uninstall and purge on other teams' machines, in containers; needs root and .ci/tools
+	$(BOOT) --cloud-image handed-back handed-back-release handed-back-older rejoined events-existing
+	$(BOOT) --cloud-image corrected corrected-older purged-leftover purged purged-seed purged-older
+
 packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root and .ci/packer-plugin
 	$(BOOT) golden-one
 

@@ -140,7 +140,10 @@ def _format_delivery(build: Build, target: Target) -> str:
 def _describe_reuse(build: Build) -> str:
     """Return whether the machines of the old cluster can boot the new one."""
     if build.has_machines:
-        return "A machine with etcd data refuses the new cluster, and keeps its data."
+        return (
+            "A machine with etcd data refuses the new cluster, and keeps its data. To free such a"
+            " machine, see `imagegen docs existing uninstall`."
+        )
     # Other platforms choose the instance-id themselves, and plain members do not check their data.
     if build.spec.is_plain or not all(target.makes_seed for target in build.secrets_by_target):
         return (

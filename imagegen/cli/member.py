@@ -4,7 +4,6 @@ import dataclasses
 import sys
 from collections.abc import Iterator
 from functools import partial
-from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -22,9 +21,12 @@ from imagegen.day2.member import send_keys as sending
 from imagegen.day2.member.change import JoinResult, add_member, remove_member, replace_member
 from imagegen.day2.member.install import install_members
 from imagegen.day2.member.planner import MembershipPlan, StepKind
+from imagegen.documents import guest
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
+from imagegen.output.session import Session
+from imagegen.targets.target import EXISTING
 
 PromotionOption = Annotated[
     str | None,
@@ -291,16 +293,29 @@ def remove(
     announce = partial(_print_plan, "remove")
     with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
         plan = remove_member(loaded, options, name, who=who, say=print_message, announce=announce)
-    removed = f"{name} was removed from the cluster. {_suggest_cleanup(plan, spec)}"
+    removed = (
+        f"{name} was removed from the cluster. {_suggest_cleanup(plan, Session(loaded, options))}"
+    )
     print_message(DRY_RUN if dry_run else removed)
 
 
-def _suggest_cleanup(plan: MembershipPlan, spec: Path) -> str:
+def _suggest_cleanup(plan: MembershipPlan, session: Session) -> str:
     """Return what to do with the machine of a removed member, and with its entry in the spec."""
-    subject = plan.subject
+    subject, spec = plan.subject, session.loaded.path
     if not subject.is_adopted:
         condition = " once its data is saved" if plan.warnings else ""
-        return f"You can delete its machine{condition}. Also remove the member from {spec}."
+        lines = [f"You can delete its machine{condition}."]
+        if EXISTING in session.get_choices(subject.name).targets:
+            lines = [
+                "Its machine may run other services. To remove imagegen's keys and units there,"
+                f" but keep the data, run this on the machine{condition}:",
+                f"  sudo systemctl stop etcd; sudo sh {guest.UNINSTALL_SCRIPT}",
+            ]
+        lines.append(f"Also remove the member from {spec}.")
+        if subject.name in session.stored.pki.members:
+            lines.append("Then revoke its certificates, which still give access:")
+            lines.append(f"  imagegen certs revoke SPEC --member {subject.name} --ssh")
+        return "\n".join(lines)
     entry = subject.names.get(subject.peer_url)
     return (
         "imagegen has not changed the member's machine, which may still be running other"

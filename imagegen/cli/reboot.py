@@ -12,7 +12,7 @@ from imagegen.cli.inputs import PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.rollout import open_rollout
 from imagegen.cluster.adopted import note_skipped_members
-from imagegen.day2.reboot import reboot_members
+from imagegen.day2.reboot import reboot_members, warn_of_side_effects
 
 
 def reboot(
@@ -67,6 +67,7 @@ def reboot(
     caller = choose_caller(user, password_file)
     with open_rollout(loaded, options, caller, yes=yes, as_json=as_json) as rollout:
         print_problems(note_skipped_members(rollout.expected.cluster))
+        print_problems(warn_of_side_effects(rollout, wait_for or ""))
         clock = partial(datetime.now, UTC)
         reboot_members(
             rollout,

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from functools import partial
 
-from imagegen.base.problems import ImagegenError, raise_errors
+from imagegen.base.problems import ImagegenError, Problem, create_warning, raise_errors
 from imagegen.cluster.adopted import find_adopted_among
 from imagegen.day2.member.executor import MembershipExecutor
 from imagegen.day2.rollout.health import check_health, list_errors
@@ -16,8 +16,11 @@ from imagegen.day2.rollout.runner import HEALTH_TIMEOUT, Once, Rollout
 from imagegen.day2.rollout.ssh import LOST
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version
+from imagegen.live.access.direct import find_source_address
 from imagegen.live.access.ssh_errors import SshError
 from imagegen.live.report import StatusReport
+from imagegen.output.existing_machines import list_existing_members
+from imagegen.output.session import Session
 from imagegen.store.runs import Task, repeat_option
 
 #: Seconds to wait for a machine, and then for etcd, which may have to defragment a large database.
@@ -69,6 +72,23 @@ mkdir -p "$(dirname {_DROPIN})"
 printf '[Service]\\nEnvironment=%s=1\\nExecStartPost=+-/bin/rm -f {_DROPIN}\\n' VARIABLE >{_DROPIN}
 sync {_DROPIN}
 """
+
+
+def warn_of_side_effects(rollout: Rollout, wait_for: str) -> Iterator[Problem]:
+    """Warn if the reboots also stop the services of the machines' owners, or this command."""
+    chosen = rollout.options.members
+    members = [m for m in rollout.expected.cluster.members if not chosen or m.name in chosen]
+    existing = list_existing_members(Session(rollout.loaded, rollout.options))
+    if shared := [member.name for member in members if member.name in existing]:
+        hint = "" if wait_for else "To wait for them before each reboot, pass --wait-for COMMAND"
+        yield create_warning(
+            ", ".join(shared), "a reboot also stops all other services there", hint
+        )
+    for member in members:
+        address = member.plan.address
+        if find_source_address((str(address), member.peer_port)) == address:
+            message = "is the machine on which this command runs, so its reboot ends the command"
+            yield create_warning(member.name, message, "Afterwards, run the same command again")
 
 
 def reboot_members(

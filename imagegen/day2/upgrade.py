@@ -30,7 +30,12 @@ from imagegen.day2.rollout.old_scripts import render_old_upgrade_script
 from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import firstboot_config, guest
-from imagegen.documents.contents import MachineSources, render_etcd_dropin, render_etcd_unit
+from imagegen.documents.contents import (
+    MachineSources,
+    render_etcd_dropin,
+    render_etcd_unit,
+    render_purge_guard,
+)
 from imagegen.documents.launcher import compose_change_config, render_launcher
 from imagegen.documents.output_names import SCRIPT, UPGRADE
 from imagegen.documents.templates import Templates
@@ -395,6 +400,8 @@ def build_upgrade_config(
         guest.ETCD_DROPIN: render_etcd_dropin(sources, of_release=True),
         guest.ETCD_UNIT: render_etcd_unit(sources),
     }
+    if cluster.spec.family.has_apt:  # first, because the unit shows that the change is complete
+        units = {guest.PURGE_GUARD: render_purge_guard(sources), **units}
     release = cluster.spec.etcd_version
     return {
         **compose_change_config(cluster, member, task.summary),

@@ -20,6 +20,7 @@ from types import SimpleNamespace
 from imagegen.documents import guest
 from imagegen.documents.cloud_init_marks import MARK_SYNCED, MARKS, SKIP_MODULES, SYNCED
 from imagegen.documents.contents import MachineSources
+from imagegen.documents.member_files import list_member_paths
 from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.removal import render_removal
 from imagegen.documents.site_config import EARLY_REBOOTS, has_late_steps
@@ -39,6 +40,9 @@ def render_bootcmd(sources: MachineSources, private: Sequence[str] = ()) -> str:
     """Return the command. It creates the ``private`` files, empty and with mode 0600."""
     spec, member = sources.cluster.spec, sources.member
     reboots_early = not spec.is_plain and any(map(spec.extra_user_data.get, EARLY_REBOOTS))
+    removal = ""
+    if sources.safeguards is Safeguards.ALL:
+        removal = render_removal(sources, list_member_paths(sources.cluster))
     return sources.seed_templates.render(
         "bootcmd.sh.j2",
         member=member,
@@ -48,7 +52,7 @@ def render_bootcmd(sources: MachineSources, private: Sequence[str] = ()) -> str:
         marks=MARKS,
         keeps_member=sources.safeguards is not Safeguards.NONE,
         skip_modules=SKIP_MODULES,
-        removal=render_removal(sources) if sources.safeguards is Safeguards.ALL else "",
+        removal=removal,
         private=private,
         may_reboot=reboots_early or has_late_steps(spec),
         reboots_early=reboots_early,

@@ -219,6 +219,18 @@ def render_seed_guard(sources: Sources) -> str | None:
     return render_cloud_init_dropin() if sources.is_running else None
 
 
+def render_purge_guard(sources: MachineSources) -> str:
+    """Return the settings for dpkg that make a purge of etcd's idle package harmless."""
+    return sources.templates.render("purge-guard.cfg.j2", guest=guest)
+
+
+def render_purge_guard_if_needed(sources: Sources) -> str | None:
+    """Return those settings, except for a seed. A new machine has the package or a release."""
+    spec = sources.cluster.spec
+    is_needed = sources.is_running or (sources.is_existing and spec.install.release_version)
+    return render_purge_guard(sources) if is_needed and spec.family.has_apt else None
+
+
 def render_apt_source(source: AptSource, _: Sources) -> str:
     """Return a package source's deb822 entry. cloud-init's `apt.sources` would need gnupg."""
     fields = {
@@ -281,7 +293,8 @@ def render_mounts_dropin(sources: Sources) -> str | None:
     """Return the settings that make etcd depend on the file systems that the site mounts."""
     spec = sources.cluster.spec
     points = list_data_mounts(spec)
-    if not points and not any("mount" in command for command in list_commands(spec)):
+    may_mount = sources.is_existing or any("mount" in command for command in list_commands(spec))
+    if not (points or may_mount):
         return None
     return sources.templates.render(
         "etcd-mounts.conf.j2",

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 PROGRAM = "/usr/local/lib/imagegen/firstboot"
 INSTALL_SCRIPT = "/usr/local/lib/imagegen/install-etcd.sh"
 START_SCRIPT = "/usr/local/lib/imagegen/start-etcd.sh"
+UNINSTALL_SCRIPT = "/usr/local/lib/imagegen/uninstall.sh"
 CONFIG = "/etc/imagegen/member.json"
 #: The ID of the last change that has reached the member: see imagegen.store.stamps.
 STAMP = "/etc/imagegen/stamp"
@@ -20,11 +21,20 @@ SNAPSHOT = f"{STATE_DIRECTORY}/snapshot.db"
 GATE = f"{STATE_DIRECTORY}/etcd-may-start"
 #: Exists while etcd needs a restart to read the files that a script has installed.
 PENDING = f"{STATE_DIRECTORY}/etcd-must-restart"
+#: Marks a machine from which imagegen's files were removed. Its package of etcd may still be there.
+REMOVED = f"{STATE_DIRECTORY}/removed"
+#: What install.sh notes for the removal: the directories that it has created, and the settings of a
+#: preinstalled etcd.
+NEW_DIRECTORIES = f"{STATE_DIRECTORY}/new-directories"
+OWNERS_DEFAULTS = f"{STATE_DIRECTORY}/owners-settings"
 #: A command of the site creates this file so that first boot no longer waits for cloud-init.
 SITE_READY = "/run/imagegen-site-ready"
 HOSTS = "/etc/hosts"
 HOSTNAME = "/etc/hostname"
 NEEDRESTART = "/etc/needrestart/conf.d/imagegen.conf"
+PURGE_GUARD = "/etc/dpkg/dpkg.cfg.d/imagegen"
+#: The beginning of the paths at which dpkg keeps the scripts and the file list of etcd's package.
+PACKAGE_INFO = "/var/lib/dpkg/info/etcd-server"
 ETCD_DEFAULTS = "/etc/default/etcd"
 #: A copy of the last settings with which etcd was healthy. It is deleted once etcd is healthy with
 #: the new settings.

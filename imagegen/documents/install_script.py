@@ -15,14 +15,18 @@ from urllib.parse import urlsplit
 from imagegen._version import __version__
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources
-from imagegen.documents.member_files import RenderedFile, render_member_files
+from imagegen.documents.member_files import RenderedFile, list_member_paths, render_member_files
 from imagegen.documents.program import join_program
+from imagegen.documents.removal import list_removed_paths, render_removal
 from imagegen.on_member.common.contract import SuitabilityConfig
 from imagegen.specification.distributions import CODENAMES, DISTRIBUTIONS
 from imagegen.specification.model import Spec
 
 #: What the script prints on a member whose etcd has started.
 INSTALLED = "already installed"
+_OUTDATED = "ready to replace an earlier attempt"
+#: With these files, an interrupted installation can be recognised and removed.
+_WRITTEN_FIRST = (guest.EXISTING, guest.UNINSTALL_SCRIPT, guest.CONFIG)
 
 
 def render_install_script(sources: Sources) -> str:
@@ -33,8 +37,7 @@ def render_install_script(sources: Sources) -> str:
         sources, lambda file: file.path not in (guest.HOSTS, guest.HOSTNAME)
     )
     written = [item for item in files if item.file.is_in_user_data(sources)]
-    # The mark is first, so that the script recognises its own files after an interruption.
-    written.sort(key=lambda item: (item.path != guest.EXISTING, item.file.is_program))
+    written.sort(key=lambda item: (item.path not in _WRITTEN_FIRST, item.file.is_program))
     return sources.templates.render(
         "install.sh.j2",
         cluster=cluster,
@@ -42,6 +45,9 @@ def render_install_script(sources: Sources) -> str:
         version=__version__,
         secrets=sources.secrets,
         installed=INSTALLED,
+        outdated=_OUTDATED,
+        guest=guest,
+        removal=render_removal(sources, list_member_paths(cluster)),
         unit=posixpath.basename(guest.FIRSTBOOT_UNIT),
         timers=guest.list_timers(item.path for item in files),
         gate=guest.GATE,
@@ -88,11 +94,21 @@ def _compose_check(sources: Sources, files: list[RenderedFile]) -> SuitabilityCo
         "member": json.loads(config.data),
         "systems": _list_systems(cluster.spec),
         "listeners": [(url.hostname, url.port) for url in listeners if url.hostname and url.port],
-        "paths": [item.path for item in files],
+        "paths": _list_claimed_paths(sources, files),
+        "removed_mark": guest.REMOVED,
         "stamp_path": guest.STAMP,
         "known_stamps": cluster.identity.stamps.get(member.name, ()),
         "installed": INSTALLED,
+        "outdated": _OUTDATED,
     }
+
+
+def _list_claimed_paths(sources: Sources, files: list[RenderedFile]) -> list[str]:
+    paths = [item.path for item in files]
+    paths += list_removed_paths(sources, list_member_paths(sources.cluster))
+    if sources.cluster.spec.install.release_version:
+        paths += (*guest.PROGRAMS, guest.RELEASES)
+    return sorted(set(paths))
 
 
 def _list_systems(spec: Spec) -> list[str]:

@@ -21,6 +21,7 @@ from imagegen.documents import (
     etcd_commands,
     firstboot_config,
     guest,
+    removal,
     renewal_files,
 )
 from imagegen.documents.contents import Sources
@@ -200,6 +201,11 @@ def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
     )
 
 
+def list_member_paths(cluster: Cluster) -> list[str]:
+    """Return the path of every file that a member may have."""
+    return [file.path for file in list_member_files(cluster)]
+
+
 def _describe_credential(cluster: Cluster, part: str, **details: Any) -> MemberFile:
     """Return a file in `pki.directory`, by its name in `Cluster.credential_paths`."""
     has_setting = getattr(cluster.spec.pki.files, part, None)
@@ -293,6 +299,12 @@ def _list_system_files(cluster: Cluster) -> Iterator[MemberFile]:
         requires=Requires.NEW_MACHINE,
     )
     yield MemberFile(
+        path=guest.PURGE_GUARD,
+        description="the hooks that keep a purge of etcd's package from deleting a release's data",
+        render=contents.render_purge_guard_if_needed,
+        requires=Requires.NEW_MACHINE,  # it is compared only on members that have the package
+    )
+    yield MemberFile(
         path=guest.STAMP,
         description="the ID of the store's last change, by which scripts recognise an old store",
         render=contents.render_stamp,
@@ -334,6 +346,18 @@ def _list_scripts() -> Iterator[MemberFile]:
         description="the script that starts etcd",
         render=partial(etcd_commands.render_script, etcd_commands.START),
     )
+    yield script(
+        path=guest.UNINSTALL_SCRIPT,
+        description="the script that removes these files again",
+        render=_render_uninstall_script,
+        mode="0755",
+    )
+
+
+def _render_uninstall_script(sources: Sources) -> str | None:
+    if not (sources.is_existing or sources.is_running):
+        return None
+    return removal.render_uninstall_script(sources, list_member_paths(sources.cluster))
 
 
 def _list_units(cluster: Cluster) -> Iterator[MemberFile]:

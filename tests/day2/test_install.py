@@ -6,6 +6,7 @@ from datetime import timedelta
 
 import pytest
 
+from imagegen.documents import guest
 from imagegen.documents.output_names import SCRIPT
 from tests.harness.simulation.ssh import SimulatedHost
 from tests.helpers.kinds import list_kinds
@@ -68,3 +69,26 @@ def test_an_old_store_is_refused(simulated, installed, tmp_path):
     simulated.imagegen("certs", "renew", "--ssh", "--yes")
     assert "old-store" in list_kinds(colleague.imagegen(*INSTALL, "--yes", status=1))
     assert not installed
+
+
+def test_every_obstacle_is_shown(new, monkeypatch):
+    def refuse(_host, _folder, _command, say, _files):
+        for line in ("imagegen: one", "hint: first", "imagegen: two", "hint: second"):
+            say(line)
+        return 1
+
+    monkeypatch.setattr(SimulatedHost, "run_script", refuse)
+    output = new.imagegen(*INSTALL, "--yes", "--member", "a", status=1)
+    assert "a: one\nhint: first\nerror: a: two\nhint: second" in output
+
+
+def test_only_such_a_machine_gets_the_script_that_its_removal_names(simulated):
+    simulated.imagegen("build", "--force", "--member", "c", "--target", "existing")
+    simulated["c"].write(guest.EXISTING, b"")
+    simulated.imagegen("apply", "--ssh", "--yes")
+    scripts = [simulated[name].server.locate(guest.UNINSTALL_SCRIPT) for name in "bc"]
+    assert [script.exists() for script in scripts] == [False, True]
+    assert "--wait-for" in simulated.imagegen("reboot", "--ssh", "--dry-run")
+    output = simulated.imagegen("member", "remove", "cluster.yaml", "c")
+    assert (guest.UNINSTALL_SCRIPT in output, "delete its machine" in output) == (True, False)
+    assert "certs revoke cluster.yaml --member c" in output

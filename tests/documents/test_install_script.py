@@ -15,6 +15,7 @@ from imagegen.cluster.identity import JoinedMember
 from imagegen.documents import guest
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
+from imagegen.on_member.firstboot import system_obstacles
 from imagegen.pki.issue import issue_pki
 from tests.conftest import NOW, make_cluster, require_program
 from tests.documents.rendered import files_in
@@ -26,7 +27,11 @@ from tests.helpers.releases import install_section
 ADDRESS = f"127.9.{os.getpid() // 250 % 250}.{os.getpid() % 250 + 1}"
 SPEC = f"cluster: c\ndistribution: debian-13\nmembers: [{{name: a, address: {ADDRESS}}}]\n"
 WAL = "/var/lib/etcd/member/wal/0.wal"
-PROGRAMS = ("base64", "cat", "chmod", "mkdir", "mv", "rm", "sh", "sha256sum", "true")
+PROGRAMS = (
+    *("base64", "cat", "chmod", "cp", "find", "grep", "mkdir", "mv", "rm", "rmdir"),
+    *("sh", "sha256sum", "sort", "true"),
+)
+RELEASE, DISK = install_section("3.6.17"), "data_disk: {device: /dev/sdb}\n"
 
 
 def render(spec=SPEC, **identity):
@@ -61,6 +66,10 @@ class Machine(GuestRoot):
         done = self.install(node)
         assert (done.returncode, words in done.stderr) == (1, True), done.stderr
         assert (self.files, self.calls) == before
+        return done.stderr
+
+    def uninstall(self):
+        return self.run(f"sh {guest.UNINSTALL_SCRIPT}")
 
 
 @pytest.fixture
@@ -69,7 +78,7 @@ def machine(tmp_path, monkeypatch):
     machine.write("/etc/os-release", 'ID=debian\nVERSION_ID="13"\n')
     for path in ("/run/systemd/system/a", "/run/calls", "/usr/a", "/var/a"):
         machine.write(path, "")
-    for name, script in {"id": "echo 0", "ip": "", "sync": ""}.items():
+    for name, script in {"id": "echo 0", "ip": "", "lsblk": "", "sync": "", "wipefs": ""}.items():
         machine.add_program(name, script)
     machine.add_program(
         "systemctl",
@@ -80,6 +89,8 @@ def machine(tmp_path, monkeypatch):
         machine.locate(f"/bin/{name}").symlink_to(require_program(name))
     machine.locate("/bin/python3").symlink_to(os.path.realpath(sys.executable))
     monkeypatch.setenv("PATH", str(machine.locate("/bin")))
+    for name in ("/etc", "/usr", "/var"):  # whatever the umask is
+        machine.locate(name).chmod(0o755)
     return machine
 
 
@@ -110,10 +121,14 @@ def test_it_writes_the_files_of_user_data_except_those_of_the_owner(machine, nod
         ("/etc/etcd/server-key.pem", "", "adopt"),
         ("/etc/kubernetes/manifests/etcd.yaml", "", "adopt"),
         ("/proc/7/comm", "etcd\n", "adopt"),
+        ("/etc/etcd/client-crl.der", "", "would replace"),
+        ("/etc/etcd", "", "not a writable directory"),
+        ("/etc/fstab", "LABEL=a /var/lib/etcd/ ext4 nofail", "is not mounted"),
+        ("/etc/fstab", "LABEL=a /var/lib ext4 nofail", "is not mounted"),
     ],
 )
 def test_a_machine_with_this_file_is_refused(machine, node, path, content, words):
-    machine.write(path, content)
+    machine.write(path, machine.relocate(content))
     machine.assert_refuses(node, words)
 
 
@@ -123,6 +138,7 @@ def test_a_machine_with_this_file_is_refused(machine, node, path, content, words
         ("id", "echo 1000", "root"),
         ("python3", "exit 1", "3.9"),
         ("etcd", "", "adopt"),
+        ("dpkg-query", "echo postgresql half-configured", "dpkg --audit"),
         ("systemctl", "echo LoadState=masked", "adopt"),
     ],
 )
@@ -202,7 +218,7 @@ def test_a_machine_without_data_takes_a_new_cluster_but_does_not_go_back(machine
     new = render(store_id="other", token="other")
     assert machine.install(new).returncode == 0
     assert new.member.instance_id in machine.locate(guest.CONFIG).read_text()
-    assert "stop etcd.service" in machine.calls
+    assert "disable --now --no-reload etcd.service" in machine.calls
     assert not machine.locate(guest.GATE).exists()
     machine.assert_refuses(node, "newer files")
 
@@ -218,3 +234,106 @@ def test_an_interrupted_script_continues(machine, node, step):
     config = json.loads(machine.locate(guest.CONFIG).read_text())
     assert all(map(os.path.getsize, config["files"]))
     assert machine.calls.count("restart") == 1
+
+
+def test_all_obstacles_to_a_release_are_reported_at_once(machine):
+    machine.add_program("dpkg-query", "echo etcd-server config-files")
+    for path in ("/usr/local/bin/etcdctl", "/opt/etcd/notes", "/var/lib/etcd/notes"):
+        machine.write(path, "the owner's")
+    machine.locate("/etc/etcd").mkdir(mode=0o700)
+    refusal = machine.assert_refuses(render(SPEC + RELEASE), "apt-get purge etcd-server")
+    for words in ("bin/etcdctl", "/opt/etcd", "not empty", "cannot enter"):
+        assert words in refusal
+
+
+def test_no_purge_is_advised_beside_data(machine):
+    machine.add_program("dpkg-query", "echo etcd-server installed")
+    machine.write(WAL, "")
+    assert "apt-get purge" not in machine.assert_refuses(render(SPEC + RELEASE), "dpkg")
+
+
+@pytest.mark.parametrize(
+    ("files", "mount_point", "words"),
+    [
+        ({}, "", "0 disks match"),
+        ({"/dev/sdb": "data"}, "", "not blank"),
+        ({"/dev/sdb": "data"}, "/srv/postgresql", "is mounted at"),
+        ({"/proc/mounts": "a /var/lib/etcd ext4"}, "", "does not need `data_disk`"),
+    ],
+)
+def test_an_unfit_disk_is_refused(machine, files, mount_point, words):
+    for path, text in files.items():
+        machine.write(path, machine.relocate(text))
+    machine.add_program("lsblk", f"echo {mount_point}")
+    assert "wipefs" not in machine.assert_refuses(render(SPEC + DISK), words)
+
+
+def test_an_address_that_only_binds_is_missing(machine, monkeypatch):
+    monkeypatch.setattr(system_obstacles, "can_bind", lambda _: True)
+    machine.add_program("ip", "echo 'eth0 UP 10.0.0.11/24 fd00::1/64 10.8.0.2 peer 10.8.0.1/32'")
+    addresses = ["10.0.0.11", "fd00::1", "10.8.0.2", "10.0.0.1", "10.8.0.1"]
+    missing = system_obstacles.find_missing_addresses({"addresses": addresses})
+    assert [str(error).split(";")[0].split()[-1] for error in missing] == addresses[3:]
+
+
+def test_an_etcd_in_a_pod_and_the_folder_of_a_restore_are_no_obstacles(machine, node):
+    machine.write("/var/lib/etcd/before-1a/member/snap/db", "")
+    machine.locate("/var/lib").chmod(0o755)
+    for process, name in (("7", "etcd"), ("self", "python3")):
+        folder = machine.write(f"/proc/{process}/comm", name).with_name("ns")
+        folder.mkdir()
+        (folder / "net").symlink_to(f"net:[{process}]")
+    assert machine.install(node).stderr == ""
+
+
+def test_the_wrong_script_is_suspected_on_a_running_member(machine, node):
+    machine.install(node)
+    machine.write(WAL, "")
+    machine.write("/proc/7/comm", "etcd")
+    refusal = machine.assert_refuses(render(store_id="other", token="other"), "is running here")
+    assert ("right store" in refusal, "move" in refusal) == (True, False)
+
+
+def test_a_second_attempt_removes_the_first_but_not_the_owners_mount(machine, node):
+    machine.write("/dev/sdb", "\0")
+    assert machine.install(render(f"{SPEC}{RELEASE}{DISK}renewal: {{}}")).stderr == ""
+    machine.write("/run/systemd/generator/var-lib-etcd.mount", "")
+    assert machine.install(node).stderr == ""
+    units = {path.name for path in machine.locate("/etc/systemd/system").iterdir()}
+    assert units == {"etcd.service.d", "imagegen-firstboot.service"}
+    assert "var-lib-etcd.mount" not in machine.calls
+    machine.write("/run/calls", "")
+    machine.install(node)
+    assert "disable" not in machine.calls
+
+
+def test_a_second_attempt_spares_the_owners_files_too(machine, node):
+    machine.install(node)
+    for path in ("/srv/data/notes", "/usr/local/bin/etcdctl"):
+        machine.write(path, "")
+    second = render(f"{SPEC}{RELEASE}etcd: {{data_directory: /srv/data}}")
+    assert "bin/etcdctl" in machine.assert_refuses(second, "not empty")
+
+
+@pytest.mark.parametrize("install", ["", RELEASE, "install: {mode: preinstalled}"])
+def test_the_removal_leaves_the_data_and_what_was_there(machine, install):
+    if "preinstalled" in install:
+        machine.add_program("etcd", "")
+        machine.write(guest.ETCD_DEFAULTS, "the owner's")
+    node, before = render(SPEC + install), machine.files
+    assert machine.install(node).stderr == ""
+    for path in (WAL, guest.BACKUP_PASSWORD, guest.get_finished_path(node.member.instance_id)):
+        machine.write(path, "later")
+    assert "/var/lib/etcd" in machine.uninstall().stdout
+    assert machine.files | {"var": {}} == before | {"var": {}}
+    assert machine.locate(WAL).exists()
+    shutil.rmtree(machine.locate("/var/lib/etcd"))
+    machine.assert_refuses(node, "was uninstalled")
+    assert machine.install(render(SPEC + install, store_id="other", token="other")).stderr == ""
+
+
+def test_the_removal_refuses_while_etcd_runs(machine, node):
+    machine.install(node)
+    machine.add_program("systemctl", "echo MainPID=7")
+    before = machine.files
+    assert (machine.uninstall().returncode, machine.files) == (1, before)

@@ -18,7 +18,8 @@ OWN_SUITES = ("clients", "crashes", "etcd", "kubernetes")
 #: Programs whose versions do not differ in what the tests use.
 _STABLE = {
     *("awk", "base64", "bash", "cat", "chmod", "cp", "dash", "grep", "gzip", "ln", "mkdir", "mv"),
-    *("printf", "rm", "sed", "sh", "sha256sum", "tar", "true", "uname", "unshare"),
+    *("find", "printf", "rm", "rmdir", "sed", "sh", "sha256sum", "sort"),
+    *("tar", "true", "uname", "unshare"),
     *(
         "git",
         "id",

@@ -28,6 +28,7 @@ from tests.harness.virtual.testbed import Testbed, example
 
 from . import drill
 from .attempts import ATTEMPTS
+from .borrowed import BORROWED
 from .drill import DRILLS as INCIDENTS
 from .events import EVENT_SCENARIOS
 from .life import LIFE, restored
@@ -39,7 +40,7 @@ from .ubuntu import UBUNTU
 
 DRILLS = INCIDENTS | LIFE
 #: These need the guest that the Makefile selects for them.
-WITH_OWN_GUEST = UBUNTU | RED_HAT | EVENT_SCENARIOS | ATTEMPTS
+WITH_OWN_GUEST = UBUNTU | RED_HAT | EVENT_SCENARIOS | ATTEMPTS | BORROWED
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 
 

@@ -79,6 +79,16 @@ def events(testbed: Testbed, *, first_boot: str, is_older: bool = False) -> str:
         return run_events(cluster, 'mountpoint /srv/tmp; test "$(wc -l </root/runs)" = 2')
 
 
+def events_existing(testbed: Testbed) -> str:
+    """Run all events on a machine whose cloud-init belongs to its owner."""
+    with ContainerCluster(testbed, 1, clients=CLIENTS) as cluster:
+        cluster.boot_existing()
+        cluster.imagegen("build")
+        cluster.imagegen("member install --ssh --yes")
+        change_members(cluster)
+        return run_events(cluster, 'test "$(hostname)" != demo-1')
+
+
 def _repair_mounts(cluster: ContainerCluster) -> None:
     [machine] = cluster.machines
     check, *repair = list_shell_lines(read_section("upgrade-imagegen", "Mounts on Debian 12"))
@@ -134,6 +144,7 @@ EVENT_SCENARIOS: dict[str, Callable[[Testbed], str]] = {
     "events-plain": partial(events, first_boot="plain"),
     "events-older": partial(events, first_boot="guarded", is_older=True),
     "events-older-plain": partial(events, first_boot="plain", is_older=True),
+    "events-existing": events_existing,
     "lost-address": lost_address,
     "all-stopped": all_stopped,
 }

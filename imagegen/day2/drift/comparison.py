@@ -14,7 +14,7 @@ from imagegen.cluster.adopted import note_skipped_members
 from imagegen.day2.drift.credentials import compare_credentials
 from imagegen.day2.drift.difference import APPLY, CATCH_UP, Difference, DifferenceKind, MemberPair
 from imagegen.day2.drift.etcd_process import compare_services, compare_settings
-from imagegen.day2.drift.reports import MemberState, Survey
+from imagegen.day2.drift.reports import IDLE_PACKAGE, MemberState, Survey
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources, render_etcd_dropin, render_settings
 from imagegen.documents.env_file import parse_env
@@ -152,6 +152,14 @@ def compare_member(pair: MemberPair, fetched: Container[str] = ()) -> Iterator[D
             yield from _compare_file(pair, item)
         yield from _check_permissions(pair, item)
     yield from _find_unwanted_files(pair, files)
+    yield from _check_purge_guard(pair)
+
+
+def _check_purge_guard(pair: MemberPair) -> Iterator[Difference]:
+    present = pair.state.report["files"].keys()
+    if present >= {*IDLE_PACKAGE} and guest.PURGE_GUARD not in present:
+        what = "is missing, so a purge of the idle package etcd-server would delete etcd's data"
+        yield pair.differ(DifferenceKind.FILE, guest.PURGE_GUARD, what, APPLY)
 
 
 def _compare_file(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:

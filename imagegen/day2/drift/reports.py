@@ -34,6 +34,8 @@ from imagegen.pki.pem import parse_certificates
 
 #: Seconds for a member to report. It reads about thirty small files.
 REPORT_TIMEOUT = 120.0
+#: A member with both files runs a release, although dpkg still knows etcd's package.
+IDLE_PACKAGE = (f"{guest.PACKAGE_INFO}.postrm", f"{guest.RELEASES}/current/etcd")
 
 
 @frozen
@@ -166,7 +168,7 @@ def _render_script(cluster: Cluster, member: Member) -> ScriptFolder:
         **compose_script_config(cluster, member),
         "data_dir": cluster.data_directory,
         "wal_dir": cluster.spec.etcd.wal_directory,
-        "paths": [*paths, guest.STAMP, guest.PENDING],
+        "paths": [*paths, guest.STAMP, guest.PENDING, guest.PURGE_GUARD, *IDLE_PACKAGE],
         "public_paths": public_paths,
         "timers": guest.list_timers(paths),
     }

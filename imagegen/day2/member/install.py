@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import posixpath
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 
 from imagegen.base.problems import ImagegenError, Problem, Severity, raise_errors
@@ -81,6 +82,8 @@ class _Installation:
         #: The members that still need their script, and those that got it in this run.
         self.pending: list[str] = []
         self._delivered: list[str] = []
+        #: By the member's name and first boot's hint.
+        self._first_messages: dict[tuple[str, str], str] = {}
 
     def check_machines(self) -> None:
         """Lock and check every machine, and show the plan. Report all refusals at once."""
@@ -129,7 +132,11 @@ class _Installation:
         script = render_install_script(sources).encode()
         folder = ScriptFolder(path=Path(name), contents={SCRIPT: script})
         host = self._rollout.hosts[name]
-        run_for_result(host, folder, lambda line, _: lines.append(line), arguments=arguments)
+        try:
+            run_for_result(host, folder, lambda line, _: lines.append(line), arguments=arguments)
+        except ImagegenError:
+            raise_errors(_parse_refusals(name, lines))
+            raise
         return lines
 
     def _record(self, name: str, certainty: Certainty) -> None:
@@ -140,7 +147,8 @@ class _Installation:
             received = session.get_received(sources.member).add(
                 Delivery(settings=settings), certainty
             )
-            session.commit(received={sources.member.member_id: received})
+            has_run = certainty is Certainty.CONFIRMED
+            session.commit(received={sources.member.member_id: received}, has_run=has_run)
 
     def _check_first_boot(self, name: str) -> None:
         lines: list[str] = []
@@ -162,7 +170,19 @@ class _Installation:
         elif state == "refused" or (state == "failed" and status):
             raise ImagegenError(reason, where=name, hint=hint, kind=f"first-boot-{state}")
         else:
-            raise NotUpError(f"{state}: {reason}".removeprefix("waiting: "), where=name, hint=hint)
+            message = f"{state}: {reason}".removeprefix("waiting: ")
+            # The progress shows each message once. The first message with this hint includes it.
+            first = self._first_messages.setdefault((name, result["hint"]), message)
+            if result["hint"] and message == first:
+                message, hint = f"{message} (hint: {result['hint']})", _CONTINUE
+            raise NotUpError(message, where=name, hint=hint)
+
+
+def _parse_refusals(name: str, lines: Sequence[str]) -> Iterator[Problem]:
+    """Yield the obstacles that install.sh has printed, each with its hint on the next line."""
+    for line, following in pairwise(lines):
+        if following.startswith("hint: "):
+            yield Problem(where=name, what=line, hint=following.removeprefix("hint: "))
 
 
 def _describe_plan(sources: Sources) -> str:

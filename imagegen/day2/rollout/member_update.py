@@ -66,7 +66,10 @@ class MemberUpdate:
 
     def _includes(self, file: MemberFile) -> bool:
         # The scripts of imagegen 0.2.0 cannot install these files.
-        if file.path in (guest.NEEDRESTART, guest.SEED_GUARD):
+        additions = [guest.NEEDRESTART, guest.SEED_GUARD, guest.UNINSTALL_SCRIPT]
+        if self.sources.cluster.spec.install.release_version:
+            additions.append(guest.PURGE_GUARD)
+        if file.path in additions:
             return self.has_timers and not self.sources.templates.has_old_programs
         is_timer = self.has_timers and file.section in TIMER_SECTIONS
         is_named = file.path in (guest.PROGRAM, *self.repaired_paths)

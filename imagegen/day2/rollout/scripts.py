@@ -174,6 +174,7 @@ def _describe_file(update: MemberUpdate, item: RenderedFile) -> FileEntry:
         # Members with `first_boot: plain` do not get the program.
         "only_replace": file.path == guest.PROGRAM,
         "only_from_seed": file.path == guest.SEED_GUARD,
+        "only_existing": file.path == guest.UNINSTALL_SCRIPT,
     }
     if file.is_secret:
         return {**entry, "beside": update.name_beside(file)}

@@ -232,6 +232,8 @@ class FileEntry(TypedDict):
     only_replace: bool
     #: Whether a machine that has not booted from a seed must not get the file.
     only_from_seed: bool
+    #: Whether only a machine that install.sh has made a member gets the file.
+    only_existing: bool
     beside: NotRequired[str]
     encoding: NotRequired[str]
     content: NotRequired[str]
@@ -375,9 +377,12 @@ class SuitabilityConfig(TypedDict):
     #: The allowed distributions, such as debian-13, and their code names.
     systems: list[str]
     listeners: list[tuple[str, int]]
-    #: The files that the script would write.
+    #: The files that the script would write, now or later, and that its removal would delete.
     paths: list[str]
+    removed_mark: str
     stamp_path: str
     known_stamps: Sequence[str]
     #: What to print if the member's etcd has started on this machine.
     installed: str
+    #: What to print if the machine has the files of another attempt.
+    outdated: str

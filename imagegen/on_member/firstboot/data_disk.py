@@ -19,11 +19,7 @@ def prepare_data_disk(config: FirstBootConfig, progress: Progress) -> None:
     """Format the data disk if it is blank, and mount it; fail if it has other data."""
     disk = config["data_disk"]
     device, label = wait_for_device(disk["device"], progress), disk["label"]
-    status, listing = run_program("wipefs", "--no-act", "--json", device)
-    if status:
-        raise FailedError(f"cannot read {device}: {get_last_line(listing)}")
-    # Without signatures wipefs prints nothing, not even JSON.
-    signatures = json.loads(listing)["signatures"] if listing.strip() else []
+    signatures = read_signatures(device)
     if "skip" in disk and disk["skip"] in [s["label"] for s in signatures]:
         other = disk | {"device": name_next_disk(device)}
         prepare_data_disk(config | {"data_disk": other}, progress)
@@ -42,13 +38,31 @@ def prepare_data_disk(config: FirstBootConfig, progress: Progress) -> None:
             raise FailedError(f"cannot format {device}: {get_last_line(output)}")
     elif [(s["type"], s["label"]) for s in signatures] != [(disk["filesystem"], label)]:
         content = ", ".join(f"{s['type']} {s['label'] or ''}".strip() for s in signatures)
+        hint = "attach the right disk"
+        if not list_mount_points(device):
+            hint += f", or erase this one: wipefs --all {device} && {' '.join(mkfs)}"
         raise FailedError(
             f"{device}: expected a blank disk or {disk['filesystem']} labelled {label}, found "
             f"{content or 'data without a signature'}",
-            f"attach the right disk, or erase this one: wipefs --all {device} && {' '.join(mkfs)}",
+            hint,
         )
     begun.unlink(missing_ok=True)
     run_systemctl("start", disk["unit"])
+
+
+def read_signatures(device: str) -> list[dict[str, str]]:
+    """Return the file systems and partition tables on a disk."""
+    status, listing = run_program("wipefs", "--no-act", "--json", device)
+    if status:
+        raise FailedError(f"cannot read {device}: {get_last_line(listing)}")
+    # Without signatures wipefs prints nothing, not even JSON.
+    return json.loads(listing)["signatures"] if listing.strip() else []
+
+
+def list_mount_points(device: str) -> list[str]:
+    """Return where a disk, its partitions and its volumes are mounted."""
+    status, listing = run_program("lsblk", "-nro", "MOUNTPOINT", device)
+    return [] if status else listing.split()
 
 
 def wait_for_device(pattern: str, progress: Progress) -> str:

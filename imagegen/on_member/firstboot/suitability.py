@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import errno
 import json
 import os
 import shutil
-import socket
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
@@ -15,17 +13,28 @@ from typing import Any
 
 from imagegen.on_member.common.contract import FirstBootConfig, SuitabilityConfig
 from imagegen.on_member.common.data import has_data
-from imagegen.on_member.common.environment import parse_environment
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import CONFIG, EXISTING, exists, list_matching, locate
-from imagegen.on_member.common.release import find_pinned_file
 from imagegen.on_member.common.system import show_unit
-from imagegen.on_member.firstboot.machine import describe_missing_addresses
+from imagegen.on_member.firstboot.storage_obstacles import (
+    KEPT_BY_RESTORE,
+    find_closed_directories,
+    find_disk_obstacles,
+    find_missing_mounts,
+    find_used_directories,
+)
+from imagegen.on_member.firstboot.system_obstacles import (
+    find_missing_addresses,
+    find_package_obstacles,
+    find_used_ports,
+    find_wrong_system,
+)
 
 ADOPT_HINT = (
     "to move that cluster to other machines, see `imagegen docs adopt`. If you no longer need it,"
     " remove it yourself, and run this again"
 )
+CHECK_SCRIPT = "check with `imagegen status SPEC` that you use the right script and the right store"
 #: Where other installations keep their data: the packages, kubeadm and kubespray, k3s and RKE2.
 USUAL_DATA = (
     "var/lib/etcd/member",
@@ -34,27 +43,34 @@ USUAL_DATA = (
 )
 
 
-def judge_machine(config: SuitabilityConfig) -> str:
-    """Return the state of a machine that is fit, or raise FailedError."""
+def judge_machine(config: SuitabilityConfig) -> tuple[str, list[Exception]]:
+    """Return the state of this machine, and all obstacles to the installation."""
     member, present = config["member"], read_json(Path(CONFIG))
-    if reason := describe_missing_addresses(member):
-        raise FailedError(reason, "correct the member's address in the spec, or use its machine")
+    obstacles: list[Exception] = [*find_missing_addresses(member)]
     if is_installed(member, present):
-        return config["installed"]
-    check_no_data(member, present)
-    check_system(config)
-    if is_running("etcd"):
-        raise FailedError("another etcd is running on this machine", ADOPT_HINT)
-    if exists(locate(member, EXISTING)):
-        check_earlier_attempt(config, present)
-    else:
-        check_untouched(config)
-    # The first boot of an earlier attempt answers on its peer port.
-    for host, port in config["listeners"]:
-        if port not in present.get("peer_listen", ()) and is_in_use(host, port):
-            hint = "stop the program that `ss -ltnp` shows, or choose other ports under `etcd`"
-            raise FailedError(f"port {port} of {host} is in use", hint)
-    return "ready for the installation"
+        return config["installed"], obstacles
+    data = list_data(member, present)
+    # With the wrong script, the hints of all further checks would damage a member.
+    if mistake := find_wrong_script(config, present, data):
+        return "", [*obstacles, mistake]
+    for check in (
+        find_other_etcd(config, present, data),
+        find_other_files(config, present),
+        find_wrong_system(config),
+        find_package_obstacles(member, is_repeated=was_member(config), has_etcd_data=bool(data)),
+        find_used_ports(config, present),
+        find_used_directories(member, present),
+        find_missing_mounts(member),
+        find_disk_obstacles(member, present),
+        find_closed_directories(config),
+    ):
+        try:
+            obstacles.extend(check)
+        except (FailedError, OSError) as failure:
+            obstacles.append(failure)
+    if present and present != member:
+        return config["outdated"], obstacles
+    return "ready for the installation", obstacles
 
 
 def read_json(path: Path) -> dict[str, Any]:
@@ -82,102 +98,162 @@ def is_installed(member: FirstBootConfig, present: dict[str, Any]) -> bool:
     return not exists(locate(member, EXISTING))
 
 
-def check_no_data(member: FirstBootConfig, present: dict[str, Any]) -> None:
-    """Refuse etcd data, wherever this member or an earlier one on this machine would keep it."""
-    found = [path for pattern in USUAL_DATA for path in locate(member, "").glob(pattern)]
+def was_member(config: SuitabilityConfig) -> bool:
+    """Tell whether install.sh has run on this machine before."""
+    return exists(locate(config["member"], EXISTING)) or exists(Path(config["removed_mark"]))
+
+
+def list_data(member: FirstBootConfig, present: dict[str, Any]) -> list[Path]:
+    """Return etcd's data, wherever this member or an earlier one on this machine would keep it."""
+    usual = (path for pattern in USUAL_DATA for path in locate(member, "").glob(pattern))
+    data = [path for path in usual if not path.parent.match(KEPT_BY_RESTORE)]
     for settings in filter(None, (dict(member), present)):
-        found += list_matching(Path(str(settings["data_dir"])), "member")
+        data += list_matching(Path(str(settings["data_dir"])), "member")
         if settings["wal_dir"]:
-            found += list_matching(Path(str(settings["wal_dir"])), "*.wal")
-    if found and present:
-        raise FailedError(
-            f"{found[0]} has the data of member {present['member_id']} of {present['cluster']}",
-            "if you no longer need that member, stop its etcd, and move this data away",
+            data += list_matching(Path(str(settings["wal_dir"])), "*.wal")
+    return data
+
+
+def find_wrong_script(
+    config: SuitabilityConfig, present: dict[str, Any], data: list[Path]
+) -> FailedError | None:
+    """Return the evidence that this script is too old, or is for another cluster or machine."""
+    member, running = config["member"], ""
+    if present and data and list_etcd_processes(member):
+        running = f"{present['member']} of cluster {present['cluster_id']} is running here"
+    if present and has_newer_files(config, present):
+        message = ", and ".join(
+            filter(None, ("this machine has newer files than this script", running))
         )
-    if found:
-        raise FailedError(f"{found[0]} has the data of another etcd", ADOPT_HINT)
+        return FailedError(
+            message, "build again with the newest copy of the store, and use the new script"
+        )
+    if running:
+        return FailedError(
+            f"{running}, but this script is for another member, of cluster {member['cluster_id']}",
+            f"{CHECK_SCRIPT}. To retire the running member, see `imagegen docs existing uninstall`",
+        )
+    if exists(Path(member["finished"])):
+        hint = "this script is out of date: add or replace the member with `imagegen member`"
+        return FailedError("this member has run before, and was uninstalled", hint)
+    return None
 
 
-def check_system(config: SuitabilityConfig) -> None:
-    """Check the distribution, and that the spec's etcd is available for this machine."""
-    member = config["member"]
-    release = parse_environment(locate(member, "etc/os-release").read_text())
-    name = release.get("VERSION_CODENAME", "an unknown system")  # Debian testing has no number
-    if "VERSION_ID" in release:
-        name = f"{release.get('ID')}-{release['VERSION_ID']}"
-    if not {name, name.partition(".")[0]} & set(config["systems"]):
-        expected = " or ".join(system for system in config["systems"] if "-" in system)
-        hint = "set `distribution` in the spec, and build again"
-        raise FailedError(f"this machine runs {name}, but the spec is for {expected}", hint)
-    if member["install"].get("files"):
-        find_pinned_file(member)
-    if member["install"]["mode"] == "preinstalled" and not shutil.which("etcd"):
-        raise FailedError("etcd is not installed", "change install.mode in the spec")
-
-
-def is_running(name: str) -> bool:
-    """Tell whether a program is running, also in a container."""
-    for path in Path("/proc").glob("[0-9]*/comm"):
-        with suppress(OSError):  # it has just ended
-            if path.read_bytes().strip() == name.encode():
-                return True
-    return False
-
-
-def check_earlier_attempt(config: SuitabilityConfig, present: dict[str, Any]) -> None:
-    """Refuse to replace the files of an earlier installation with older ones."""
+def has_newer_files(config: SuitabilityConfig, present: dict[str, Any]) -> bool:
+    """Tell whether the files of an earlier installation are newer than those of this script."""
     member, stamp = config["member"], Path(config["stamp_path"])
-    if not present:
-        return
     last_change = stamp.read_text().partition("\n")[0] if exists(stamp) else ""
     is_same_cluster = present["cluster_id"] == member["cluster_id"]
     has_newer_change = is_same_cluster and last_change not in ("", *config["known_stamps"])
     is_replaced = member["member_id"] in present.get("earlier_ids", ())
     is_same_member = present["member"] == member["member"]
-    if (has_newer_change and is_same_member) or is_replaced or exists(Path(member["finished"])):
-        hint = "build again with the newest copy of the store, and use the new script"
-        raise FailedError("this machine has newer files than this script", hint)
+    return (has_newer_change and is_same_member) or is_replaced or exists(Path(member["finished"]))
 
 
-def check_untouched(config: SuitabilityConfig) -> None:
-    """Refuse another installation of etcd, and directories whose content etcd would take over."""
-    if trace := next(list_etcd_traces(config), None):
-        raise FailedError(f"this machine already has {trace}", ADOPT_HINT)
+def list_etcd_processes(member: FirstBootConfig) -> list[str]:
+    """Return the ID of each etcd in this machine's own network. One in a pod does not conflict."""
+    processes, folder = [], locate(member, "proc")
+    for process in folder.glob("[0-9]*"):
+        with suppress(OSError):  # it has just ended
+            is_etcd = (process / "comm").read_bytes().strip() == b"etcd"
+            if is_etcd and read_network(process) == read_network(folder / "self"):
+                processes.append(process.name)
+    return processes
+
+
+def read_network(process: Path) -> str:
+    """Return the name of a process's network namespace."""
+    return (process / "ns/net").resolve().name
+
+
+def find_other_etcd(
+    config: SuitabilityConfig, present: dict[str, Any], data: list[Path]
+) -> Iterator[FailedError]:
+    """Yield the data, processes and installations of an etcd that this script must not replace."""
     member = config["member"]
-    mount_point = (member["data_disk"] or {}).get("mount_point")
-    for directory in filter(None, (member["data_dir"], member["wal_dir"], mount_point)):
-        if any(path.name != "lost+found" for path in list_matching(Path(directory), "*")):
-            raise FailedError(f"{directory} is not empty", "choose another directory in the spec")
-
-
-def list_etcd_traces(config: SuitabilityConfig) -> Iterator[str]:
-    """Yield the programs and files of an etcd that this script has not installed."""
-    member = config["member"]
-    paths = [*config["paths"], str(locate(member, "etc/kubernetes/manifests/etcd.yaml"))]
-    if member["install"]["mode"] == "preinstalled":  # it comes with its unit and its defaults
-        paths = [path for path in paths if "/systemd/" not in path and "/default/" not in path]
-    elif show_unit(member["service"], "LoadState")["LoadState"] != "not-found":
-        yield f"a unit {member['service']}"
+    unit = show_unit(member["service"], "LoadState", "UnitFileState", "MainPID")
+    # The etcd of a failed attempt may start again and again.
+    processes = [
+        pid for pid in list_etcd_processes(member) if not present or pid != unit["MainPID"]
+    ]
+    if data and (present or was_member(config)) and not processes:
+        hint = f"{CHECK_SCRIPT}. If you no longer need that member, move this data away"
+        yield FailedError(f"{data[0]} has the data of an earlier member", hint)
+    elif data:
+        yield FailedError(f"{data[0]} has the data of another etcd", ADOPT_HINT)
+    if processes:
+        yield FailedError("another etcd is running on this machine", ADOPT_HINT)
+    if exists(manifest := locate(member, "etc/kubernetes/manifests/etcd.yaml")):
+        yield FailedError(f"this machine already has {manifest}", ADOPT_HINT)
+    if member["install"]["mode"] == "preinstalled" or has_own_etcd(config, present, unit):
+        return
+    if unit["LoadState"] != "not-found":
+        yield FailedError(f"this machine already has a unit {member['service']}", ADOPT_HINT)
     elif program := shutil.which("etcd"):
-        yield program
-    yield from filter(os.path.lexists, paths)
+        yield FailedError(f"this machine already has {program}", ADOPT_HINT)
 
 
-def is_in_use(host: str, port: int) -> bool:
-    """Tell whether another program listens where etcd has to."""
+def has_own_etcd(config: SuitabilityConfig, present: dict[str, Any], unit: dict[str, str]) -> bool:
+    """Tell whether an earlier attempt has installed etcd. Its removal leaves a disabled package."""
+    if not was_member(config):
+        return False
+    if present:
+        return bool(present["install"]["mode"] != "preinstalled")
+    return unit["UnitFileState"] == "disabled" or exists(locate(config["member"], EXISTING))
+
+
+def find_other_files(config: SuitabilityConfig, present: dict[str, Any]) -> Iterator[FailedError]:
+    """Yield the owner's files that the installation would replace."""
+    member = config["member"]
+    paths = [path for path in map(Path, config["paths"]) if is_occupied(path)]
+    if member["install"]["mode"] == "preinstalled":  # the script keeps a copy of its settings
+        paths = [path for path in paths if path != locate(member, "etc/default/etcd")]
+    if was_member(config):
+        paths = [path for path in paths if not is_from_imagegen(member, present, path)]
+    if paths:
+        yield FailedError(
+            f"the installation would replace {', '.join(map(str, paths))}",
+            "move these files away. If a cluster uses them, see `imagegen docs adopt`",
+        )
+
+
+def is_occupied(path: Path) -> bool:
+    """Tell whether a path exists. A directory counts only if it has a complete file."""
+    if path.is_dir():
+        return any(entry.suffix != ".imagegen" for entry in path.iterdir())
+    return os.path.lexists(path)
+
+
+def is_from_imagegen(member: FirstBootConfig, present: dict[str, Any], path: Path) -> bool:
+    """Tell whether an earlier installation, or a later change of it, has written a path."""
+    if "imagegen" in str(path.relative_to(locate(member, ""))):
+        return True
+    if not present:
+        return False
+    releases = locate(member, "opt/etcd")
+    has_release = present["install"].get("version") or (releases / "previous").is_symlink()
+    if has_release and (
+        path.resolve().is_relative_to(releases.resolve()) or path.name == "etcd.service"
+    ):
+        return True
+    is_credential = path.parent == Path(present["tls"]["peer_key"]).parent
+    return is_credential or str(path).removesuffix(".kept") in present["files"]
+
+
+def report_judgement(config: SuitabilityConfig) -> None:
+    """Print the machine's state, or exit with two lines for each obstacle."""
     try:
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        socket.create_server((host, port), family=family).close()
-    except OSError as error:
-        return error.errno == errno.EADDRINUSE
-    return False
+        state, obstacles = judge_machine(config)
+    except (FailedError, OSError) as failure:
+        obstacles = [failure]
+    for obstacle in obstacles:
+        hint = getattr(obstacle, "hint", "") or "fix this, and run the script again"
+        print(f"imagegen: {config['member']['member']}: {obstacle}\nhint: {hint}", file=sys.stderr)
+    if obstacles:
+        sys.exit(1)
+    print(state)
 
 
 if __name__ == "__main__":
     with os.fdopen(3, "rb") as given:  # install.sh.j2 passes it there
-        check = json.load(given)
-    try:
-        print(judge_machine(check))
-    except (FailedError, OSError) as failure:
-        remedy = getattr(failure, "hint", "") or "fix this, and run the script again"
-        sys.exit(f"imagegen: {check['member']['member']}: {failure}\nhint: {remedy}")
+        report_judgement(json.load(given))

@@ -154,6 +154,8 @@ def is_unused(config: ApplyConfig, file: NewFile) -> bool:
     """Tell whether this kind of member does not get a file."""
     if file.entry.get("only_from_seed"):
         return exists(locate(config, EXISTING))
+    if file.entry.get("only_existing"):
+        return not exists(locate(config, EXISTING))
     return bool(file.entry.get("only_replace")) and not exists(file.path)
 
 

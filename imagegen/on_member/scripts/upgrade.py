@@ -39,6 +39,7 @@ from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
 from imagegen.on_member.scripts.upgrade_checks import PATIENCE, check_conditions
 from imagegen.on_member.scripts.upgrade_files import (
     PACKAGED,
+    check_owners_programs,
     copy_packaged_etcd,
     fetch,
     find_packages,
@@ -79,6 +80,7 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
         else:
             check_conditions(etcd, running, release)
             if packages is None:
+                check_owners_programs(etcd)
                 fetch(etcd, release, folder)
             if not exists(etcd.unit):
                 copy_packaged_etcd(etcd, running)

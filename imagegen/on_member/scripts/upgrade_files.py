@@ -10,7 +10,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import Installation
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, write_file
+from imagegen.on_member.common.files import EXISTING, exists, locate, write_file
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.release import fetch_pinned
 from imagegen.on_member.common.system import get_etcd_version, run_program
@@ -43,6 +43,15 @@ def run_apt(*command: str) -> str:
     if status:
         raise FailedError(report_apt_error(status, output), APT_HINT)
     return output
+
+
+def check_owners_programs(etcd: Etcd) -> None:
+    """Refuse to replace the programs of a machine's owner with the links to a release."""
+    if etcd.read_link() or not exists(locate(etcd.config, EXISTING)):
+        return
+    for name in ("etcdctl", "etcdutl"):
+        if exists(path := locate(etcd.config, f"usr/local/bin/{name}")):
+            raise FailedError(f"the release would replace {path}", "move that file away")
 
 
 def fetch(etcd: Etcd, release: str, folder: Path) -> None:

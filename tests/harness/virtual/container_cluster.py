@@ -58,6 +58,20 @@ class ContainerCluster:
         for member in self.spec["members"]:
             self.boot(self.get_seed(member["name"]))
 
+    def boot_existing(self) -> None:
+        """Start machines that imagegen has not set up, and change the spec to that target."""
+        login = {"ssh_authorized_keys": self.spec.pop("ssh_authorized_keys")}
+        del self.spec["network"]
+        self.spec["targets"] = ["existing"]
+        for member in self.spec["members"]:
+            nics = {member.pop("interface"): {"addresses": [f"{member['address']}/24"]}}
+            (seed := self.folder / member["name"]).mkdir()
+            (seed / "user-data").write_text(f"#cloud-config\n{json.dumps(login)}")
+            (seed / "meta-data").write_text("instance-id: rented\nlocal-hostname: rented\n")
+            (seed / "network-config").write_text(json.dumps({"version": 2, "ethernets": nics}))
+            self.boot(seed)
+        self.wait_for_boots()
+
     def reboot(self, *, with_new_seeds: bool = False) -> None:
         """Reboot all machines, and wait for their login prompts."""
         boots = [machine.boots for machine in self.machines]
@@ -71,6 +85,10 @@ class ContainerCluster:
     def wait_until_healthy(self) -> None:
         """Wait for etcd, and for the rest of each machine's boot."""
         self.imagegen("status --wait 5m")
+        self.wait_for_boots()
+
+    def wait_for_boots(self) -> None:
+        """Wait until each machine has finished its boot."""
         for machine in self.machines:
             machine.wait_for_success(
                 'test -z "$(systemctl list-jobs --no-legend)";'

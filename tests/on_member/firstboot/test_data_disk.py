@@ -1,11 +1,12 @@
-"""Which disk first boot takes if its path ends with *."""
+"""Which disk first boot takes, and what it advises for another one."""
 
 from __future__ import annotations
 
 import pytest
 
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.firstboot.data_disk import wait_for_device
+from imagegen.on_member.firstboot.data_disk import prepare_data_disk, wait_for_device
+from tests.helpers.guest_root import GuestRoot
 
 
 def test_only_one_disk_may_match(tmp_path):
@@ -18,3 +19,15 @@ def test_only_one_disk_may_match(tmp_path):
     (tmp_path / "scsi-0HC_Volume_2").touch()
     with pytest.raises(FailedError, match="several disks"):
         wait_for_device(pattern, None)
+
+
+@pytest.mark.parametrize("mount_point", ["", "/srv/postgresql"])
+def test_no_hint_erases_a_mounted_disk(tmp_path, monkeypatch, mount_point):
+    root = GuestRoot(tmp_path)
+    root.add_program("wipefs", "")
+    root.add_program("lsblk", f"echo {mount_point}")
+    monkeypatch.setenv("PATH", str(root.locate("/bin")))
+    disk = {"device": str(root.write("/dev/sdb", "data")), "label": "etcd", "filesystem": "ext4"}
+    with pytest.raises(FailedError) as failure:
+        prepare_data_disk({"data_disk": disk, "state_dir": str(tmp_path)}, None)
+    assert ("wipefs" in failure.value.hint) == (not mount_point)
