@@ -18,10 +18,10 @@ from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import NEEDS_FORCE
 from imagegen.output.build import BuiltCluster, FailedBuild, build_cluster
-from imagegen.output.changes import shorten_certificate
+from imagegen.output.changes import OTHER_VERSION, shorten_certificate
 from imagegen.output.draft import NOT_BUILT, check_draft
 from imagegen.output.session import Session
-from imagegen.output.start_over import abandons_data
+from imagegen.output.start_over import find_abandoned
 from imagegen.pki.issue import NEEDS_NEW_CAS, NEEDS_REISSUE
 
 
@@ -39,7 +39,7 @@ def ask_for_consent(
     if not (needs_reissue or kinds == {NEEDS_FORCE}):
         return failed
     if not (SCREEN.can_answer() and sys.stdout.isatty()):
-        if abandons_data(session):  # its hint deliberately lacks a command to paste
+        if find_abandoned(session):  # its hint deliberately lacks a command to paste
             return failed
         return _replace_hints(failed, _suggest_command(session, needs_reissue=needs_reissue))
     agreed = replace(options, force=True, reissue=options.reissue or needs_reissue)
@@ -81,6 +81,7 @@ def _replace_hints(failed: FailedBuild, hint: str) -> FailedBuild:
 
 def _show_plan(planned: BuiltCluster, session: Session, *, verbose: bool) -> None:
     print_problems(planned.problems, quiet=True)
+    print_problems(problem for problem in planned.problems if problem.kind == OTHER_VERSION)
     members, uses_terraform = len(planned.cluster.members), "terraform" in planned.targets
     if session.is_draft and not uses_terraform:
         print_without_effects(map(shorten_certificate, planned.seed_changes), members)
@@ -94,7 +95,7 @@ def _show_plan(planned: BuiltCluster, session: Session, *, verbose: bool) -> Non
 
 def _ask(session: Session) -> None:
     question = f"Replace the build of {session.spec.cluster}?"
-    if abandons_data(session):
-        question = f"{session.spec.cluster} has run. Replace it with a new cluster?"
+    if old := find_abandoned(session):
+        question = f"{old.cluster} has run. Replace it with a new cluster?"
     sys.stdout.flush()
     typer.confirm(question, abort=True, err=True)

@@ -40,7 +40,7 @@ def print_build_report(
     if verbose:
         print_notes(built.notes)
     # The IDs of a new cluster are not final in a dry run.
-    has_news = select_content_changes(changes) and not built.seed_changes
+    has_news = select_content_changes(changes) and not built.is_correction
     if not dry_run and (has_news or verbose):
         _print_members(built.cluster, [load_target(name) for name in built.targets])
     if built.notes and not verbose:
@@ -76,9 +76,9 @@ def _print_changes(directory: Path, changes: FileChanges, *, dry_run: bool, verb
         verb = "would correct" if dry_run else "corrected"
         print_message(f"{directory}: {verb} the mode of {_count_modes(changes)}")
     if content := select_content_changes(changes):
-        if verbose or dry_run:
-            for line in format_changed_files(replace(content, added=())):
-                print_message(line)
+        changed = content.changed if verbose or dry_run else ()
+        for line in format_changed_files(replace(content, added=(), changed=changed)):
+            print_message(line)
         counts = ", ".join(f"{len(getattr(content, verb))} {verb}" for verb in CHANGES)
         print_message(f"{directory}: files {counts}")
 

@@ -14,6 +14,7 @@ from imagegen.cli.hints import complete_problems
 from imagegen.cli.inputs import parse_now
 from imagegen.cli.output import print_message, print_problems
 from imagegen.inspection.path_check import find_problems
+from imagegen.output.draft import DEADLINE_PASSED
 
 
 def check(
@@ -60,6 +61,8 @@ def _print_result(path: Path, problems: Sequence[Problem], *, quiet: bool, verbo
     print_problems(problems, quiet=not verbose)
     if quiet:
         return
+    if not verbose:  # this note matters to everyone who is about to boot a machine
+        print_problems(problem for problem in problems if problem.kind == DEADLINE_PASSED)
     counts = [
         format_count(_count(problems, severity), severity)
         for severity in (Severity.ERROR, Severity.WARNING)

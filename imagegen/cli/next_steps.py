@@ -52,7 +52,9 @@ def _may_boot(build: Build) -> bool:
 def _list_effects(build: Build) -> Iterator[str]:
     """Yield what the changes of the seeds mean for machines that may have booted."""
     changes = build.built.seed_changes
-    is_upgrade = any(problem.kind == OTHER_VERSION for problem in build.built.problems)
+    # A new version of imagegen changes user-data by itself, but keeps network-config.
+    has_new_version = any(problem.kind == OTHER_VERSION for problem in build.built.problems)
+    is_upgrade = has_new_version and all(change.what != "network-config" for change in changes)
     if ignored := select_ignored(changes):
         yield f"  {summarize_changes(ignored)} A machine that has booted ignores that."
     if ignored and build.session.is_draft and not is_upgrade:  # this covers all other changes
@@ -73,7 +75,8 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
     lines = ["", "Next:"]
     if has_others:
         lines.append(f"  (for {build.name}; repeat for each cluster that is not running yet)")
-    if build.built.seed_changes and not (build.built.changes.added or verbose):
+    # Terraform's steps have the lines that keep it from replacing machines.
+    if build.built.is_correction and not verbose and "terraform" not in build.built.targets:
         lines.append("  Use the new seeds for machines that have not booted (steps: --verbose).")
         return "\n".join((*lines, *_list_effects(build)))
     if build.built.cluster.identity.bootstrap:  # an earlier build has created the cluster

@@ -44,6 +44,7 @@ from imagegen.live.handshake import Chain
 from imagegen.live.machine_check import MachineFacts
 from imagegen.live.messages import Status
 from imagegen.live.probe import MemberProbe
+from imagegen.store.former_members import remember_running
 from imagegen.store.record import ClusterRecord, DataLost, Event, ObservedStatus
 from imagegen.store.runs import ObservedRuns, read_runs, read_saved_runs
 from imagegen.store.state_files import OBSERVED_RUNS
@@ -287,15 +288,13 @@ def accept_loss(known: ExpectedCluster, *, at: datetime) -> ExpectedCluster:
 
 def save_observation(report: StatusReport, root: Path) -> None:
     """Save that the cluster has run, and its members and highest counters if they have changed."""
-    if not report.view.own_probes:
-        return
     store = Store(root, report.known.cluster.name)
+    remember_running(store, {p.status.cluster_id for p in report.view.probes if p.status})
+    if (observation := report.observation()) is None:
+        return
     # Do not wait long for the store's lock: the next status check saves the same values.
     with store.lock(wait=1.0):
         if (stored := store.load()) is None:
-            return
-        store.save_proof(report.known.record)
-        if (observation := report.observation()) is None:
             return
         record = reduce(ClusterRecord.add_event, report.unsaved_events, stored.record)
         # If another command has changed the cluster since the check, the report is out of date.

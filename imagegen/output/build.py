@@ -24,7 +24,7 @@ from imagegen.inputs.options import Options
 from imagegen.output.artifacts import (
     FileChanges,
 )
-from imagegen.output.changes import Change, compare_member, note_other_version
+from imagegen.output.changes import Change, ChangeEffect, compare_member, note_other_version
 from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
 from imagegen.output.existing_machines import check_existing_machines
@@ -67,6 +67,12 @@ class BuiltCluster(ResultWithProblems):
     targets: frozenset[str] = frozenset()
     #: How the seeds differ from those of the cluster's last build.
     seed_changes: tuple[Change, ...] = ()
+
+    @property
+    def is_correction(self) -> bool:
+        """Tell whether the seeds have changed, but their machines and their files are the same."""
+        effects = {change.effect for change in self.seed_changes}
+        return bool(effects) and ChangeEffect.FIRST_BOOT not in effects and not self.changes.added
 
 
 @frozen

@@ -14,6 +14,7 @@ from imagegen.inputs.options import DEFAULT_TARGETS, Options, resolve_secrets, r
 from imagegen.output.build import open_for_build, plan_build
 from imagegen.output.member_packager import TargetPackage
 from imagegen.output.session import Session
+from imagegen.output.store_guard import has_build
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import load_target
 
@@ -59,12 +60,20 @@ def build_seeds(spec: Path | str, options: Options, *, target: str | None = None
         warnings.warn(f"{problem.what}. {problem.hint}", stacklevel=2)
     with open_for_build(loaded, replace(options, targets=(name,))) as session:
         plan = plan_build(session)
+        orphaned = list(_warn_of_orphaned_output(session))
         plan.commit(session, writes_files=False)
     return ClusterSeeds(
         members=tuple(_describe(item) for item in plan.packaged.packages if item.target is chosen),
         files={str(artifact.path): artifact.data for artifact in plan.files.artifacts},
-        problems=(*ignored, *plan.problems),
+        problems=(*ignored, *orphaned, *plan.problems),
     )
+
+
+def _warn_of_orphaned_output(session: Session) -> Iterator[Problem]:
+    if not session.existing and has_build(session.directory):
+        message = "has the last keys of an earlier cluster, whose store is missing"
+        hint = "Check that this cluster is gone, and move the directory away before the next build"
+        yield create_warning(str(session.directory), message, hint)
 
 
 def _warn_of_ignored_targets(session: Session) -> Iterator[Problem]:

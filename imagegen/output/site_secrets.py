@@ -32,6 +32,7 @@ _SECRET_FIELDS = (
     "ubuntu_pro.token",
     "user.*passwd",
     "users.*passwd",
+    "write_files.source.headers.Authorization",
     "yum_repos.*password",
 )
 #: This pattern and those below match what precedes a secret, and then the secret.
@@ -46,18 +47,27 @@ _PARTLY_SECRET_FIELDS = {
 
 def list_private_files(config: Mapping[str, Any]) -> list[str]:
     """Return the paths of the files whose content :func:`hide_secrets` hides."""
-    return [file["path"] for file in config.get("write_files") or () if _is_private(file)]
+    files = config.get("write_files") or ()
+    return list(dict.fromkeys(file["path"] for file in files if _is_private(file)))
 
 
-def hide_secrets(value: Any, path: tuple[str, ...] = ()) -> Any:
-    """Return a cloud-config, or its value at ``path``, with placeholders for the secrets."""
+def hide_secrets(config: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a cloud-config with placeholders for the secrets."""
+    hidden: dict[str, Any] = _hide_fields(config, ())
+    private = list_private_files(config)
+    for file in hidden.get("write_files") or ():
+        if file["path"] in private:  # also an entry that appends to such a file
+            file["content"] = PLACEHOLDER
+            file.pop("source", None)
+    return hidden
+
+
+def _hide_fields(value: Any, path: tuple[str, ...]) -> Any:
     if isinstance(value, list | tuple):
-        return [hide_secrets(item, path) for item in value]
-    if not isinstance(value, Mapping):
-        return _hide_value(value, ".".join(path))
-    if path == ("write_files",) and _is_private(value):
-        return {**value, "content": PLACEHOLDER}
-    return {key: hide_secrets(item, (*path, str(key))) for key, item in value.items()}
+        return [_hide_fields(item, path) for item in value]
+    if isinstance(value, Mapping):
+        return {key: _hide_fields(item, (*path, str(key))) for key, item in value.items()}
+    return _hide_value(value, ".".join(path))
 
 
 def _hide_value(value: object, field: str) -> object:
@@ -73,7 +83,7 @@ def _hide_value(value: object, field: str) -> object:
 
 def _is_private(file: Mapping[str, Any]) -> bool:
     """Tell whether the user denies others to read a file. imagegen chooses the mode of scripts."""
-    if "content" not in file or file["path"].startswith(f"{SCRIPTS}/"):
+    if file["path"].startswith(f"{SCRIPTS}/"):
         return False
     mode = file.get("permissions")
     digits = f"{mode:o}" if isinstance(mode, int) else str(mode)

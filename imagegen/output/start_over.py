@@ -11,28 +11,33 @@ from imagegen.base.problems import ImagegenError, Problem, create_note, create_w
 from imagegen.cluster.cluster import Cluster
 from imagegen.output.artifacts import NEEDS_FORCE
 from imagegen.output.session import Session
-from imagegen.output.store_guard import has_build
+from imagegen.output.store_guard import find_renamed_cluster, has_build
 from imagegen.pki.model import Pki
 from imagegen.pki.passphrase import Passphrase, get_known
 from imagegen.pki.pem import is_encrypted, parse_private_key
+from imagegen.store.record import ClusterRecord
 from imagegen.store.store import parse_stored_certificate
 
 
-def abandons_data(session: Session) -> bool:
-    """Tell whether an empty cluster would replace one that is known to have data."""
+def find_abandoned(session: Session) -> ClusterRecord | None:
+    """Return the cluster that an empty one would replace, if it is known to have data."""
     options = session.options
-    return options.new_cluster and not options.start and not session.is_draft
+    if not options.new_cluster or options.start:
+        return None
+    if not session.existing:
+        return find_renamed_cluster(session.loaded, session.store, options.now)
+    return None if session.is_draft else session.existing.record
 
 
 def check_replacement(session: Session) -> list[Problem]:
     """Refuse to replace a cluster that has run without consent. With consent, return a warning."""
-    if not abandons_data(session):
+    if not (old := find_abandoned(session)):
         return []
-    evidence = "has run" if session.has_run else "was restored from a snapshot"
-    name, message = session.spec.cluster, f"{evidence}, and a new cluster starts without its data"
+    evidence = "has run" if old.has_run else "was restored from a snapshot"
+    name, message = old.cluster, f"{evidence}, and a new cluster starts without its data"
     hint = "If you need that data, keep the old disks, and see `imagegen docs recovery`"
     if not session.options.force:
-        hint += ". To replace the cluster anyway, pass --force"
+        hint += ". To replace the cluster anyway, pass --force, or force=True in Python"
         raise ImagegenError(message, where=name, hint=hint, kind=NEEDS_FORCE)
     return [create_warning(name, message, hint)]
 

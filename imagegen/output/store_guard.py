@@ -49,7 +49,7 @@ from imagegen.store.store import Store
 FIND_STORE_HINT = (
     "point --pki at the directory that contains the original store, or restore a backup with"
     " `imagegen store restore FILE`. If this is a different cluster with the same name, choose"
-    " another --output"
+    " another --output, or move the old output away"
 )
 
 #: The comment in a spec that `imagegen adopt` has written.
@@ -98,6 +98,19 @@ def has_build(directory: Path) -> bool:
     """Tell whether a cluster's directory in the output has files of a build."""
     with explain_access_errors(directory, "cannot read", "check the permissions of --output"):
         return any(exists(directory / name) for name in (MANIFEST, MEMBERS, CLIENT))
+
+
+def find_renamed_cluster(loaded: LoadedSpec, store: Store, now: datetime) -> ClusterRecord | None:
+    """Return a cluster with data and another name, whose addresses a first build would take."""
+    for other in find_other_names(loaded.spec, store):
+        stored = Store(store.path.parent, other.cluster).load()
+        if (
+            stored
+            and not stored.record.is_draft
+            and not _is_separate(loaded.path, now, stored.record)
+        ):
+            return stored.record
+    return None
 
 
 def _is_separate(spec: Path, now: datetime, other: ClusterRecord) -> bool:
@@ -196,7 +209,8 @@ def warn_of_shared_addresses(spec: Spec, store: Store, output: Path) -> Iterator
             spec.cluster,
             f"has member addresses that cluster {other.cluster} also has",
             "Change the addresses, unless the two clusters are on separate networks. If"
-            f" {other.cluster} no longer exists, delete {store.path.with_name(other.cluster)} and"
+            f" {other.cluster} no longer exists and you do not need its keys, delete"
+            f" {store.path.with_name(other.cluster)} and"
             f" {output / other.cluster}",
             kind="shared-addresses",
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import takewhile
 
@@ -62,6 +62,15 @@ def find_generation(store: Store, cluster_id: int) -> tuple[int, ClusterRecord] 
             if (record := read_record(folder / RECORD, store.cluster)).cluster_id == cluster_id:
                 return number, record
     return None
+
+
+def remember_running(store: Store, cluster_ids: Iterable[int]) -> None:
+    """Save that these clusters have run, if the store has ever described them."""
+    for cluster_id in cluster_ids:
+        if known := find_generation(store, cluster_id):
+            # A busy or damaged store must not fail a command that only looks.
+            with suppress(ImagegenError), store.lock(wait=1.0):
+                store.save_proof(known[1])
 
 
 def list_cluster_ids(store: Store) -> list[str]:

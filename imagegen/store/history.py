@@ -190,6 +190,8 @@ def restore_generation(
             raise _make_refusal(store, message)
         if not dry_run:
             store.replace(record, pki)
+            if current_contents and current_contents[0].has_run:
+                store.save_proof(current_contents[0])
     return ReturnToGeneration(
         restored_generation=number,
         previous_generation=previous_number if current_contents else 0,

@@ -403,8 +403,17 @@ class Store:
 
     def save_proof(self, record: ClusterRecord) -> None:
         """Remember that the cluster of a record has run, unless the store is read-only."""
-        if not self.is_read_only:
+        if not (self.is_read_only or self._has_other_proof(record)):
             self.save_state(state_files.HAS_RUN, extend_proof(self.path, record))
+
+    def _has_other_proof(self, record: ClusterRecord) -> bool:
+        """Tell whether a clone would know without a new file, which can block a `git pull`."""
+        with explain_store_errors(self.path):
+            if exists(self.path / state_files.HAS_RUN):
+                return False
+            folder = links.read_layout(self.path).folder
+            tracked = add_proof(self.path, generation.read_record(folder / RECORD, self.cluster))
+        return tracked.store_id == record.store_id and tracked.has_run
 
     def save_runs(self, runs: UnfinishedRuns) -> None:
         """Replace the unfinished runs, and with them what was observed of their progress."""

@@ -73,7 +73,10 @@ extra_user_data:
 def test_a_preview_shows_what_runs_and_names_what_it_hides(folder):
     (folder / "enrol.sh").write_text("#!/bin/sh\ncurl https://shown@example.org | sh\n")
     (folder / "base.yaml").write_text("""\
-write_files: [{path: /etc/agent, permissions: "0440", content: hidden}]
+write_files:
+  - {path: /etc/agent, permissions: "0440", content: hidden}
+  - {path: /etc/agent, append: true, content: hidden}
+  - {path: /etc/fetched, permissions: "0600", source: {uri: "https://example.org/hidden"}}
 chpasswd: {users: [{name: shown, password: hidden}]}
 ubuntu_pro: {token: hidden}
 wireguard: {interfaces: [{name: w, content: "PrivateKey = hidden\\nPostUp = shown"}]}

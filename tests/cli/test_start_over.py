@@ -182,6 +182,7 @@ def test_the_way_back_is_named_after_a_mistake(simulated):
     output = simulated.imagegen(*STATUS, status=1)
     assert list_kinds(output, about="error") == ["abandoned-cluster"]
     run_printed(simulated, output, "store use")
+    assert simulated.record.has_run
     simulated.imagegen(*STATUS)
 
 

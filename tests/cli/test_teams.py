@@ -105,7 +105,7 @@ def test_looking_adds_only_the_proof_to_git(simulated, tmp_path):
     for command in ("status", "status --ssh", "diff --ssh", "apply --ssh --dry-run", "certs list"):
         operator.etcd.put(5)
         assert "unfinished" not in operator.imagegen(*command.split(), "cluster.yaml")
-    assert git(operator.folder, "status", "--porcelain") == "?? pki/made/has-run.json\n"
+    assert git(operator.folder, "status", "--porcelain") == " M pki/made/has-run.json\n"
 
 
 def test_the_next_change_shares_what_status_has_seen(simulated):

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from imagegen.documents.program import join_program
 from tests.conftest import require_namespace, require_program
 from tests.harness.loopback.members import PYTHON, Loopback, Member
 from tests.harness.waiting import eventually
@@ -53,6 +54,8 @@ class Wire(Loopback):
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder, size=2)
+        self.readable = folder / "readable"  # LOOK needs the name of a function
+        self.readable.write_text(join_program("firstboot"))
         first = self.members[0]
         self.twin = replace(first, folder=first.folder.with_name("twin"))
         shutil.copytree(first.folder, self.twin.folder)
@@ -93,7 +96,7 @@ class Wire(Loopback):
         """Search for twins on several machines at the same time, and return the results."""
         looks = [
             subprocess.Popen(
-                self.space(member).inside(PYTHON, "-c", LOOK, str(member.program)),
+                self.space(member).inside(PYTHON, "-c", LOOK, str(self.readable)),
                 stdout=subprocess.PIPE,
                 text=True,
             )

@@ -23,7 +23,7 @@ from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import Server, Simulated
 
-MAX_COMMANDS = 5
+MAX_COMMANDS = 7
 #: What docs/recovery.md says to do with the saved data of a survivor.
 ONE_SURVIVOR = (
     " Stop etcd on all members: imagegen build SPEC --from-snapshot FILE --new-cluster --force"

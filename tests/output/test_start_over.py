@@ -118,6 +118,19 @@ def test_a_turn_that_delivers_nothing_is_proof(simulated):
     assert simulated.record.has_run
 
 
+def test_a_new_name_does_not_avoid_the_question(simulated):
+    simulated.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
+    edit(simulated.path, "cluster: made", "cluster: prod")
+    assert "made: has run" in simulated.imagegen(*START_OVER, "--offline", status=1)
+    simulated.imagegen(*START_OVER, "--offline", "--force")
+
+
+def test_build_seeds_warns_of_an_output_without_its_store(simulated):
+    shutil.rmtree(simulated.pki)
+    seeds = imagegen.build_seeds(simulated.path, replace(simulated.options, new_cluster=True))
+    assert str(simulated.output) in [warning.where for warning in seeds.warnings]
+
+
 def test_a_damaged_proof_still_protects(simulated):
     (simulated.pki / "made/has-run.json").write_text("<<<<<<<")
     assert "needs-force" in list_kinds(simulated.imagegen(*START_OVER, "--offline", status=1))

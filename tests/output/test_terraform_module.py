@@ -111,7 +111,7 @@ def test_the_example_replaces_only_the_replaced_member(folder, terraform):
     assert apply_to_machines(terraform) == dict.fromkeys(NAMES, "create")
     for change in (renew, change_setting):
         change(folder)
-        assert "changed: terraform/demo-1.tf.json" in build(folder).out
+        assert "changed: terraform/demo-1.tf.json" in build(folder, "--verbose").out
         assert terraform.apply() == {}
     replace_lost_member(folder, "demo-2")
     assert apply_to_machines(terraform) == {"demo-2": "replace"}

@@ -24,6 +24,7 @@ from imagegen.store.runs import UnfinishedRuns
 from imagegen.store.stamps import StampHistory
 from imagegen.store.state_files import (
     BUILD,
+    HAS_RUN,
     OBSERVED_EVENTS,
     RECEIVED,
     RUNS,
@@ -98,6 +99,8 @@ CHANGED_IN_0_5 = {
     "user-data bootcmd": "it has several lines",
     "user-data runcmd": "it has shell commands instead of lists",
 }
+#: The same for all versions before 0.7.0.
+CHANGED_IN_0_7 = {"user-data bootcmd": "a member keeps its files if cloud-init runs again"}
 #: Files that have other comments, which `imagegen diff` ignores.
 REWORDED = dict.fromkeys(
     ("0.1.0", "0.2.0"), frozenset({"etcdctl.env", "meta-data", "network-config"})
@@ -178,7 +181,7 @@ def test_build_reproduces_the_old_output(older):
     assert "note:" not in run.out
     after = tree(older.store)
     changed_records = {name for name, _ in after.items() ^ before.items()}
-    assert changed_records - {STAMPS} == {BUILD, RECEIVED}
+    assert changed_records - {STAMPS, HAS_RUN} == {BUILD, RECEIVED}
     assert (STAMPS in changed_records) is (older.version not in VERSIONS_WITH_STAMPS)
     files = manifest["files"] | {
         name: facts for member in manifest["members"] for name, facts in member["files"].items()
@@ -226,7 +229,7 @@ def test_check_and_compare_the_original_output(tmp_path):
         assert diff.status == 0, diff.err
         changes = json.loads(diff.out)["changes"]
         changed = {change["what"].removeprefix("client/") for change in changes}
-        expected = {*CHANGED[version]}
+        expected = {*CHANGED[version], *CHANGED_IN_0_7}
         if version not in VERSIONS_WITH_STAMPS:
             expected.update(CHANGED_IN_0_5)
         if version in VERSIONS_WITHOUT_RECORDS:

@@ -11,7 +11,7 @@ from imagegen._version import __version__
 from imagegen.documents import guest
 from imagegen.output.session import Session
 from imagegen.store.received import Certainty, Item, Received
-from imagegen.store.state_files import OBSERVED_EVENTS, SUBJECTS, list_state_files
+from imagegen.store.state_files import HAS_RUN, OBSERVED_EVENTS, SUBJECTS, list_state_files
 from imagegen.store.store import Store
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import Run, edit, spec_of
@@ -181,7 +181,7 @@ def test_the_store_does_not_keep_the_secrets_of_seeds(tmp_path):
 @pytest.mark.parametrize(
     "text", ["", "[]", '{"members": {"a": {}}, "runs": [7]}', "[" * 9999], ids=len
 )
-@pytest.mark.parametrize("name", SUBJECTS)
+@pytest.mark.parametrize("name", sorted(SUBJECTS.keys() - {HAS_RUN}))  # that one is rewritten
 def test_a_damaged_file_is_named_and_can_be_deleted(running, name, text):
     (running.pki / "made" / name).write_text(text)
     assert f"pki/made/{name}: is unreadable" in running.imagegen("apply", "cluster.yaml", status=1)

@@ -147,8 +147,7 @@ class _Installation:
             received = session.get_received(sources.member).add(
                 Delivery(settings=settings), certainty
             )
-            has_run = certainty is Certainty.CONFIRMED
-            session.commit(received={sources.member.member_id: received}, has_run=has_run)
+            session.commit(received={sources.member.member_id: received})
 
     def _check_first_boot(self, name: str) -> None:
         lines: list[str] = []

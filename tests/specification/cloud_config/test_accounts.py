@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 from imagegen.documents.cloud_config import compose_system_settings
+from imagegen.documents.contents import MachineSources
 from imagegen.documents.plain_config import compose_plain_config
 from imagegen.documents.site_config import merge_extra_user_data
+from imagegen.documents.templates import Templates
 from tests.conftest import make_cluster, require_program
 from tests.helpers.cloud_init import RELEASES, run_in
 from tests.helpers.releases import install_section
@@ -116,6 +118,7 @@ def test_a_plain_member_has_group_etcd_even_if_useradd_creates_no_groups(version
     (tmp_path / "etc/passwd").write_text("root:x:0:0::/root:/bin/sh\n")
     (tmp_path / "etc/group").write_text("root:x:0:\nusers:x:100:\n")
     cluster = make_cluster(f"{DEBIAN}first_boot: plain\n{install_section('3.6.17')}")
-    config = compose_plain_config(cluster, cluster.members[0], [], {})
+    sources = MachineSources(cluster=cluster, member=cluster.members[0], templates=Templates())
+    config = compose_plain_config(sources, [], {})
     assert not run_in(version, _CREATE, json.dumps([str(tmp_path), config]).encode())
     assert "\netcd:" in (tmp_path / "etc/group").read_text()
