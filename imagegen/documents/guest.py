@@ -55,6 +55,8 @@ PROGRAMS = (ETCD, "/usr/local/bin/etcdctl", "/usr/local/bin/etcdutl")
 #: In this file, first boot sets cloud-init's datasources for boots without the seed. The last
 #: file counts, and images have names such as 99_nocloud.cfg.
 DATASOURCES = "/etc/cloud/cloud.cfg.d/zz-imagegen.cfg"
+#: A link with which first boot shows its state above the login prompt.
+LOGIN_NOTICE = "/etc/issue.d/imagegen.issue"
 CONSOLE = "/dev/console"
 BACKUP_PROGRAM = "/usr/local/lib/imagegen/backup"
 BACKUP_CONFIG = "/etc/imagegen/backup.json"

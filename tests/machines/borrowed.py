@@ -34,9 +34,8 @@ _ADD_VOLUME = (
 @contextmanager
 def _serve_release(testbed: Testbed, cluster: ContainerCluster) -> Iterator[dict]:
     """Yield the spec's section for the release to which the package can be upgraded."""
-    minor = "3.5" if cluster.spec["distribution"] == "debian-12" else "3.6"
     with serve_folder(testbed, cluster.folder.name) as (served, url):
-        yield pin_files(real_archive(served, minor)[0], url=url)
+        yield pin_files(real_archive(served, "3.5")[0], url=url)
 
 
 def _install(cluster: ContainerCluster, options: str = "") -> None:
