@@ -72,6 +72,7 @@ def test_running_members_lose_timers_that_the_spec_no_longer_has(section):
     obsolete = set(update.list_obsolete_paths(files))
     assert [file.path for file in files] == [
         guest.NEEDRESTART,
+        guest.UNINSTALL_SCRIPT,
         guest.SEED_GUARD,
         *([TIMER] if section else []),
         guest.PROGRAM,

@@ -11,7 +11,7 @@ from tests.harness.virtual.container import Container
 from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.testbed import Testbed
 from tests.helpers.git import export
-from tests.helpers.releases import real_archive
+from tests.helpers.releases import real_archive, upstream
 
 from .drill import require
 from .events import RELEASE_0_6, check_unchanged
@@ -35,7 +35,7 @@ _ADD_VOLUME = (
 def _serve_release(testbed: Testbed, cluster: ContainerCluster) -> Iterator[dict]:
     """Yield the spec's section for the release to which the package can be upgraded."""
     with serve_folder(testbed, cluster.folder.name) as (served, url):
-        yield pin_files(real_archive(served, "3.5")[0], url=url)
+        yield pin_files(real_archive(served, upstream("3.5"))[0], url=url)
 
 
 def _install(cluster: ContainerCluster, options: str = "") -> None:

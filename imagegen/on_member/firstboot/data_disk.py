@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import time
 from pathlib import Path
 
@@ -61,6 +62,8 @@ def read_signatures(device: str) -> list[dict[str, str]]:
 
 def list_mount_points(device: str) -> list[str]:
     """Return where a disk, its partitions and its volumes are mounted."""
+    if not shutil.which("lsblk"):
+        return []
     status, listing = run_program("lsblk", "-nro", "MOUNTPOINT", device)
     return [] if status else listing.split()
 

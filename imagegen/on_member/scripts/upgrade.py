@@ -74,15 +74,19 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
         release, packages = find_packages(config["install"]["packages"])
     else:
         release = str(config["install"]["version"])
+    # The package can have the same version as the release that replaces it, and the reverse.
+    leaves_package = packages is None and not back and not exists(etcd.unit)
+    leaves_release = packages is not None and etcd.read_link() is not None
     try:
-        if release == running and not packages and (packages is None or not etcd.read_link()):
+        if release == running and not (packages or leaves_package or leaves_release):
             say(f"etcd {running} is already running", kind="unchanged")
         else:
             check_conditions(etcd, running, release)
             if packages is None:
                 check_owners_programs(etcd)
                 fetch(etcd, release, folder)
-            if not exists(etcd.unit):
+            is_fetched = leaves_package and release == running
+            if not exists(etcd.unit) and not is_fetched:
                 copy_packaged_etcd(etcd, running)
             prepare_wal(etcd, running, release)
             switch(etcd, running, release, packages)

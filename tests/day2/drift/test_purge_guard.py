@@ -22,3 +22,9 @@ def test_a_release_does_not_replace_the_owners_program(simulated):
         simulated["b"].write(path, b"")
     append(simulated.path, install_section("3.6.17"))
     assert "would replace /usr/local/bin/etcdctl" in simulated.imagegen("upgrade", *SSH, status=1)
+
+
+def test_a_release_also_replaces_a_package_of_the_same_version(simulated):
+    append(simulated.path, install_section(simulated["b"].server.version))
+    simulated.imagegen("upgrade", *SSH)
+    assert simulated["b"].server.locate(guest.ETCD_UNIT).exists()
