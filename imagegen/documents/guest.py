@@ -23,8 +23,9 @@ GATE = f"{STATE_DIRECTORY}/etcd-may-start"
 PENDING = f"{STATE_DIRECTORY}/etcd-must-restart"
 #: Marks a machine from which imagegen's files were removed. Its package of etcd may still be there.
 REMOVED = f"{STATE_DIRECTORY}/removed"
-#: What install.sh notes for the removal: the directories that it has created, and the settings of a
-#: preinstalled etcd.
+#: What install.sh notes for the removal: the directories that it has created, the packages that
+#: were on hold, and the settings of a preinstalled etcd.
+OWNERS_HOLDS = f"{STATE_DIRECTORY}/owners-holds"
 NEW_DIRECTORIES = f"{STATE_DIRECTORY}/new-directories"
 OWNERS_DEFAULTS = f"{STATE_DIRECTORY}/owners-settings"
 #: A command of the site creates this file so that first boot no longer waits for cloud-init.

@@ -8,6 +8,7 @@ import pytest
 
 from imagegen.documents import guest
 from imagegen.documents.output_names import SCRIPT
+from tests.harness.simulation import scripts
 from tests.harness.simulation.ssh import SimulatedHost
 from tests.helpers.kinds import list_kinds
 
@@ -92,3 +93,10 @@ def test_only_such_a_machine_gets_the_script_that_its_removal_names(simulated):
     output = simulated.imagegen("member", "remove", "cluster.yaml", "c")
     assert (guest.UNINSTALL_SCRIPT in output, "delete its machine" in output) == (True, False)
     assert "certs revoke cluster.yaml --member c" in output
+
+
+def test_a_machine_without_the_member_is_not_renamed(simulated):
+    simulated.imagegen("apply")
+    simulated["b"].server.locate(guest.ETCD_DEFAULTS).unlink()
+    refusal = scripts.run_script(simulated["b"], simulated.get_script("a", "apply")).stderr
+    assert ("is not installed" in refusal, "hostnamectl" in refusal) == (True, False)

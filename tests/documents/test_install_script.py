@@ -122,6 +122,7 @@ def test_it_writes_the_files_of_user_data_except_those_of_the_owner(machine, nod
         ("/etc/kubernetes/manifests/etcd.yaml", "", "adopt"),
         ("/proc/7/comm", "etcd\n", "adopt"),
         ("/etc/etcd/client-crl.der", "", "would replace"),
+        ("/etc/systemd/system/etcd.service.d/old.conf", "ExecStart=", "old.conf"),
         ("/etc/etcd", "", "not a writable directory"),
         ("/etc/fstab", "LABEL=a /var/lib/etcd/ ext4 nofail", "is not mounted"),
         ("/etc/fstab", "LABEL=a /var/lib ext4 nofail", "is not mounted"),
@@ -337,3 +338,11 @@ def test_the_removal_refuses_while_etcd_runs(machine, node):
     machine.add_program("systemctl", "echo MainPID=7")
     before = machine.files
     assert (machine.uninstall().returncode, machine.files) == (1, before)
+
+
+def test_the_removal_keeps_the_owners_releases_and_hold(machine, node):
+    program = machine.write("/opt/etcd/3.4.9/etcdctl", "")
+    machine.locate("/opt/etcd/current").symlink_to("3.4.9")
+    machine.add_program("apt-mark", 'echo etcd-server; echo "$1" >>/run/calls')
+    assert (machine.install(node).stderr, machine.uninstall().stderr) == ("", "")
+    assert (program.exists(), "unhold" in machine.calls) == (True, False)

@@ -195,6 +195,8 @@ def purged(testbed: Testbed, *, has_seed: bool = False, is_older: bool = False) 
             cluster.source = ROOT
             require("purge" in cluster.imagegen("diff --ssh"), "the risk is not named")
             cluster.imagegen("apply --ssh --yes")
+        if not is_older:  # this brings back the package's scripts
+            cluster.machines[0].sh(f"{_APT} install --reinstall etcd-server")
         cluster.machines[0].sh(f"{_APT} purge etcd-server; systemctl is-active etcd")
         _reboot_and_check(cluster)
     return "etcd kept running, and the data survived"

@@ -110,7 +110,7 @@ def find_closed_directories(config: SuitabilityConfig) -> Iterator[FailedError]:
     written = (*own, *(Path(path).parent for path in config["paths"]))
     for folder in sorted({next(filter(exists, (path, *path.parents))) for path in written}):
         if not (folder.is_dir() and os.access(folder, os.W_OK)):
-            hint = "make it one, or choose another directory in the spec"
+            hint = "make it one; the spec can move only the data and the certificates"
             yield FailedError(f"{folder} is not a writable directory", hint)
     used = [*own, *(Path(path).resolve() for path in member["tls"].values())]
     if member["install"].get("version"):

@@ -25,6 +25,7 @@ from imagegen.on_member.firstboot.storage_obstacles import (
 )
 from imagegen.on_member.firstboot.system_obstacles import (
     find_missing_addresses,
+    find_other_commands,
     find_package_obstacles,
     find_used_ports,
     find_wrong_system,
@@ -56,6 +57,7 @@ def judge_machine(config: SuitabilityConfig) -> tuple[str, list[Exception]]:
     for check in (
         find_other_etcd(config, present, data),
         find_other_files(config, present),
+        find_other_commands(member),
         find_wrong_system(config),
         find_package_obstacles(member, is_repeated=was_member(config), has_etcd_data=bool(data)),
         find_used_ports(config, present),
@@ -134,7 +136,7 @@ def find_wrong_script(
             f"{CHECK_SCRIPT}. To retire the running member, see `imagegen docs existing uninstall`",
         )
     if exists(Path(member["finished"])):
-        hint = "this script is out of date: add or replace the member with `imagegen member`"
+        hint = "it can return only as a new member: see `imagegen docs existing uninstall`"
         return FailedError("this member has run before, and was uninstalled", hint)
     return None
 

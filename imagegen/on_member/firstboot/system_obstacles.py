@@ -13,7 +13,7 @@ from typing import Any
 from imagegen.on_member.common.contract import FirstBootConfig, SuitabilityConfig
 from imagegen.on_member.common.environment import parse_environment
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import locate
+from imagegen.on_member.common.files import list_matching, locate
 from imagegen.on_member.common.release import find_pinned_file
 from imagegen.on_member.common.system import run_program
 from imagegen.on_member.firstboot.machine import can_bind
@@ -66,6 +66,15 @@ def find_wrong_system(config: SuitabilityConfig) -> Iterator[FailedError]:
         yield FailedError("etcd is not installed", "change install.mode in the spec")
     if member["install"].get("files"):
         find_pinned_file(member)
+
+
+def find_other_commands(member: FirstBootConfig) -> Iterator[FailedError]:
+    """Yield the drop-ins that would start another program than the etcd of the spec."""
+    if member["install"]["mode"] == "preinstalled":
+        return
+    for path in list_matching(locate(member, "etc/systemd/system/etcd.service.d"), "*.conf"):
+        if "imagegen" not in path.name and re.search(rb"(?m)^\s*ExecStart\s*=", path.read_bytes()):
+            yield FailedError(f"{path} would replace etcd's command", "move that file away")
 
 
 def find_package_obstacles(

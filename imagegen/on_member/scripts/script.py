@@ -58,13 +58,19 @@ def check_machine(config: ScriptConfig) -> None:
     member, host = config["member"], os.uname().nodename.partition(".")[0]
     if os.geteuid():
         raise FailedError("this script must run as root")
+    settings = Path(config["settings"])
+    if host != member and not exists(settings):
+        raise FailedError(
+            f"{member} is not installed on this machine, whose host name is {host}",
+            "check the member's address. For a machine that exists, see `imagegen docs existing`",
+            kind="wrong-machine",
+        )
     if host != member and not exists(locate(config, EXISTING)):
         raise FailedError(
             f"this script is for {member}, but this machine's host name is {host}",
             f"run it on {member}. If this is {member}, rename it: hostnamectl hostname {member}",
             kind="wrong-machine",
         )
-    settings = Path(config["settings"])
     text = settings.read_text(errors="replace")
     if parse_environment(text).get("ETCD_NAME") != member:
         raise FailedError(f"ETCD_NAME in {settings} is not {member}", kind="wrong-machine")
