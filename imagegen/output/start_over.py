@@ -87,7 +87,7 @@ def note_kept_authorities(session: Session, pki: Pki) -> Iterator[Problem]:
 def move_orphaned_output(session: Session) -> list[Problem]:
     """Move an output aside if its store is gone, because it may have the last copy of the keys."""
     directory = session.directory
-    if session.existing or not has_build(directory):
+    if session.existing or not (session.options.new_cluster and has_build(directory)):
         return []
     endings = chain([".old"], (f".old-{number}" for number in count(2)))
     paths = (directory.with_name(directory.name + ending) for ending in endings)

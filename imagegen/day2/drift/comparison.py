@@ -160,6 +160,11 @@ def _check_purge_guard(pair: MemberPair) -> Iterator[Difference]:
     if present >= {*IDLE_PACKAGE} and guest.PURGE_GUARD not in present:
         what = "is missing, so a purge of the idle package etcd-server would delete etcd's data"
         yield pair.differ(DifferenceKind.FILE, guest.PURGE_GUARD, what, APPLY)
+    package, release = IDLE_PACKAGE
+    etcd, pinned = pair.state.report["etcd"], pair.sources.cluster.spec.install.release_version
+    if etcd and etcd["version"] == pinned and package in present and release not in present:
+        what = "still runs from the package, whose purge would delete its data"
+        yield pair.differ(DifferenceKind.VERSION, "etcd", what, "imagegen upgrade SPEC --ssh")
 
 
 def _compare_file(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:

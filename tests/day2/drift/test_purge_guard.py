@@ -26,5 +26,7 @@ def test_a_release_does_not_replace_the_owners_program(simulated):
 
 def test_a_release_also_replaces_a_package_of_the_same_version(simulated):
     append(simulated.path, install_section(simulated["b"].server.version))
+    simulated["b"].write(f"{guest.PACKAGE_INFO}.postrm", b"")
+    assert "still runs from the package" in simulated.imagegen(*DIFF, status=2)
     simulated.imagegen("upgrade", *SSH)
     assert simulated["b"].server.locate(guest.ETCD_UNIT).exists()
