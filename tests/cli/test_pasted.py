@@ -1,4 +1,4 @@
-"""Commands that we tell people to run can be run_suggested, and do what they are named for."""
+"""The commands that imagegen prints work when they are pasted."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ _END = {"&&", "||", "|", ";", ">", "<"}
 
 def find_pages() -> list[Path]:
     """Return every document, relative to the repository."""
-    pages = [*ROOT.glob("*.md")]
+    pages = [*ROOT.glob("*.md"), ROOT / "tests/README.md"]
     for folder in ("docs", "examples", "packer", "cloud_init_templates"):
         pages += (ROOT / folder).rglob("*.md")
     return sorted(path.relative_to(ROOT) for path in pages)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from imagegen import spec_schema
 from tests.conftest import ROOT
 from tests.helpers.command import Run, append, edit
 from tests.helpers.kinds import list_kinds
@@ -43,16 +44,35 @@ def assert_is_refused(spec, words):
     assert not (spec.parent / "out/c").exists()
 
 
+SSH_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI" + "A" * 43
+#: The top-level settings that install.sh honours, or that do not concern the machine.
+SUPPORTED = {
+    *("authentication", "backup", "bootstrap_until", "client_endpoints", "clients", "cluster"),
+    *("data_disk", "distribution", "domain", "etcd", "first_boot", "format", "members", "pki"),
+    *("renewal", "secrets", "ssh", "targets", "templates", "token"),
+}
+#: The settings that only cloud-init could apply, each with an example.
+REFUSED = {
+    "after_boot": "after_boot: scrub",
+    "extra_user_data": "extra_user_data: {packages: [jq]}",
+    "hosts": "hosts: [{address: 10.0.0.9, names: [other]}]",
+    "install.apt": "install: {apt: {proxy: 'http://p.test'}}",
+    "network.dhcp": "network: {dhcp: true}",
+    "ntp": "ntp: {servers: [10.0.0.9]}",
+    "ssh_authorized_keys": f"ssh_authorized_keys: [{SSH_KEY}]",
+    "users": "users: [{name: ops}]",
+}
+
+
+def test_each_setting_is_supported_or_refused():
+    """Make install.sh honour a new setting, or refuse it in output/existing_machines.py."""
+    refused = [name.partition(".")[0] for name in REFUSED]
+    assert sorted(spec_schema()["properties"]) == sorted((*SUPPORTED, *refused))
+
+
 def test_settings_without_effect_are_an_error(spec):
-    settings = {
-        "network.dhcp": "network: {dhcp: true}",
-        "users": "users: [{name: ops}]",
-        "install.apt": "install: {apt: {proxy: 'http://p.test'}}",
-        "extra_user_data": "extra_user_data: {packages: [jq]}",
-        "after_boot": "after_boot: scrub",
-    }
-    append(spec, "\n".join(settings.values()))
-    assert_is_refused(spec, settings)
+    append(spec, "\n".join(REFUSED.values()))
+    assert_is_refused(spec, REFUSED)
 
 
 def test_a_plain_first_boot_is_an_error(spec):
