@@ -18,7 +18,7 @@ from imagegen.pki.issue import issue_pki
 from imagegen.specification.model import Spec
 
 #: Each pattern matches what precedes a secret, and then the secret.
-_PEM = r"(-----BEGIN [A-Z ]*{}-----\s*)[\w+/=\\][\w+/=\s\\]*?(?=\s*-----END )"
+_PEM = r"(-----BEGIN [A-Z ]*{}-----\s*)[\w+/=\\][\w+/=\s\\:,-]*?(?=\s*-----END )"
 _PRIVATE_KEY = re.compile(_PEM.format("PRIVATE KEY"))
 #: These are hidden unless the site has written them. The last one is a digest in member.json.
 _OWN_TEXTS = (

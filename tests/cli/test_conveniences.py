@@ -88,6 +88,15 @@ wireguard: {interfaces: [{name: w, content: "PrivateKey = hidden\\nPostUp = show
     assert ("/etc/agent" in run.err, "printed as written" in run.err) == (True, True)
 
 
+def test_a_preview_hides_a_key_with_headers(folder):
+    label = "RSA PRIVATE KEY-----"
+    key = f"-----BEGIN {label}\nProc-Type: 4,ENCRYPTED\n\nhidden\n-----END {label}"
+    (folder / "enrol.sh").write_text(f"#!/bin/sh\necho '{key}' >/shown\n")
+    append(folder / "cluster.yaml", "extra_user_data: [enrol.sh]\n")
+    preview = Run("render", "--preview", cwd=folder).out
+    assert ("shown" in preview, "hidden" in preview) == (True, False)
+
+
 @pytest.mark.slow
 def test_secret_files_are_kept_out_of_git(folder):
     def list_warned():

@@ -141,7 +141,7 @@ def corrected_older(testbed: Testbed) -> str:
 
 
 def rejoined(testbed: Testbed) -> str:
-    """Wait for a blocked member. Then remove it as the command says, and add its machine again."""
+    """Wait for a missing member. Then remove it as the command says, and add its machine again."""
     with ContainerCluster(testbed, 2) as cluster:
         cluster.boot_existing()
         progress = _fail(cluster, options="--member demo-1 --wait 45s")
