@@ -30,28 +30,9 @@ _PLAIN = re.compile(r"[A-Za-z/](?:[ -+\--Z\\^-z|~]*[!-+\--Z\\^-z|~])?")
 DUMPER: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 
 
-class _FastLoader(LOADER):  # type: ignore[misc, valid-type]
-    """A safe loader that is three times as fast for plain texts, lists and mappings."""
-
-    def construct_document(self, node: yaml.Node) -> Any:
-        """Return the value of a document, given its root node."""
-        return self._construct_value(node)
-
-    def _construct_value(self, node: yaml.Node) -> Any:
-        kind, tag = type(node), node.tag
-        if kind is yaml.ScalarNode and tag == "tag:yaml.org,2002:str":
-            return node.value
-        if kind is yaml.SequenceNode and tag == "tag:yaml.org,2002:seq":
-            return [self._construct_value(item) for item in node.value]
-        keys = node.value if kind is yaml.MappingNode and tag == "tag:yaml.org,2002:map" else ()
-        if keys and all(key.tag == "tag:yaml.org,2002:str" for key, _ in keys):
-            return {key.value: self._construct_value(value) for key, value in keys}
-        return self.construct_object(node, deep=True)
-
-
 def load_trusted_yaml(text: str) -> Any:
     """Load YAML that imagegen wrote."""
-    return yaml.load(text, Loader=_FastLoader)  # noqa: S506  # a safe loader
+    return yaml.load(text, Loader=LOADER)  # noqa: S506  # a safe loader
 
 
 def load_untrusted_mapping(text: str | bytes) -> dict[Any, Any]:

@@ -14,7 +14,7 @@ from imagegen.cli.hints import complete_problems
 from imagegen.cli.inputs import parse_now
 from imagegen.cli.output import print_message, print_problems
 from imagegen.inspection.path_check import find_problems
-from imagegen.output.draft import DEADLINE_PASSED
+from imagegen.output.stale_seeds import DEADLINE_PASSED
 
 
 def check(

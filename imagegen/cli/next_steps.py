@@ -28,8 +28,8 @@ from imagegen.documents.output_names import (
 )
 from imagegen.etcd.destructive_advice import suggest_start_over
 from imagegen.output.changes import OTHER_VERSION, ChangeEffect
-from imagegen.output.draft import DEADLINE_PASSED, NOT_BUILT
 from imagegen.output.key_files import find_key_files
+from imagegen.output.stale_seeds import DEADLINE_PASSED, NOT_BUILT
 from imagegen.pki.model import DEFAULT_CLIENT
 from imagegen.specification.software import Software
 from imagegen.store.record import MemberAdded, MemberPromoted

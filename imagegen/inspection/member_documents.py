@@ -30,7 +30,7 @@ from imagegen.etcd.variable_combinations import check_settings
 from imagegen.etcd.variables import list_named_files
 from imagegen.etcd.versions import Version
 from imagegen.media.encodings import get_file_text
-from imagegen.output.draft import DEADLINE_PASSED
+from imagegen.output.stale_seeds import DEADLINE_PASSED
 from imagegen.pki.certificate_checks import check_credential
 from imagegen.pki.model import Credential, Leaf, Role
 from imagegen.pki.pem import (

@@ -39,10 +39,10 @@ from imagegen.inspection.seed.source import (
     read_source,
 )
 from imagegen.inspection.site_check import check_extra_user_data
-from imagegen.output.draft import DEADLINE_PASSED, check_draft
 from imagegen.output.existing_machines import check_existing_machines
 from imagegen.output.member_packager import find_oversized_seeds
 from imagegen.output.session import Session
+from imagegen.output.stale_seeds import DEADLINE_PASSED, check_draft
 from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
 

@@ -14,11 +14,11 @@ from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import FileChanges, compare_files
 from imagegen.output.changes import Change, compare_client_files, compare_member, note_other_version
-from imagegen.output.draft import NOT_BUILT, check_draft
 from imagegen.output.manifest import read_manifest
 from imagegen.output.packaging import assemble_output, package_members
 from imagegen.output.prepare import prepare_with_store
 from imagegen.output.session import Session
+from imagegen.output.stale_seeds import NOT_BUILT, check_draft
 from imagegen.output.store_guard import check_store_matches
 from imagegen.output.terraform_module import list_managed_members
 from imagegen.pki.pem import KEY_ENDING

@@ -8,7 +8,7 @@ from __future__ import annotations
 import importlib
 import re
 import shlex
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field
 from enum import Enum, StrEnum, auto
 from functools import cache
@@ -32,25 +32,24 @@ from imagegen.targets.needs import Need, fill_in_size
 
 #: The target for machines that are already running.
 EXISTING = "existing"
-#: The targets that each module of this package defines, so that a build imports only its own.
-MODULES = {
-    "clouds": ("azure", "cloudstack", "digitalocean", "gce", "hetzner", "linode", "nutanix", "oci"),
-    "config_drive": ("config-drive",),
-    "ec2": ("ec2",),
-    "existing": (EXISTING,),
-    "generic": ("generic",),
-    "incus": ("incus",),
-    "kubevirt": ("kubevirt",),
-    "libvirt": ("libvirt",),
-    "multipass": ("multipass",),
-    "nocloud": ("hyper-v", "nocloud-dir", "nocloud-iso", "xcp-ng"),
-    "openstack": ("openstack",),
-    "proxmox": ("proxmox",),
-    "qemu": ("qemu",),
-    "terraform": ("terraform",),
-    "vsphere": ("vsphere",),
-}
-TARGET_NAMES = sorted(name for names in MODULES.values() for name in names)
+#: The modules that define targets. They are imported in this order, so the default is first.
+MODULES = (
+    "nocloud",
+    "clouds",
+    "config_drive",
+    "ec2",
+    "existing",
+    "generic",
+    "incus",
+    "kubevirt",
+    "libvirt",
+    "multipass",
+    "openstack",
+    "proxmox",
+    "qemu",
+    "terraform",
+    "vsphere",
+)
 _FOR_DATA_DISK = re.compile(r"\[\[(.*?)\]\]")
 
 
@@ -257,19 +256,24 @@ class Target:
 
 def list_targets() -> dict[str, Target]:
     """Return all targets by name, in alphabetical order."""
-    return {name: load_target(name) for name in TARGET_NAMES}
+    return dict(sorted((target.name, target) for target in _import_targets()))
 
 
 @cache
 def load_target(name: str) -> Target:
     """Return the target with this name."""
-    if name not in TARGET_NAMES:
-        nearest = find_nearest(name, TARGET_NAMES)
-        hint = f"did you mean {nearest}?" if nearest else f"choose one of {', '.join(TARGET_NAMES)}"
-        raise ImagegenError(f"unknown target {name!r}", hint=hint)
-    [module] = (module for module, names in MODULES.items() if name in names)
-    targets: Iterable[Target] = importlib.import_module(f"{__package__}.{module}").TARGETS
-    return next(target for target in targets if target.name == name)
+    for target in _import_targets():
+        if target.name == name:
+            return target
+    names = list(list_targets())
+    nearest = find_nearest(name, names)
+    hint = f"did you mean {nearest}?" if nearest else f"choose one of {', '.join(names)}"
+    raise ImagegenError(f"unknown target {name!r}", hint=hint)
+
+
+def _import_targets() -> Iterator[Target]:
+    for module in MODULES:
+        yield from importlib.import_module(f"{__package__}.{module}").TARGETS
 
 
 def find_mac_address(cluster: Cluster, member: Member, targets: Iterable[Target]) -> str | None:

@@ -22,10 +22,10 @@ from imagegen.documents.contents import Sources, compose_etcd_settings
 from imagegen.documents.install_script import INSTALLED, render_install_script
 from imagegen.documents.output_names import SCRIPT
 from imagegen.live.access.ssh_errors import NotUpError
-from imagegen.output.draft import check_draft
 from imagegen.output.existing_machines import check_existing_machines, list_existing_members
 from imagegen.output.prepare import read_for_members
 from imagegen.output.session import Session, open_session
+from imagegen.output.stale_seeds import check_draft
 from imagegen.specification.secrets import Secrets
 from imagegen.store.received import Certainty, Delivery
 
