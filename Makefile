@@ -86,7 +86,7 @@ define test_with
 	PYTHONPATH=$(VENV)/$@ $(BIN)/pytest --numprocesses auto $(VERSION_TESTS) $(2)
 endef
 VERSION_TESTS = tests/cli/test_cli.py tests/cli/test_conveniences.py \
-  tests/cli/test_docs_command.py tests/live/test_grpc.py
+  tests/cli/commands/test_docs_command.py tests/live/test_grpc.py
 # These read the types of options as the pinned Typer has them.
 TYPER_TESTS = tests/compatibility/test_compatibility.py tests/docs/test_docs.py
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import typer
 
 from imagegen.base.problems import ImagegenError, create_note
+from imagegen.cli.display.screen import SCREEN
 from imagegen.cli.inputs import read_password
-from imagegen.cli.screen import SCREEN
 from imagegen.live.access.direct import RouteWitness
 from imagegen.live.access.machines import list_machines
 from imagegen.live.access.member_access import MemberAccess

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from imagegen.base.problems import Problem
 from imagegen.base.wording import format_count
-from imagegen.cli.output import print_message, print_notes, print_problems, print_table
+from imagegen.cli.display.output import print_message, print_notes, print_problems, print_table
 from imagegen.cluster.cluster import Cluster
 from imagegen.etcd.ids import format_id
 from imagegen.output.artifacts import FileChanges

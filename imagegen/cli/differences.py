@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from imagegen.cli.output import print_message
+from imagegen.cli.display.output import print_message
 from imagegen.day2.drift.difference import Difference
 
 

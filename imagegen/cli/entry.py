@@ -12,10 +12,10 @@ import typer
 from imagegen._version import __version__
 from imagegen.base.commit import describe_commit
 from imagegen.base.problems import ImagegenError, Problem
-from imagegen.cli.commands import COMMANDS, HEADINGS
+from imagegen.cli.command_list import COMMANDS, HEADINGS
 from imagegen.cli.debug import DEBUG_HELP, enable_debug_log
+from imagegen.cli.display.output import print_problems
 from imagegen.cli.groups import make_group_class
-from imagegen.cli.output import print_problems
 
 app = typer.Typer(
     name="imagegen",

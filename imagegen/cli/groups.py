@@ -27,7 +27,7 @@ class Command(NamedTuple):
     """A command whose module is not yet imported.
 
     Modules are named after the first word of a command, and functions after the last one:
-    ``store use`` is the function ``use`` in ``imagegen.cli.store``.
+    ``store use`` is the function ``use`` in ``imagegen.cli.commands.store``.
     """
 
     #: The line in the group's help. The command's own help is the function's docstring.
@@ -169,6 +169,6 @@ def load_function(command: Command, *words: str) -> Callable[..., None]:
     """Import the function of a command."""
     # Functions cannot be called `list`, because annotations use Python's list.
     name = "list_" if words[-1] == "list" else words[-1].replace("-", "_")
-    module = import_module(f"imagegen.cli.{command.module or words[0]}")
+    module = import_module(f"imagegen.cli.commands.{command.module or words[0]}")
     function: Callable[..., None] = getattr(module, name)
     return function

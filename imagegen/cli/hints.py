@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from imagegen.base.problems import Problem
-from imagegen.cli.commands import COMMANDS
+from imagegen.cli.command_list import COMMANDS
 from imagegen.cli.groups import Command, Group, load_function, running_parameters
 
 #: The command that brings the seeds up to date.

@@ -13,8 +13,8 @@ import typer
 from imagegen.base.files import SMALL_FILE, read_small_file
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors
 from imagegen.base.timestamps import parse_timestamp
-from imagegen.cli.output import print_problems
-from imagegen.cli.screen import SCREEN
+from imagegen.cli.display.output import print_problems
+from imagegen.cli.display.screen import SCREEN
 from imagegen.inputs.load import LoadedSpec, load_specs, read_spec_text
 from imagegen.inputs.options import Options
 from imagegen.pki.passphrase import Passphrase, PassphrasePrompt

@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 
 from imagegen.base.problems import ImagegenError, Problem, raise_errors, soften_errors
 from imagegen.cli.access import reach_cluster, reach_members
+from imagegen.cli.display.output import print_message, print_problems
 from imagegen.cli.hints import complete_problems, select_spec
-from imagegen.cli.output import print_message, print_problems
 from imagegen.day2.data.old_cluster_check import check_old_cluster_stopped
 from imagegen.day2.data.survivors import compare_with_survivors
 from imagegen.inputs.load import LoadedSpec

@@ -11,10 +11,10 @@ from rich.live import Live
 from rich.text import Text
 
 from imagegen.cli.access import open_access
+from imagegen.cli.display.output import print_message
+from imagegen.cli.display.screen import SCREEN
+from imagegen.cli.display.terminal import escape_controls
 from imagegen.cli.hints import REBUILD
-from imagegen.cli.output import print_message
-from imagegen.cli.screen import SCREEN
-from imagegen.cli.terminal import escape_controls
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.rollout.events import KINDS_VARIABLE, MemberEvent, Observer, Progress
 from imagegen.day2.rollout.runner import Rollout

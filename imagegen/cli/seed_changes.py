@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from imagegen.cli.output import print_message
+from imagegen.cli.display.output import print_message
 from imagegen.documents import guest
 from imagegen.output.changes import Change, ChangeEffect
 

@@ -43,7 +43,7 @@ def test_only_one_package_opens_connections():
         for path in MODULE_PATHS
         if opening.search(path.read_text())
     }
-    allowed = ("live/access/", "on_member/", "lab/", "cli/lab.py")
+    allowed = ("live/access/", "on_member/", "lab/", "cli/commands/lab.py")
     assert [path for path in paths if not str(path).startswith(allowed)] == []
 
 

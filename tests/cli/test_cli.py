@@ -22,10 +22,10 @@ import yaml
 from cryptography import x509
 from typer.core import TyperGroup
 
-from imagegen.cli.commands import COMMANDS
+from imagegen.cli.command_list import COMMANDS
+from imagegen.cli.display.output import DRY_RUN
 from imagegen.cli.entry import app
 from imagegen.cli.groups import Group
-from imagegen.cli.output import DRY_RUN
 from imagegen.media.iso_reader import read_seed
 from imagegen.pki.pem import parse_private_key
 from tests.conftest import EXAMPLES, require_program

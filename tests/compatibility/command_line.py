@@ -105,7 +105,7 @@ def describe_calls(run: Run) -> Entries:
 
 def describe_documents(run: Run, checkout: Path) -> Entries:
     """Describe the spec, the output of ``--json``, and the manifest that the calls have written."""
-    from imagegen.cli.schema import SchemaName
+    from imagegen.cli.commands.schema import SchemaName
 
     entries = _describe_json("manifest.json", json.loads(Path("out/a/manifest.json").read_text()))
     for document in SchemaName:

@@ -15,8 +15,8 @@ from random import Random
 import pytest
 
 from imagegen.base.problems import ImagegenError, Problem, ProblemsError
-from imagegen.cli import member
-from imagegen.cli.status import status as command
+from imagegen.cli.commands import member
+from imagegen.cli.commands.status import status as command
 from imagegen.cluster.identity import RecordedMember, compute_instance_id
 from imagegen.day2.data.snapshot import choose_source
 from imagegen.day2.member.change import (
@@ -790,7 +790,7 @@ def test_lost_data_is_accepted_whoever_found_it(
     place: SimulatedCluster, monkeypatch, capsys
 ) -> None:
     """Other commands report the loss too, but only `status` records it."""
-    monkeypatch.setattr("imagegen.cli.status.choose_caller", lambda *_: place.who)
+    monkeypatch.setattr("imagegen.cli.commands.status.choose_caller", lambda *_: place.who)
     spec = place.write_spec(SPEC)
     place.etcd.state = replace(place.etcd.state, revision=50)
     place.etcd.settle()
@@ -953,7 +953,7 @@ def test_no_member_is_removed_if_its_seed_cannot_be_written(
 
 def test_commands_add_replace_and_remove(place: SimulatedCluster, monkeypatch, capsys) -> None:
     """Each prints its plan and the path of the seed; the next run promotes the member."""
-    monkeypatch.setattr("imagegen.cli.member.choose_caller", lambda *_: place.who)
+    monkeypatch.setattr("imagegen.cli.commands.member.choose_caller", lambda *_: place.who)
     place.write_spec(FOUR)
     spec = place.folder / "cluster.yaml"
     roots = {"pki": place.options.pki, "output": place.options.output, "now": NOW.isoformat()}

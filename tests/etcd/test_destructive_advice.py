@@ -117,9 +117,9 @@ HARM = re.compile(
 #: drills, which affect only a lab, and the members' program, which cannot import this module.
 ALLOWED = {
     "imagegen/etcd/destructive_advice.py": r".",
-    "imagegen/cli/backup.py": r"--from-snapshot $|^ --new-cluster --force$",
-    "imagegen/cli/build.py": r".",
-    "imagegen/cli/commands.py": r"^member (replace|remove) cluster.yaml ",
+    "imagegen/cli/commands/backup.py": r"--from-snapshot $|^ --new-cluster --force$",
+    "imagegen/cli/commands/build.py": r".",
+    "imagegen/cli/command_list.py": r"^member (replace|remove) cluster.yaml ",
     "imagegen/cli/help.py": r"^--from-snapshot$",
     "imagegen/documents/render.py": r"^--from-snapshot$",
     "imagegen/lab/drills.py": r".",

@@ -20,7 +20,7 @@ from importlib import import_module
 from pathlib import Path
 
 import imagegen
-from imagegen.cli.commands import COMMANDS
+from imagegen.cli.command_list import COMMANDS
 from imagegen.cli.groups import Command, Group
 
 KEY = "PRIVATE KEY-----"

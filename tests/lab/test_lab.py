@@ -24,7 +24,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.cli.lab import DrillName
+from imagegen.cli.commands.lab import DrillName
 from imagegen.lab import debian_image, drills, virtualization
 from imagegen.lab.drills import DRILLS, DrillResult, DrillStep
 from imagegen.lab.lab import LabOptions, check_lab_requirements, open_running_lab, remove_lab

@@ -11,7 +11,7 @@ import pytest
 
 from imagegen.base.package_files import load_schema
 from imagegen.base.problems import ImagegenError
-from imagegen.cli import member
+from imagegen.cli.commands import member
 from imagegen.cli.rollout import open_rollout
 from imagegen.day2.apply import apply_settings
 from imagegen.day2.certs.certificate_selection import RevocationRequest

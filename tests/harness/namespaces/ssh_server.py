@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.cli.screen import Screen
+from imagegen.cli.display.screen import Screen
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.rollout.ssh import SshHosts
 from imagegen.live.access.machines import list_machines

@@ -221,7 +221,7 @@ class SimulatedCluster(BaseCluster):
                 patch.setattr(module, "fetch_certificates", partial(fetch_certificates, etcd))
             patch.setattr("imagegen.cli.rollout.SshHosts", partial(SimulatedHosts, self))
             # `status --wait` waits by the real clock, so it checks only once.
-            patch.setattr("imagegen.cli.status.CHECK_INTERVAL", 3600)
+            patch.setattr("imagegen.cli.commands.status.CHECK_INTERVAL", 3600)
             yield patch
 
 

@@ -1,0 +1,143 @@
+"""``imagegen apply``: apply the spec's etcd settings to running members."""
+
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from imagegen.base.problems import create_warning
+from imagegen.cli import parameters
+from imagegen.cli.differences import list_lines, print_with_remedies
+from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
+from imagegen.cli.hints import REBUILD
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
+from imagegen.cli.rollout import Display, open_rollout, print_rebuild
+from imagegen.day2.apply import SettingsDelivery, plan_settings, survey_for_apply
+from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
+from imagegen.day2.rollout.plan import ChangePlan
+from imagegen.day2.rollout.runner import Rollout
+from imagegen.documents.output_names import SCRIPT
+from imagegen.output.session import open_session
+
+
+def apply(
+    spec: parameters.Spec,
+    member: parameters.Members = None,
+    ssh: parameters.Ssh = False,
+    yes: parameters.Yes = False,
+    dry_run: parameters.DryRun = False,
+    as_json: parameters.JsonEvents = False,
+    restart: Annotated[
+        bool, typer.Option("--restart", help="With --ssh: restart etcd on every member.")
+    ] = False,
+    remove_unknown: Annotated[
+        bool,
+        typer.Option(
+            "--remove-unknown",
+            help="With --ssh: also remove the settings and CAs that were added on a member.",
+        ),
+    ] = False,
+    directory: parameters.ScriptsDirectory = None,
+    pki: parameters.Pki = PKI,
+    output: parameters.Output = OUT,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+) -> None:
+    """Write a script for each member that applies the spec's etcd settings.
+
+    With --ssh, imagegen first compares the members with the spec and the store, as `imagegen diff
+    --ssh` does. It repairs what differs, or names the command that does. For new certificates, CAs
+    and etcd releases, use `imagegen certs` and `imagegen upgrade`.
+    """
+    check_ssh_options(ssh, yes or dry_run, as_json)
+    if restart and not ssh:
+        raise typer.BadParameter("--restart requires --ssh")
+    if remove_unknown and not ssh:
+        raise typer.BadParameter("--remove-unknown requires --ssh")
+    members = tuple(dict.fromkeys(member or ()))
+    loaded, options = load_spec_and_options(
+        spec, now, pki=pki, output=output, templates=templates, members=members, dry_run=dry_run
+    )
+    if ssh:
+        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            _apply_over_ssh(rollout, directory, restart=restart, remove_unknown=remove_unknown)
+        return
+    with open_session(loaded, options) as session:
+        delivery, change = plan_settings(session, directory)
+        change.commit(session)
+    print_problems(delivery.problems)
+    if dry_run:
+        _print_dry_run(Display(yes=True, as_json=False), delivery, change, restart=False)
+    elif delivery.members:
+        _print_written(delivery)
+        _print_next_steps(delivery)
+
+
+def _apply_over_ssh(
+    rollout: Rollout, directory: Path | None, *, restart: bool, remove_unknown: bool
+) -> None:
+    survey = survey_for_apply(rollout)
+    with open_session(rollout.loaded, rollout.options) as session:
+        delivery, change = plan_settings(
+            session, directory, restart=restart, survey=survey, remove_unknown=remove_unknown
+        )
+    print_problems(delivery.problems)
+    for line in list_lines(delivery.repairs):
+        print_message(f"repair {line}")
+    print_problems(
+        create_warning(item.where, f"was not compared with the spec: {item.what}", item.hint)
+        for item in survey.failures.values()
+    )
+    _print_remaining(delivery)
+    if rollout.options.dry_run:
+        _print_dry_run(rollout.observer, delivery, change, restart=restart)
+    elif delivery.members:
+        rollout.execute(change, partial(_print_written, delivery), restart=restart)
+        print_rebuild()
+
+
+def _print_remaining(delivery: SettingsDelivery) -> None:
+    if delivery.remaining:
+        print_message("This command does not repair these differences:")
+        print_with_remedies(delivery.remaining)
+
+
+def _print_dry_run(
+    observer: Observer, delivery: SettingsDelivery, change: ChangePlan, *, restart: bool
+) -> None:
+    for name in delivery.members:
+        effect = _describe_effect(delivery, name, restart=restart)
+        observer.tell(MemberEvent(member=name, progress=Progress.PLANNED, message=effect))
+    observer.show_removals(change.removals)
+    print_message(DRY_RUN)
+
+
+def _describe_effect(delivery: SettingsDelivery, name: str, *, restart: bool) -> str:
+    if name in delivery.reported:
+        subjects = dict.fromkeys(item.subject for item in delivery.repairs if item.member == name)
+        effects = [f"repair {', '.join(subjects)}"] if subjects else []
+        if restart:
+            effects.append("restart etcd")
+        return f"would {' and '.join(effects)}" if effects else "would not change"
+    if changed := [change.what for change in delivery.changes if change.member == name]:
+        return f"would restart etcd, for {', '.join(changed)}"
+    if restart:
+        return "would restart etcd"
+    return "would restart etcd only if the script changes a file"
+
+
+def _print_written(delivery: SettingsDelivery) -> None:
+    for name in delivery.members:
+        print_message(f"wrote {delivery.directory / name / SCRIPT}")
+
+
+def _print_next_steps(delivery: SettingsDelivery) -> None:
+    print_message(f"""
+Next:
+  1. Copy each member's directory from {delivery.directory} to that member. There, run as root:
+       sh {SCRIPT}
+     Update one member at a time: wait until the script prints "done". The script restarts etcd if a
+     setting changed. If etcd then fails to start, the script restores the old settings.
+  2. Rebuild the seeds, so that new machines get the same settings:
+       {REBUILD}""")

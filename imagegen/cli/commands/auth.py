@@ -1,0 +1,167 @@
+"""``imagegen auth``: etcd's users and permissions, from the spec."""
+
+import sys
+from typing import Annotated
+
+import typer
+
+from imagegen.base.problems import ImagegenError, soften_errors
+from imagegen.cli import parameters
+from imagegen.cli.access import choose_caller, reach_cluster, reach_members
+from imagegen.cli.display.output import print_message, print_problems
+from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
+from imagegen.day2.authentication import (
+    AccessPlan,
+    apply_authentication,
+    check_store,
+    disable_authentication,
+    plan_authentication,
+    report_unknown_passwords,
+    rotate_password,
+)
+
+
+def plan(
+    spec: parameters.Spec,
+    pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+    now: parameters.Now = None,
+) -> None:
+    """Show how etcd's users and permissions differ from the spec. Nothing is changed."""
+    loaded, options = load_spec_and_options(spec, now)
+    caller = choose_caller(user, password_file)
+    with reach_cluster(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        made = plan_authentication(loaded.spec, pki, now=options.now, who=who)
+    _print_plan(made)
+    if made.unknown_passwords:
+        print_problems(soften_errors(report_unknown_passwords(made)))
+    elif made.changes:
+        print_message("To make these changes, run: imagegen auth apply SPEC")
+
+
+def apply(
+    spec: parameters.Spec,
+    pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+    now: parameters.Now = None,
+    yes: Annotated[
+        bool,
+        typer.Option(
+            "--yes",
+            help="Do not ask for confirmation, even if clients would lose all access to etcd's"
+            " data.",
+        ),
+    ] = False,
+    reset_passwords: Annotated[
+        bool,
+        typer.Option(
+            "--reset-passwords", help="Also overwrite passwords that this store has never had."
+        ),
+    ] = False,
+) -> None:
+    """Create the spec's users and permissions, then enable authentication.
+
+    If clients without permissions would lose access to all keys, it names them and asks first.
+    If this is interrupted, run it again: it continues after the last change.
+    """
+    loaded, options = load_spec_and_options(spec, now)
+    caller = choose_caller(user, password_file)
+
+    def announce(made: AccessPlan) -> None:
+        _print_plan(made)
+        if not (yes or made.is_enabled):
+            _confirm_loss_of_access(made)
+
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        apply_authentication(
+            loaded,
+            pki,
+            now=options.now,
+            who=who,
+            announce=announce,
+            say=lambda text: print_message(f"done: {text}", flush=True),
+            reset_passwords=reset_passwords,
+        )
+
+
+def disable(
+    spec: parameters.Spec,
+    pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+) -> None:
+    """Disable authentication: every client with a certificate can read and write everything.
+
+    Users and their permissions remain, so that `auth apply` can enable it again.
+    """
+    loaded, options = load_spec_and_options(spec, None)
+    caller = choose_caller(user, password_file)
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        check_store(loaded, pki, options.now, who)
+        was_enabled = disable_authentication(loaded.spec, pki, who=who)
+    print_message(
+        "disabled authentication" if was_enabled else "authentication is already disabled"
+    )
+
+
+def rotate(
+    spec: parameters.Spec,
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the client.")],
+    output: parameters.Output = OUT,
+    pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+) -> None:
+    """Change the password of a client.
+
+    etcd rejects the old password at once, so copy the new one to the client's program directly
+    afterwards.
+    """
+    loaded, options = load_spec_and_options(
+        spec, now=now, output=output, pki=pki, templates=templates
+    )
+    caller = choose_caller(user, password_file)
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        written = rotate_password(loaded, options, name, who=who)
+    for path in written:
+        print_message(f"wrote {path}")
+
+
+def _confirm_loss_of_access(made: AccessPlan) -> None:
+    clients = list(made.without_access)
+    if made.may_lock_out_old_clients:
+        clients.append("any client that predates `imagegen adopt` and is not in the spec")
+    if not clients:
+        return
+    message = f"these clients would lose all access to etcd's data: {', '.join(clients)}"
+    if not sys.stdin.isatty():
+        hint = "Give these clients `grants` in the spec. If they do not need access, pass --yes"
+        raise ImagegenError(message, hint=hint)
+    typer.confirm(f"{message}. Continue?", abort=True, err=True)
+
+
+def _print_plan(made: AccessPlan) -> None:
+    print_problems(made.problems)
+    print_message(f"authentication is {'enabled' if made.is_enabled else 'disabled'}")
+    for number, change in enumerate(made.changes, 1):
+        print_message(f"  {number}. {change.description}")
+    if not made.changes:
+        print_message("users and permissions match the spec")
+    if made.without_access:
+        print_message(f"cannot read or write keys: {', '.join(made.without_access)}")
+    if made.unknown_users:
+        print_message(
+            f"etcd users that are not in the spec (left unchanged): {', '.join(made.unknown_users)}"
+        )
+    if made.removal_commands:
+        print_message("These users keep their access. To delete any that you no longer need, run:")
+        for command in made.removal_commands:
+            print_message(f"  {command}")

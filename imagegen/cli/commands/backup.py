@@ -1,0 +1,103 @@
+"""``imagegen backup``: request, list and restore the backups that the members make."""
+
+import os
+from datetime import UTC, datetime
+from pathlib import Path
+from shlex import quote
+from typing import Annotated
+
+import typer
+
+from imagegen.base.wording import format_count
+from imagegen.cli import parameters
+from imagegen.cli.display.output import print_message, print_table
+from imagegen.cli.inputs import PKI, load_spec_and_options
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.data.backup import choose_backup, list_backups, restore_backup
+from imagegen.day2.data.backup_request import request_backup
+from imagegen.documents.guest import BACKUP_PROGRAM
+from imagegen.etcd.ids import format_id
+from imagegen.store.store import Store
+
+COLUMNS = ("ID", "CREATED (UTC)", "CLUSTER ID", "MEMBER", "REVISION", "SIZE", "RESTORED AS A TEST")
+
+
+def list_(spec: parameters.Spec) -> None:
+    """List the backups that the members have made, the newest one last.
+
+    This uses the restic on this machine. Clusters that had the same name earlier have another
+    cluster ID.
+    """
+    loaded, _ = load_spec_and_options(spec, None)
+    print_table(
+        COLUMNS,
+        (
+            (
+                backup.id,
+                f"{backup.created.astimezone(UTC):%Y-%m-%d %H:%M}",
+                backup.cluster_id,
+                backup.member,
+                backup.revisions.partition("-")[0],
+                f"{backup.size:,}",
+                "not yet" if backup.keys is None else f"yes, {format_count(backup.keys, 'key')}",
+            )
+            for backup in list_backups(loaded, os.environ)
+        ),
+    )
+
+
+def now(
+    spec: parameters.Spec,
+    ssh: Annotated[bool, typer.Option("--ssh", help="Required: ask a member over SSH.")] = False,
+    _yes: parameters.NeedlessYes = False,
+    start_over: Annotated[
+        bool,
+        typer.Option(
+            "--start-over",
+            help="Acknowledge that earlier backups are gone, and create the repository if it is"
+            " missing.",
+        ),
+    ] = False,
+    pki: parameters.Pki = PKI,
+) -> None:
+    """Make a backup now on one of the members, even if a recent one exists."""
+    if not ssh:
+        raise typer.BadParameter(
+            f"--ssh is required. Alternatively, run `{BACKUP_PROGRAM} now` as root on a member"
+        )
+    loaded, options = load_spec_and_options(spec, None, pki=pki)
+    with open_rollout(loaded, options, yes=True, as_json=False) as rollout:
+        request_backup(rollout, start_over=start_over)
+
+
+def restore(
+    spec: parameters.Spec,
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="Snapshot file to write.")],
+    backup_id: Annotated[
+        str | None,
+        typer.Option("--id", metavar="ID", help="Backup to restore. Default: the newest one."),
+    ] = None,
+    pki: parameters.Pki = PKI,
+) -> None:
+    """Write a backup to a file, which `imagegen snapshot restore` can put onto the machines.
+
+    This uses the restic on this machine, and does not change the running cluster.
+    """
+    loaded, _ = load_spec_and_options(spec, None)
+    stored = Store(pki, loaded.spec.cluster).load()
+    cluster_id = format_id(stored.record.cluster_id) if stored else None
+    backups = list_backups(loaded, os.environ)
+    # Use the real time: with SOURCE_DATE_EPOCH, new backups would seem to be from the future.
+    now = datetime.now(UTC)
+    backup = choose_backup(backups, now=now, cluster_id=cluster_id, backup_id=backup_id)
+    snapshot = restore_backup(loaded, os.environ, backup, file)
+    print_message(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
+    print_message(
+        f"  backup {backup.id} of {backup.created:%Y-%m-%d %H:%M %Z}, from {backup.member}"
+    )
+    print_message("To restore this data to the running machines:")
+    print_message(f"  imagegen snapshot restore SPEC {quote(str(file))} --ssh")
+    print_message(
+        "To restore it to a new cluster on new machines, stop etcd on all old members, then run:"
+    )
+    print_message(f"  imagegen build SPEC --from-snapshot {quote(str(file))} --new-cluster --force")

@@ -1,0 +1,424 @@
+"""``imagegen certs``: list, renew and revoke certificates."""
+
+import json
+import re
+import sys
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from imagegen.base.problems import ImagegenError, Problem, Severity
+from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
+from imagegen.cli.display.output import DRY_RUN, print_message, print_problems, print_table
+from imagegen.cli.display.screen import SCREEN
+from imagegen.cli.hints import REBUILD, complete_problems
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options, parse_now
+from imagegen.cli.rollout import open_rollout, print_rebuild
+from imagegen.day2.certs import renew as renewal
+from imagegen.day2.certs import revoke as revocation
+from imagegen.day2.certs.certificate_selection import RevocationRequest
+from imagegen.day2.certs.certificates import StoredCertificate, list_certificates
+from imagegen.day2.certs.handover import Handover
+from imagegen.day2.certs.renew import RenewalPlan
+from imagegen.day2.certs.revoke import RevocationPlan
+from imagegen.day2.rollout.runner import Rollout
+from imagegen.documents.output_names import CLIENT, SCRIPT
+from imagegen.inputs.load import load_specs
+from imagegen.inputs.options import Options
+from imagegen.output.session import open_session
+from imagegen.pki.pem import name_certificate_file
+from imagegen.store.store import Store
+
+COLUMNS = ("CERTIFICATE", "COMMON NAME", "EXPIRES", "DAYS", "SERIAL", "ISSUER", "")
+
+
+def list_(
+    specs: parameters.Specs,
+    pki: parameters.Pki = PKI,
+    output: Annotated[
+        Path | None,
+        typer.Option(
+            "-o",
+            "--output",
+            help="Build output directory. The list shows which certificates it contains.",
+            readable=False,
+        ),
+    ] = None,
+    within: Annotated[
+        int,
+        typer.Option(
+            metavar="DAYS",
+            help="Exit with status 1 if a certificate expires within this many days.",
+        ),
+    ] = 0,
+    as_json: parameters.Json = False,
+    now: parameters.Now = None,
+) -> None:
+    """List the certificates in the clusters' stores, with serial, issuer and expiry date.
+
+    Exit status 1 means that a certificate that is in use has expired. A client's certificate in the
+    build output also counts, because the client gets a newer one only with the next build.
+    """
+    options = Options(now=parse_now(now), pki=pki)
+    rows: list[dict[str, Any]] = []
+    problems: list[Problem] = []
+    for loaded in load_specs(specs, options, for_seeds=False):
+        name = loaded.spec.cluster
+        store = Store(pki, name)
+        try:
+            stored = store.load_existing()
+            built = output / name if output else None
+            certificates = list_certificates(
+                stored.pki, now=options.now, spec=loaded.spec, output=built
+            )
+            handover = Handover(
+                spec=loaded.spec, store=store, pki=stored.pki, now=options.now, within=within
+            )
+            renewed = [*handover.check_members(), *handover.check_clients(output or OUT)]
+        except ImagegenError as error:
+            problems += complete_problems(error.problems, loaded.path)
+            continue
+        rows += [{"cluster": name, **item.to_json()} for item in certificates]
+        if not as_json:
+            if len(specs) > 1:
+                print_message(f"{name}:")
+            print_table(COLUMNS, map(_format_row, certificates))
+        expiring = [problem for item in certificates for problem in item.find_problems(within)]
+        expiring = complete_problems((*expiring, *renewed), loaded.path)
+        problems += stored.warnings
+        problems += [replace(problem, where=f"{name}: {problem.where}") for problem in expiring]
+    if as_json:
+        print(json.dumps(rows, indent=2))
+    print_problems(problems)
+    if any(problem.severity is Severity.ERROR for problem in problems):
+        raise typer.Exit(1)
+
+
+def _format_row(item: StoredCertificate) -> tuple[str, ...]:
+    remarks = []
+    if item.revoked:
+        remarks.append(f"revoked {item.revoked:%Y-%m-%d}")
+    if item.in_output is not None:
+        remarks.append("in the output" if item.in_output else "not in the output")
+    if not item.in_use:
+        remarks.append("not in use")
+    return (
+        item.name,
+        item.common_name,
+        f"{item.not_after:%Y-%m-%d}",
+        str(item.days_left),
+        f"{item.serial:x}",
+        item.issuer,
+        ", ".join(remarks),
+    )
+
+
+def renew(
+    spec: parameters.Spec,
+    member: parameters.Members = None,
+    client: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Renew only this client; repeatable.", autocompletion=parameters.complete_clients
+        ),
+    ] = None,
+    before: Annotated[
+        int | None,
+        typer.Option(
+            metavar="DAYS",
+            help="Renew only certificates that expire within this many days.",
+            min=0,
+        ),
+    ] = None,
+    new_keys: Annotated[
+        bool,
+        typer.Option("--new-keys", help="Also create new private keys; requires an etcd restart."),
+    ] = False,
+    publish: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="DIR",
+            help="Publish the members' certificates and CRLs to this directory, renewing only"
+            " certificates that expire soon.",
+        ),
+    ] = None,
+    ssh: parameters.Ssh = False,
+    yes: parameters.Yes = False,
+    as_json: parameters.JsonEvents = False,
+    dry_run: parameters.DryRun = False,
+    directory: parameters.ScriptsDirectory = None,
+    pki: parameters.Pki = PKI,
+    output: parameters.Output = OUT,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
+) -> None:
+    """Renew certificates, and write a script for each member that installs them.
+
+    Without --member and --client, this renews all certificates. It also renews a CA that has
+    expired or will expire within 60 days; the CA keeps its key.
+    """
+    check_ssh_options(ssh, yes or dry_run, as_json)
+    if publish and (ssh or new_keys or directory):
+        raise typer.BadParameter(
+            "--publish cannot be combined with --ssh, --new-keys or --directory"
+        )
+    loaded, options = load_spec_and_options(
+        spec,
+        now,
+        ca_passphrase_file,
+        ca_signer=ca_signer,
+        pki=pki,
+        output=output,
+        templates=templates,
+        dry_run=dry_run,
+    )
+    request = renewal.RenewalRequest(
+        members=tuple(member or ()),
+        clients=tuple(client or ()),
+        before=before,
+        new_keys=new_keys,
+        directory=directory,
+        publish=publish,
+    )
+    if publish:
+        _print_published(renewal.renew(loaded, options, request), options)
+        if dry_run:
+            print_message(DRY_RUN)
+        return
+    with open_session(loaded, options) as session:
+        plan, change = renewal.prepare_renewal(session, request, may_continue=ssh)
+        _print_renewal(plan, pki)
+        if not ssh:
+            change.commit(session)
+    if dry_run:
+        print_message(DRY_RUN)
+    elif ssh:
+        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            rollout.execute(change, partial(_print_saved_renewal, plan, pki))
+        print_rebuild()
+    else:
+        _print_saved_renewal(plan, pki)
+        if plan.members:
+            _print_steps_after_renewal(plan, options)
+
+
+def _print_saved_renewal(plan: RenewalPlan, pki: Path) -> None:
+    if plan.signed:
+        print_message(f"saved the certificates in {pki / plan.cluster.name}")
+    if plan.members:
+        print_message(f"wrote {plan.directory}")
+
+
+def _print_renewal(plan: RenewalPlan, pki: Path) -> None:
+    print_problems(plan.problems)
+    if plan.continues:
+        print_message(
+            f"resuming an interrupted renewal (started {plan.continues}) with the same keys"
+        )
+    for line in plan.signed:
+        print_message(f"sign {line}")
+    if not plan.signed:
+        print_message("no certificates to renew")
+    for name in plan.members:
+        keys = " and private keys" if name in plan.with_keys or plan.with_token_key else ""
+        print_message(f"write {plan.directory / name / SCRIPT}{keys}")
+    if plan.with_cas and plan.pki.ca.issuers_pem:
+        print_message(f"if the CA is new, rebuild, then copy {CLIENT}/ca.pem to all clients")
+    elif plan.with_cas:
+        ca = pki / plan.cluster.name / name_certificate_file(plan.pki.ca.name)
+        print_message(f"copy the renewed CA certificate to all clients: {ca}")
+    for name in plan.clients:
+        keys = f" and {name}-key.pem" if name in plan.new_keys else ""
+        file = pki / plan.cluster.name / "clients" / f"{name}.pem"
+        print_message(f"copy to client {name!r}: {file}{keys}")
+    sys.stdout.flush()
+
+
+def _print_published(plan: RenewalPlan, options: Options) -> None:
+    """Print what has changed, or nothing, so that cron sends mail only after a change."""
+    if plan.signed:
+        print_problems(plan.problems)
+    for line in plan.signed:
+        print_message(f"sign {line}")
+    for path in plan.published:
+        print_message(f"wrote {path}")
+    if plan.clients:
+        print_message(f"""
+These clients still use their old certificates: {", ".join(plan.clients)}
+Next: rebuild, then send them their new files from {options.output / plan.cluster.name / CLIENT}:
+  {REBUILD}""")
+    if plan.signed and plan.with_cas:
+        print_message("""
+A CA was renewed, but members read CAs only at startup. Next, generate the scripts to install it:
+  imagegen certs renew SPEC --before 0""")
+
+
+def _print_steps_after_renewal(plan: RenewalPlan, options: Options) -> None:
+    order = ""
+    if plan.ended:
+        order = """
+     A CA has expired, so members no longer accept connections from each other. Run the scripts
+     on all members, one right after another: the cluster recovers once a majority has the
+     new certificates. Then run each script again, to check the result."""
+    elif plan.with_keys or plan.with_cas or plan.with_token_key:
+        order = """
+     Update one member at a time, because the script may restart etcd."""
+    print_message(f"""
+Next:
+  1. Copy each member's directory from {plan.directory} to that member. There, run as root:
+       sh {SCRIPT}
+     The script prints "done" once etcd uses the new certificates, and is safe to rerun.{order}
+  2. Rebuild the seeds and {options.output / plan.cluster.name / CLIENT} with the new certificates:
+       {REBUILD}""")
+
+
+def revoke(
+    spec: parameters.Spec,
+    client: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Revoke all certificates ever issued to this client; repeatable.",
+            autocompletion=parameters.complete_clients,
+        ),
+    ] = None,
+    member: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Revoke this member's certificates for keys it no longer uses; repeatable.",
+            autocompletion=parameters.complete_members,
+        ),
+    ] = None,
+    serial: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="HEX",
+            help="Revoke the certificate with this serial number (hexadecimal); repeatable.",
+        ),
+    ] = None,
+    certificate: Annotated[
+        list[Path] | None,
+        typer.Option(metavar="FILE", help="Revoke the certificate in this file; repeatable."),
+    ] = None,
+    ssh: parameters.Ssh = False,
+    yes: parameters.Yes = False,
+    as_json: parameters.JsonEvents = False,
+    dry_run: parameters.DryRun = False,
+    directory: parameters.ScriptsDirectory = None,
+    pki: parameters.Pki = PKI,
+    output: parameters.Output = OUT,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
+) -> None:
+    """Revoke certificates, and write a script for each member that installs the new CRLs.
+
+    With --serial and --certificate, you can also revoke certificates that are not in the store.
+    """
+    check_ssh_options(ssh, yes or dry_run, as_json)
+    request = RevocationRequest(
+        clients=tuple(client or ()),
+        members=tuple(member or ()),
+        serials=tuple(map(_parse_serial, serial or ())),
+        certificates=tuple(certificate or ()),
+    )
+    if request == RevocationRequest():
+        raise typer.BadParameter(
+            "choose the certificates to revoke with at least one of these options",
+            param_hint="--client, --member, --serial, --certificate",
+        )
+    loaded, options = load_spec_and_options(
+        spec,
+        now,
+        ca_passphrase_file,
+        ca_signer=ca_signer,
+        pki=pki,
+        output=output,
+        templates=templates,
+        dry_run=dry_run,
+    )
+    if ssh and not dry_run:
+        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            _revoke_over_ssh(rollout, request, directory)
+        return
+    announce = partial(_announce_revocation, may_ask=not (yes or dry_run))
+    with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
+        plan = revocation.revoke(
+            loaded, options, request, directory=directory, announce=announce, over_ssh=ssh, who=who
+        )
+    if dry_run:
+        print_message(DRY_RUN)
+    else:
+        _print_saved_revocation(plan, pki)
+        _print_steps_after_revocation(plan, options)
+
+
+def _revoke_over_ssh(rollout: Rollout, request: RevocationRequest, directory: Path | None) -> None:
+    with open_session(rollout.loaded, rollout.options) as session:
+        plan, change = revocation.prepare_revocation(
+            session, request, directory, rollout.who, over_ssh=True
+        )
+    _print_revocation(plan)
+    rollout.execute(change, partial(_print_saved_revocation, plan, rollout.options.pki))
+    restart = "imagegen apply SPEC --ssh --restart"
+    print_rebuild()  # first, because `apply` needs the replacement of a revoked backup.client
+    print_message(f"Revocation does not affect open connections. To close them, run: {restart}")
+
+
+def _announce_revocation(plan: RevocationPlan, *, may_ask: bool) -> None:
+    _print_revocation(plan)
+    if plan.is_unchecked and may_ask and SCREEN.can_answer():
+        question = "The certificates may be in use, and a revocation cannot be undone. Continue?"
+        typer.confirm(question, abort=True, err=True)
+
+
+def _print_saved_revocation(plan: RevocationPlan, pki: Path) -> None:
+    if plan.added:
+        print_message(f"saved the revocations in {pki / plan.cluster.name}")
+    print_message(f"wrote {plan.directory}")
+
+
+def _parse_serial(text: str) -> int:
+    """Parse a serial as ``certs list``, ``openssl x509 -serial`` or a browser shows it."""
+    digits = text.removeprefix("serial=").removeprefix("0x").replace(":", "").replace(" ", "")
+    if not re.fullmatch("[0-9a-fA-F]{1,64}", digits):
+        raise typer.BadParameter(f"{text!r} is not a hexadecimal number", param_hint="--serial")
+    return int(digits, 16)
+
+
+def _print_revocation(plan: RevocationPlan) -> None:
+    print_problems(plan.problems)
+    for entry in plan.entries:
+        verb = "revoke" if entry in plan.added else "already revoked:"
+        print_message(f"{verb} {entry.of}: serial {entry.serial:x}")
+    if plan.own:
+        print_message(
+            "the `client` certificate will be reissued, because imagegen itself uses it to connect"
+        )
+    for member in plan.cluster.members:
+        print_message(f"write {plan.directory / member.name / SCRIPT}")
+    sys.stdout.flush()
+
+
+def _print_steps_after_revocation(plan: RevocationPlan, options: Options) -> None:
+    client_note = ""
+    if plan.own:
+        client_note = f"""
+     Until you rebuild, members reject the certificate in
+     {options.output / plan.cluster.name / CLIENT}."""
+    print_message(f"""
+Next:
+  1. Copy each member's directory from {plan.directory} to that member. There, run as root:
+       sh {SCRIPT}
+     Update one member at a time: wait until the script prints "done". The script restarts etcd if
+     the member has no CRL yet. Later revocations only replace the CRL file.
+  2. Revocation does not affect open connections. To close them, run `sh {SCRIPT} restart`.
+  3. Rebuild the seeds, so that they contain the CRLs. This also issues a new certificate with a
+     new key for each revoked client that is still in the spec:
+       {REBUILD}{client_note}""")

@@ -1,0 +1,130 @@
+"""``imagegen diff``: show what a build would change, or how the members differ from the spec."""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from imagegen.base.paths import exists
+from imagegen.base.problems import raise_errors
+from imagegen.cli import parameters
+from imagegen.cli.build_report import format_changed_files
+from imagegen.cli.differences import print_with_remedies
+from imagegen.cli.display.output import print_message, print_problems
+from imagegen.cli.hints import select_output
+from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
+from imagegen.cli.rollout import open_hosts
+from imagegen.cli.seed_changes import print_changes
+from imagegen.day2.drift.comparison import compare_members
+from imagegen.day2.drift.reports import survey_members
+from imagegen.documents.output_names import MANIFEST
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.live.client import SystemClock
+from imagegen.output.artifacts import FileChanges
+from imagegen.output.comparison import Comparison, compare_cluster
+from imagegen.output.session import Session
+from imagegen.store.renamed import check_not_renamed
+
+
+def diff(
+    spec: parameters.Spec,
+    output: Annotated[
+        Path, typer.Argument(metavar="OUT", help="Output of the last build: OUT or OUT/CLUSTER.")
+    ] = OUT,
+    ssh: Annotated[
+        bool,
+        typer.Option("--ssh", help="Compare the running members instead of the last build."),
+    ] = False,
+    pki: parameters.Pki = PKI,
+    templates: parameters.Templates = None,
+    as_json: parameters.Json = False,
+    exit_code: Annotated[
+        bool,
+        typer.Option("--exit-code", help="Exit with status 2 if there is a difference."),
+    ] = False,
+    ignore_output: Annotated[
+        bool,
+        typer.Option(
+            "--ignore-output",
+            help="Compare only with the store's record of the last build, as on a new CI runner.",
+        ),
+    ] = False,
+    now: parameters.Now = None,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
+) -> None:
+    """Show what a build would change, and how that affects running members.
+
+    This compares the output of the last build with what a new build with the same options
+    would write.
+
+    With --ssh, it asks the members instead: for their files, CAs and CRLs, and for the settings
+    and the version of the running etcd. It lists what differs from the spec and the store, with
+    the command that repairs it. This needs root on the members, and changes nothing. Exit status 1
+    means that a member could not be asked.
+    """
+    loaded, options = load_spec_and_options(
+        spec,
+        now,
+        ca_passphrase_file,
+        ca_signer=ca_signer,
+        pki=pki,
+        output=output,
+        templates=templates,
+        for_seeds=not ssh,
+    )
+    options = replace(options, for_running_cluster=True)
+    if ssh:
+        _compare_members(loaded, options, as_json=as_json, exit_code=exit_code)
+        return
+    if output.name == loaded.spec.cluster and exists(output / MANIFEST):
+        select_output(output := output.parent)
+        options = replace(options, output=output)
+    print_problems(loaded.problems)
+    comparison = compare_cluster(loaded, options)
+    if ignore_output:
+        comparison = replace(comparison, files=FileChanges())
+    if as_json:
+        print(json.dumps(comparison.to_json(), indent=2))
+    elif comparison:
+        _print_comparison(comparison, len(loaded.spec.members))
+    elif ignore_output:
+        print_message(f"{spec}: no change since the last build")
+    else:
+        print_message(f"{output / loaded.spec.cluster}: a build would change nothing")
+    if comparison and exit_code:
+        raise typer.Exit(2)
+
+
+def _compare_members(
+    loaded: LoadedSpec, options: Options, *, as_json: bool, exit_code: bool
+) -> None:
+    session = Session(loaded, options)
+    check_not_renamed(loaded.spec, session.store)
+    with open_hosts(session.cluster, options) as hosts:
+        survey = survey_members(session.cluster, session.cluster.members, hosts, SystemClock())
+    comparison = compare_members(session, survey)
+    print_problems(comparison.problems)
+    if as_json:
+        print(json.dumps(comparison.to_json(), indent=2))
+    elif comparison.differences:
+        print_with_remedies(comparison.differences)
+    elif survey.states:
+        print_message(f"{', '.join(survey.states)}: no differences from the spec and the store")
+    raise_errors(dict.fromkeys(survey.failures.values()))
+    if comparison.differences and exit_code:
+        raise typer.Exit(2)
+
+
+def _print_comparison(comparison: Comparison, members: int) -> None:
+    print_problems((*comparison.obstacles, *comparison.notes))
+    for name in comparison.removed_members:
+        print_message(f"{name}: no longer a member; `imagegen build --force` removes its files")
+    print_changes(comparison.changes, members, uses_terraform=comparison.uses_terraform)
+    if comparison.files:
+        print_message("Files that a build would write or remove:")
+    for line in format_changed_files(comparison.files):
+        print_message(line)

@@ -1,0 +1,374 @@
+"""``imagegen member``: replace, add or remove members of a running cluster."""
+
+import dataclasses
+import sys
+from collections.abc import Iterator
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from imagegen.base.problems import ImagegenError
+from imagegen.cli import parameters
+from imagegen.cli.access import choose_caller, reach_members
+from imagegen.cli.build_report import summarize_notes
+from imagegen.cli.display.output import DRY_RUN, print_message, print_notes, print_problems
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options, parse_duration
+from imagegen.cli.machine_steps import Build
+from imagegen.cli.next_steps import format_steps_for_new_member
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.member import send_keys as sending
+from imagegen.day2.member.change import JoinResult, add_member, remove_member, replace_member
+from imagegen.day2.member.install import install_members
+from imagegen.day2.member.planner import MembershipPlan, StepKind
+from imagegen.documents import guest
+from imagegen.etcd.ids import format_id
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.output.session import Session
+from imagegen.targets.target import EXISTING
+
+PromotionOption = Annotated[
+    str | None,
+    typer.Option(
+        "--wait",
+        metavar="DURATION",
+        help="Wait up to this long (such as 10m) for the new machine, then promote the member.",
+    ),
+]
+
+
+def replace(
+    spec: parameters.Spec,
+    name: parameters.MemberName,
+    lost: Annotated[
+        str | None,
+        typer.Option("--id", help="ID of the member to replace; required if it still responds."),
+    ] = None,
+    wait: PromotionOption = None,
+    dry_run: parameters.DryRun = False,
+    output: parameters.Output = OUT,
+    pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+    target: parameters.Targets = None,
+    secrets: parameters.KeyDelivery = None,
+    templates: parameters.Templates = None,
+    reissue: parameters.Reissue = False,
+    now: parameters.Now = None,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
+) -> None:
+    """Replace a member whose machine or disk is lost, or an old member after `imagegen adopt`.
+
+    This removes the member from the cluster, adds it again as a learner (without a vote) and
+    writes its new seed. Boot the new machine from that seed, then run the command again to
+    promote the member. With --wait, one run does both.
+    """
+    seconds = parse_duration(wait) if wait else 0
+    member_id = _parse_member_id(lost)
+    loaded, options = load_spec_and_options(
+        spec,
+        now,
+        ca_passphrase_file,
+        for_seeds=True,
+        ca_signer=ca_signer,
+        output=output,
+        pki=pki,
+        targets=tuple(target) if target else None,
+        secrets=secrets,
+        templates=templates,
+        reissue=reissue,
+        dry_run=dry_run,
+    )
+    caller = choose_caller(user, password_file)
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        result = replace_member(
+            loaded,
+            options,
+            name,
+            lost=member_id,
+            who=who,
+            wait=seconds,
+            say=partial(print_message, flush=True),
+            announce=partial(_print_plan, "replace"),
+            wrote=partial(_print_written, loaded, options, wait),
+        )
+    _print_result(result, loaded, options, wait)
+
+
+def add(
+    spec: parameters.Spec,
+    name: parameters.MemberName,
+    wait: PromotionOption = None,
+    dry_run: parameters.DryRun = False,
+    output: parameters.Output = OUT,
+    pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+    target: parameters.Targets = None,
+    secrets: parameters.KeyDelivery = None,
+    templates: parameters.Templates = None,
+    reissue: parameters.Reissue = False,
+    now: parameters.Now = None,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+    ca_signer: parameters.CaSigner = None,
+) -> None:
+    """Add a member that is new in the spec.
+
+    This adds the member as a learner (without a vote) and writes its seed. Boot the machine from
+    that seed, then run the command again to promote the member. With --wait, one run does both.
+    """
+    seconds = parse_duration(wait) if wait else 0
+    loaded, options = load_spec_and_options(
+        spec,
+        now,
+        ca_passphrase_file,
+        for_seeds=True,
+        ca_signer=ca_signer,
+        output=output,
+        pki=pki,
+        targets=tuple(target) if target else None,
+        secrets=secrets,
+        templates=templates,
+        reissue=reissue,
+        dry_run=dry_run,
+    )
+    caller = choose_caller(user, password_file)
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        result = add_member(
+            loaded,
+            options,
+            name,
+            who=who,
+            wait=seconds,
+            say=partial(print_message, flush=True),
+            announce=partial(_print_plan, "add"),
+            wrote=partial(_print_written, loaded, options, wait),
+        )
+    _print_result(result, loaded, options, wait)
+
+
+def _print_result(
+    result: JoinResult, loaded: LoadedSpec, options: Options, wait: str | None
+) -> None:
+    """Print what is left to do. Raise an error if the member was not promoted within ``wait``."""
+    name = result.plan.subject.name
+    if options.dry_run:
+        print_message(DRY_RUN)
+    elif result.built is None:
+        print_message(f"{name}: already a voting member; nothing to do")
+    elif not result.promoted and wait:
+        hint = "check the machine's console, then run the same command again"
+        raise ImagegenError(f"could not be promoted within {wait}", where=name, hint=hint)
+    elif not result.promoted:
+        _print_steps(result, loaded, options, is_waiting=False)
+
+
+def _print_steps(
+    result: JoinResult, loaded: LoadedSpec, options: Options, *, is_waiting: bool
+) -> None:
+    assert result.built  # tells mypy that the seed was written
+    subject = result.plan.subject
+    build = Build(result.built, loaded, dataclasses.replace(options, members=(subject.name,)))
+    is_replacement = subject.known_id is not None
+    is_imported = loaded.imported and subject.name in loaded.imported.members
+    has_old_keys = is_replacement and not (subject.is_adopted or is_imported)
+    steps = format_steps_for_new_member(
+        build, is_replacement=is_replacement, has_old_keys=has_old_keys, is_waiting=is_waiting
+    )
+    print_message(steps, flush=True)
+
+
+def install(
+    spec: parameters.Spec,
+    ssh: Annotated[bool, typer.Option("--ssh", help="Required: install over SSH.")] = False,
+    member: parameters.Members = None,
+    wait: Annotated[
+        str,
+        typer.Option(
+            metavar="DURATION", help="Wait up to this long for healthy members; 0s does not wait."
+        ),
+    ] = "15m",
+    yes: parameters.Yes = False,
+    dry_run: parameters.DryRun = False,
+    as_json: parameters.JsonEvents = False,
+    pki: parameters.Pki = PKI,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+) -> None:
+    """Install the members that were built with target `existing` on their machines.
+
+    This checks all machines before it changes one. Their host names, networks, users and package
+    sources stay as they are. You can repeat it: members whose etcd has started are not changed.
+    """
+    if not ssh:
+        raise typer.BadParameter("--ssh is required; without SSH, run each member's install.sh")
+    check_ssh_options(ssh, yes or dry_run, as_json)
+    seconds, members = parse_duration(wait), tuple(dict.fromkeys(member or ()))
+    loaded, options = load_spec_and_options(
+        spec, now, pki=pki, templates=templates, members=members, dry_run=dry_run
+    )
+    with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+        install_members(rollout, wait=seconds)
+    if dry_run:
+        print_message(DRY_RUN)
+
+
+def send_keys(
+    spec: parameters.Spec,
+    member: parameters.Members = None,
+    wait: Annotated[
+        str,
+        typer.Option(
+            metavar="DURATION", help="Wait up to this long for machines that are still booting."
+        ),
+    ] = "15m",
+    _ssh: parameters.NeedlessSsh = False,
+    dry_run: parameters.DryRun = False,
+    pki: parameters.Pki = PKI,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+) -> None:
+    """Send private keys over SSH to new machines that wait for them.
+
+    This first checks that each machine has booted from its member's present seed. It also sends
+    the secrets for backups, and the programs that did not fit into user-data. You can repeat it:
+    members that have their keys are not changed.
+    """
+    seconds = parse_duration(wait)
+    members = tuple(dict.fromkeys(member or ()))
+    loaded, options = load_spec_and_options(
+        spec, now, pki=pki, templates=templates, members=members, dry_run=dry_run
+    )
+    with open_rollout(loaded, options, yes=True, as_json=False) as rollout:
+        sending.send_keys(rollout, wait=seconds)
+    if dry_run:
+        print_message(DRY_RUN)
+
+
+def _parse_member_id(text: str | None) -> int | None:
+    try:
+        return None if text is None else int(text, 16)
+    except ValueError:
+        hint = "pass the ID as `etcdctl member list` prints it, such as 8e9e05c52164694d"
+        raise ImagegenError(f"--id: {text!r} is not a member ID", hint=hint) from None
+
+
+def _print_written(
+    loaded: LoadedSpec, options: Options, wait: str | None, result: JoinResult
+) -> None:
+    """Print where the member's seed is, the warnings of its build, and what ``wait`` waits for."""
+    built = result.built
+    assert built is not None  # tells mypy that the seed was written
+    print_problems(summarize_notes(built.problems, is_first=True))
+    print_notes(built.notes)
+    [member] = (m for m in built.cluster.members if m.name == result.plan.subject.name)
+    print_message(f"wrote {result.folder} (instance-id {member.instance_id})", flush=True)
+    if result.plan.subject.is_adopted:
+        print_message(
+            "Before you boot the new machine, either power off the old one, or stop etcd on it"
+            " and release its IP address.",
+            flush=True,
+        )
+    if wait and any(step.act is StepKind.WAIT for step in result.plan.steps):
+        _print_steps(result, loaded, options, is_waiting=True)
+
+
+def remove(
+    spec: parameters.Spec,
+    name: parameters.MemberName,
+    dry_run: parameters.DryRun = False,
+    pki: parameters.Pki = PKI,
+    through_ssh: parameters.ThroughSsh = False,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+    now: parameters.Now = None,
+) -> None:
+    """Remove a member from the cluster, by name or ID. It does not have to be in the spec."""
+    loaded, options = load_spec_and_options(spec, now, pki=pki, dry_run=dry_run)
+    caller = choose_caller(user, password_file)
+    announce = partial(_print_plan, "remove")
+    with reach_members(loaded.spec, pki, caller, ssh=through_ssh) as who:
+        plan = remove_member(loaded, options, name, who=who, say=print_message, announce=announce)
+    removed = (
+        f"{name} was removed from the cluster. {_suggest_cleanup(plan, Session(loaded, options))}"
+    )
+    print_message(DRY_RUN if dry_run else removed)
+
+
+def _suggest_cleanup(plan: MembershipPlan, session: Session) -> str:
+    """Return what to do with the machine of a removed member, and with its entry in the spec."""
+    subject, spec = plan.subject, session.loaded.path
+    if not subject.is_adopted:
+        condition = " once its data is saved" if plan.warnings else ""
+        lines = [f"You can delete its machine{condition}."]
+        if EXISTING in session.get_choices(subject.name).targets:
+            lines = [
+                "Its machine may run other services. To remove imagegen's keys and units there,"
+                f" but keep the data, run this on the machine{condition}:",
+                f"  sudo systemctl stop etcd; sudo sh {guest.UNINSTALL_SCRIPT}",
+            ]
+        lines.append(f"Also remove the member from {spec}.")
+        if subject.name in session.stored.pki.members:
+            lines.append("Then revoke its certificates, which still give access:")
+            lines.append(f"  imagegen certs revoke SPEC --member {subject.name} --ssh")
+        return "\n".join(lines)
+    entry = subject.names.get(subject.peer_url)
+    return (
+        "imagegen has not changed the member's machine, which may still be running other"
+        " services, such as a control plane. Prevent etcd from starting there again: disable the"
+        " service, or move kubeadm's etcd.yaml out of /etc/kubernetes/manifests."
+        + (f" Also remove {entry} from {spec}." if entry else "")
+    )
+
+
+def _print_plan(verb: str, plan: MembershipPlan) -> None:
+    """Print the steps, and how many members may fail while they are taken."""
+    view, subject = plan.view, plan.subject
+    print_message(f"{subject.name}: {verb}")
+    # The plan has only the steps that change the cluster; a removal also changes the store.
+    last = ["remove the member from the store, if it is recorded there"] if verb == "remove" else []
+    for number, line in enumerate([*_format_steps(plan), *last], 1):
+        print_message(f"  {number}. {line}")
+    print_problems(plan.warnings, file=sys.stdout)
+    running = [m.name for m in view.voters if m.member_id in view.serving]
+    remaining = [m for m in view.voters if not subject.matches(m)]
+    needed = len(remaining) // 2 + 1
+    spare = len([m for m in remaining if m.member_id in view.serving]) - needed
+    print_problems(plan.notes, file=sys.stdout)
+    if view.facts.alarms.is_bad:
+        print_message(f"  alarms that do not prevent this change: {view.facts.alarms.why}")
+    if not running:
+        print_message("  The cluster will not have quorum until this member starts.")
+        return
+    print_message(
+        f"  running: {', '.join(running)}. Of the {len(remaining)} other voting members, {needed} "
+        f"must stay up to keep quorum; {spare} can fail."
+    )
+
+
+def _format_steps(plan: MembershipPlan) -> Iterator[str]:
+    names = {member.member_id: member.name for member in plan.view.members}
+    for step in plan.steps:
+        number = format_id(step.member_id)
+        yield from {
+            StepKind.MOVE_LEADER: [
+                f"transfer leadership to {names.get(step.member_id)}: {step.why}"
+            ],
+            StepKind.REMOVE: [f"remove member {number}: {step.why}"],
+            StepKind.ADD: [
+                *([step.why] if step.why else []),
+                f"add {plan.subject.peer_url} as a learner (without a vote)",
+                "record the member in the store, and write its seed, which includes the new"
+                " member list",
+            ],
+            StepKind.RECORD: [
+                f"record member {number} in the store: {step.why}",
+                "write its seed",
+            ],
+            StepKind.WAIT: ["wait for etcd to start on the member's machine"],
+            StepKind.PROMOTE: ["promote the learner to a voting member once it has caught up"],
+        }[step.act]

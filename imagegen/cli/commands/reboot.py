@@ -1,0 +1,80 @@
+"""``imagegen reboot``: reboot the members' machines, one after another."""
+
+from datetime import UTC, datetime
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from imagegen.cli import parameters
+from imagegen.cli.access import choose_caller
+from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
+from imagegen.cli.inputs import PKI, check_ssh_options, load_spec_and_options
+from imagegen.cli.rollout import open_rollout
+from imagegen.cluster.adopted import note_skipped_members
+from imagegen.day2.reboot import reboot_members, warn_of_side_effects
+
+
+def reboot(
+    spec: parameters.Spec,
+    ssh: Annotated[
+        bool, typer.Option("--ssh", help="Required: reboot the machines over SSH.")
+    ] = False,
+    member: parameters.Members = None,
+    if_required: Annotated[
+        bool,
+        typer.Option(
+            "--if-required",
+            help="Reboot a machine only if a newer kernel is installed, /run/reboot-required "
+            "exists, or etcd still uses a library that has been replaced.",
+        ),
+    ] = False,
+    defrag: Annotated[
+        bool,
+        typer.Option(
+            "--defrag", help="Defragment each member's database before etcd starts again."
+        ),
+    ] = False,
+    wait_for: Annotated[
+        str | None,
+        typer.Option(
+            metavar="COMMAND",
+            help="Wait until this shell command succeeds as root: on the other machines before"
+            " each reboot, and on the rebooted machine after it.",
+        ),
+    ] = None,
+    yes: parameters.Yes = False,
+    dry_run: parameters.DryRun = False,
+    as_json: parameters.JsonEvents = False,
+    pki: parameters.Pki = PKI,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+) -> None:
+    """Reboot the members' machines, one after another, such as for a new kernel.
+
+    Before each reboot, all members must be healthy, dpkg must have finished, and another member
+    becomes the leader. The next reboot waits until the member is healthy again. After an
+    interruption, run it again: it continues with the other machines.
+    """
+    if not ssh:
+        raise typer.BadParameter(
+            "--ssh is required, because imagegen reboots the machines over SSH"
+        )
+    check_ssh_options(ssh, yes or dry_run, as_json)
+    loaded, options = load_spec_and_options(
+        spec, None, pki=pki, members=tuple(member or ()), dry_run=dry_run
+    )
+    caller = choose_caller(user, password_file)
+    with open_rollout(loaded, options, caller, yes=yes, as_json=as_json) as rollout:
+        print_problems(note_skipped_members(rollout.expected.cluster))
+        print_problems(warn_of_side_effects(rollout, wait_for or ""))
+        clock = partial(datetime.now, UTC)
+        reboot_members(
+            rollout,
+            if_required=if_required,
+            defragment=defrag,
+            clock=clock,
+            wait_for=wait_for or "",
+        )
+    if dry_run:
+        print_message(DRY_RUN)

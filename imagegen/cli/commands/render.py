@@ -1,0 +1,121 @@
+"""``imagegen render``: print one cloud-init document of a member."""
+
+import re
+import sys
+from typing import Annotated, Literal
+
+import typer
+
+from imagegen.base.problems import ImagegenError, raise_errors
+from imagegen.cli import parameters
+from imagegen.cli.display.output import print_notes, print_problems
+from imagegen.cli.inputs import PKI, load_spec_and_options
+from imagegen.documents.render import render_node
+from imagegen.inputs.options import resolve_document_secrets
+from imagegen.media.encodings import Encoding, encode_document
+from imagegen.output.prepare import read_for_members
+from imagegen.output.preview import note_site_config, render_preview
+from imagegen.output.session import Session
+
+#: Matches a private key, even if the whole text is on one line.
+_KEY = re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----\s*).*?(\s*-----END )", re.DOTALL)
+#: Matches a compressed program in user-data, after its first characters.
+_PROGRAM = re.compile(r'(content: "H4sI)[A-Za-z0-9+/=]{200,}')
+
+
+def render(
+    spec: parameters.Spec,
+    member: Annotated[
+        str | None,
+        typer.Option(
+            help="Name of the member. With --preview, the default is the first one.",
+            autocompletion=parameters.complete_members,
+        ),
+    ] = None,
+    preview: Annotated[
+        bool,
+        typer.Option(
+            "--preview",
+            help="Print placeholders for imagegen's secrets, password fields and private files, for"
+            " a review. The rest of extra_user_data is printed as written. Works before the first"
+            " build.",
+        ),
+    ] = False,
+    document: Annotated[
+        Literal["user-data", "meta-data", "network-config"],
+        typer.Option(metavar="user-data|meta-data|network-config", help="Document to print."),
+    ] = "user-data",
+    encoding: Annotated[
+        Encoding | None,
+        typer.Option(
+            metavar="|".join(Encoding),
+            help="Encode the output, and use the compact form of user-data.",
+        ),
+    ] = None,
+    secrets: parameters.KeyDelivery = None,
+    pki: parameters.Pki = PKI,
+    templates: parameters.Templates = None,
+    show_secrets: Annotated[
+        bool, typer.Option("--show-secrets", help="Print private keys even to a terminal.")
+    ] = False,
+    now: parameters.Now = None,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+) -> None:
+    """Print one cloud-init document of a member, as a build would write it.
+
+    On a terminal, private keys are hidden and programs are shortened. No file is changed, not even
+    in the store.
+    """
+    if not (member or preview):
+        raise typer.BadParameter("name a member, or pass --preview", param_hint="--member")
+    loaded, options = load_spec_and_options(
+        spec,
+        now,
+        ca_passphrase_file,
+        pki=pki,
+        members=(member,) if member else (),
+        templates=templates,
+        secrets=secrets,
+        for_seeds=True,
+    )
+    raise_errors(loaded.seed_errors)
+    session = Session(loaded, options)
+    render_documents = _render_saved
+    if preview:
+        print_problems(loaded.problems)
+        render_documents = render_preview
+    if preview and document == "user-data":
+        print_problems(note_site_config(loaded.spec))
+    name = member or loaded.spec.members[0].name
+    data = render_documents(session, name, compact=encoding is not None)[document]
+    encoding = encoding or Encoding.PLAIN
+    holds_keys = b"PRIVATE KEY-----" in data and not preview
+    if sys.stdout.isatty() and holds_keys and not show_secrets:
+        if encoding is not Encoding.PLAIN:
+            message = "user-data contains private keys, which cannot be hidden in encoded output"
+            hint = "redirect the output to a file, or pass --show-secrets"
+            raise ImagegenError(message, hint=hint)
+        data = _KEY.sub(r"\1(not shown; pass --show-secrets to see it)\2", data.decode()).encode()
+    if sys.stdout.isatty() and encoding is Encoding.PLAIN and not show_secrets:
+        data = _PROGRAM.sub(r"\1... (shortened on a terminal)", data.decode()).encode()
+    sys.stdout.buffer.write(encode_document(data, encoding))
+    if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):
+        sys.stdout.buffer.write(b"\n")
+    sys.stdout.buffer.flush()
+
+
+def _render_saved(session: Session, name: str, *, compact: bool) -> dict[str, bytes]:
+    if session.store.is_empty:
+        print_notes(["before the first build, only `imagegen render SPEC --preview` works"])
+    prepared = read_for_members(session)
+    print_problems(prepared.problems)
+    chosen = next(m for m in prepared.cluster.members if m.name == name)
+    documents = render_node(
+        prepared.cluster,
+        chosen,
+        prepared.pki,
+        session.templates,
+        secrets=resolve_document_secrets(session.spec, session.choose_options(name)),
+        compact=compact,
+    )
+    return documents.files()

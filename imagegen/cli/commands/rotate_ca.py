@@ -1,0 +1,217 @@
+"""``imagegen certs rotate-ca``: replace a CA in three steps, and say what clients need."""
+
+import sys
+from collections.abc import Collection
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from imagegen.base.problems import ImagegenError
+from imagegen.cli import parameters
+from imagegen.cli.access import reach_cluster
+from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
+from imagegen.cli.hints import REBUILD
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.certs import rotate_ca as rotation
+from imagegen.day2.certs.rotate_ca import STEPS, RotationPlan
+from imagegen.documents.output_names import CLIENT, SCRIPT
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.output.session import Session
+from imagegen.specification.software import Software
+from imagegen.store.store import Store
+
+#: What clients need after each step, before the next one.
+_CLIENT_TASKS = {
+    1: "Copy ca.pem, which contains both CAs, from {folder} to each client. If a client reads"
+    " this file only at startup, restart that client",
+    2: "Give each client its new certificate from {folder}",
+    3: "Copy ca.pem, which contains only the new CA, from {folder} to each client",
+}
+_API_SERVER_TASKS = {
+    1: "copy ca.crt, and restart the API server",
+    2: "copy apiserver-etcd-client.crt and its key",
+    3: "copy ca.crt",
+}
+#: The steps that cut off a client that is not ready.
+_QUESTIONS = {
+    1: "After the next step, clients that do not trust the new CA will reject the members'"
+    " certificates. Are all clients using the new ca.pem?",
+    2: "After the next step, members will reject certificates from the old CA. Are all clients"
+    " using their new certificates?",
+}
+
+
+def rotate_ca(
+    spec: parameters.Spec,
+    peer: Annotated[
+        bool, typer.Option("--peer", help="Replace the CA that signs peer certificates.")
+    ] = False,
+    client: Annotated[
+        bool,
+        typer.Option("--client", help="Replace the CA that signs server and client certificates."),
+    ] = False,
+    go_on: Annotated[
+        bool,
+        typer.Option(
+            "--next", help="Start the next step, if all members have finished the current one."
+        ),
+    ] = False,
+    offline: Annotated[
+        bool, typer.Option("--offline", help="With --next: do not check the members first.")
+    ] = False,
+    ssh: parameters.Ssh = False,
+    yes: Annotated[
+        bool,
+        typer.Option(
+            "--yes", help="Skip all prompts, including the one that asks whether clients are ready."
+        ),
+    ] = False,
+    as_json: parameters.JsonEvents = False,
+    dry_run: parameters.DryRun = False,
+    directory: parameters.ScriptsDirectory = None,
+    pki: parameters.Pki = PKI,
+    output: parameters.Output = OUT,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+    ca_passphrase_file: parameters.PassphraseFile = None,
+) -> None:
+    """Replace a CA of the running cluster in three steps.
+
+    The first run starts step 1. Later runs show the current step, or start the next one with
+    --next. Each step says what clients need before the next one.
+    """
+    check_ssh_options(ssh, yes or dry_run, as_json)
+    if peer and client:
+        raise ImagegenError(
+            "--peer and --client cannot be combined", hint="replace one CA after the other"
+        )
+    loaded, options = load_spec_and_options(
+        spec, now, ca_passphrase_file, pki=pki, output=output, templates=templates
+    )
+    name = "peer-ca" if peer else "client-ca" if client else None
+    if dry_run:
+        with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
+            plan = rotation.plan_rotation(
+                loaded, options, name, go_on=go_on, offline=offline, directory=directory, who=who
+            )
+        _print_step(plan, ssh)
+        _print_next_steps(plan, loaded, options, ssh)
+        print_message(DRY_RUN)
+        return
+    if go_on and not yes and sys.stdin.isatty():
+        _ask_whether_clients_are_ready(loaded, options)
+    announce = partial(_print_step, ssh=ssh)
+    if ssh:
+        with open_rollout(loaded, options, yes=yes, as_json=as_json) as rollout:
+            saved = partial(_print_saved, options=options)
+            plan = rotation.rotate_over_ssh(
+                rollout,
+                name,
+                go_on=go_on,
+                offline=offline,
+                directory=directory,
+                announce=announce,
+                saved=saved,
+            )
+    else:
+        with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
+            plan = rotation.rotate_ca(
+                loaded,
+                options,
+                name,
+                go_on=go_on,
+                offline=offline,
+                directory=directory,
+                announce=announce,
+                who=who,
+            )
+        _print_saved(plan, options)
+    _print_next_steps(plan, loaded, options, ssh)
+
+
+def _ask_whether_clients_are_ready(loaded: LoadedSpec, options: Options) -> None:
+    """Ask before a step that cuts off clients, because imagegen can check only the members."""
+    pki = Store(options.pki, loaded.spec.cluster).load_existing().pki
+    if pki.rotation and pki.rotation.name == pki.ca.name and pki.rotation.step in _QUESTIONS:
+        typer.confirm(_QUESTIONS[pki.rotation.step], abort=True, err=True)
+
+
+def _print_step(plan: RotationPlan, ssh: bool) -> None:
+    print_problems(plan.problems)
+    if plan.step is None:
+        return
+    for step, description in STEPS.items():
+        mark = "->" if step == plan.step else "  "
+        print_message(f"{mark} step {step} of 3: {description}")
+    if not ssh:
+        _print_scripts(plan)
+    sys.stdout.flush()
+
+
+def _print_scripts(plan: RotationPlan) -> None:
+    restart = " Each script restarts etcd."
+    if plan.step == 2:
+        restart = (
+            " The scripts restart etcd only on members that get a new key."
+            if plan.with_keys
+            else ""
+        )
+    print_message(f"Run each script on its member, one member at a time.{restart}")
+    for name in plan.order:
+        remark = "  (leader: run it last)" if name == plan.leader else ""
+        print_message(f"  {plan.directory / name / SCRIPT}{remark}")
+    if plan.with_keys:
+        print_message(
+            "Copy each member's entire directory to that member: the script needs the private"
+            " keys stored there."
+        )
+    if plan.leader is None and plan.step != 2:
+        print_message(
+            "imagegen could not identify the leader. Find it with `imagegen status`, and run the"
+            " leader's script last."
+        )
+
+
+def _print_saved(plan: RotationPlan, options: Options) -> None:
+    if plan.moved:
+        print_message(f"saved this step in {options.pki / plan.cluster.name}")
+    if plan.step:
+        print_message(f"wrote {plan.directory}")
+
+
+def _print_next_steps(plan: RotationPlan, loaded: LoadedSpec, options: Options, ssh: bool) -> None:
+    if plan.step is None:
+        store = options.pki / plan.cluster.name
+        print_message(
+            f"{plan.name}: replaced, so the rotation is complete. Older generations of the store in"
+            f" {store} still contain the old CA."
+        )
+        if ssh and not plan.concerns_clients:
+            print_message(f"Next: rebuild the seeds:\n  {REBUILD}")
+        return
+    next_command = "imagegen certs rotate-ca SPEC --next" + (" --ssh" if ssh else "")
+    steps = [f"Rebuild the seeds and the clients' files:\n       {REBUILD}"]
+    if plan.concerns_clients:
+        session = Session(loaded, options)
+        steps.append(_describe_client_tasks(plan.step, session.directory / CLIENT, session.served))
+    action = "End the rotation" if plan.step == 3 else f"Only then start step {plan.step + 1}"
+    steps.append(f"{action}:\n       {next_command}")
+    print_message("\nNext:" if ssh else "\nNext, after the scripts:")
+    for number, step in enumerate(steps, 1):
+        print_message(f"  {number}. {step}")
+
+
+def _describe_client_tasks(step: int, folder: Path, served: Collection[Software]) -> str:
+    """Return what clients need after a step. ``folder`` has their files."""
+    text = f"{_CLIENT_TASKS[step].format(folder=folder)}."
+    if Software.KUBEADM in served:
+        text += (
+            f"\n     The API server's files are in {folder / Software.KUBEADM}."
+            f"\n     On each control-plane machine, {_API_SERVER_TASKS[step]}."
+            "\n     The commands are in `imagegen docs kubernetes`."
+        )
+    return text

@@ -1,0 +1,322 @@
+"""``imagegen status``: check the health of running clusters."""
+
+import json
+import math
+import os
+import sys
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+from urllib.parse import urlsplit
+
+import typer
+
+from imagegen.base.problems import ImagegenError, Problem
+from imagegen.base.wording import format_count
+from imagegen.cli import parameters
+from imagegen.cli.access import choose_caller, reach_cluster
+from imagegen.cli.display.output import format_table, print_message, print_problems
+from imagegen.cli.display.progress import show_waiting
+from imagegen.cli.hints import select_spec
+from imagegen.cli.inputs import OUT, PKI, parse_duration, read_spec
+from imagegen.day2.data.backup import add_backup_ages
+from imagegen.day2.status import (
+    add_clients,
+    add_first_boots,
+    add_machines,
+    check_status,
+    compare_data,
+    load_expected,
+)
+from imagegen.etcd.ids import format_id
+from imagegen.live.client import CallerFactory
+from imagegen.live.cluster_state import ClusterState, Facts, describe_error
+from imagegen.live.expected import ExpectedCluster
+from imagegen.live.findings import runs
+from imagegen.live.findings.data import describe_data
+from imagegen.live.findings.performance import format_duration, format_size, get_quota
+from imagegen.live.hash_check import HASHED_SIZE
+from imagegen.live.probe import MemberProbe
+from imagegen.live.report import StatusReport, accept_loss, count_days_left, save_observation
+
+#: Seconds between two checks while waiting.
+CHECK_INTERVAL = 2.0
+STATE_COLUMNS = ("member", "state", "reached", "TLS", "rights", "quorum", "alarms", "days")
+PERFORMANCE_COLUMNS = ("member", "etcd", "latency", "lag", "database", "quota", "fsync", "commit")
+#: Maximum length of a name in a table. Longer names are shortened.
+NAME_WIDTH = 18
+
+
+def status(
+    specs: parameters.Specs,
+    wait: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DURATION",
+            help="Wait up to this long (such as 5m or 1h) for the clusters to become healthy.",
+        ),
+    ] = None,
+    accept: Annotated[
+        bool,
+        typer.Option(
+            "--accept-loss",
+            help="Acknowledge reported data loss, so that the cluster is considered healthy again.",
+        ),
+    ] = False,
+    compare: Annotated[
+        bool,
+        typer.Option(
+            "--compare-data",
+            help="Compare the members' data even if the database is large. This delays writes.",
+        ),
+    ] = False,
+    as_json: parameters.Json = False,
+    verbose: parameters.Verbose = False,
+    pki: parameters.Pki = PKI,
+    output: parameters.Output = OUT,
+    through_ssh: parameters.ThroughSsh = False,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+) -> None:
+    """Check the health of running clusters, and report what is wrong.
+
+    Exit status 0 means that all clusters are healthy. A cluster that cannot be reached has the
+    health "unknown", and also exit status 1. Several clusters are checked one after another, and
+    --wait limits the total time. With --json, each has its own document.
+
+    At the client ports, imagegen uses the client certificate in the store. At the peer ports,
+    it uses a member's peer certificate to read the member list (GET /members), if the store has
+    the key. etcd answers there only if the certificate contains the address of this machine;
+    otherwise it logs a rejected connection, and imagegen sees only the member's certificate.
+
+    Members that were restored from different backups can have different data and still form a
+    cluster. imagegen compares hashes of their data if the database is small, or with
+    --compare-data. With --wait, it compares once at the end.
+
+    The last build shows which certificates the clients have been given.
+
+    If the spec has `backup`, the restic on this machine reads the age of the newest proven backup.
+
+    imagegen also asks the addresses that members had earlier, because their machines can
+    return and form a second cluster.
+
+    With SSH, imagegen also reads each member's free space and the result of its first boot, and
+    checks that no other copy of the store has changed it.
+
+    The highest revision, the raft index and the member list are saved for the next check, in a
+    folder of the store that git ignores.
+    """
+    caller = choose_caller(user, password_file)
+    deadline = None if wait is None else time.monotonic() + parse_duration(wait)
+    unhealthy, unknown = [], []
+    for spec in specs:
+        select_spec(spec)
+        try:
+            parsed = read_spec(spec)  # load_spec fails if an imported certificate has expired
+            with reach_cluster(parsed, pki, caller, ssh=through_ssh) as who:
+                expected = load_expected(parsed, pki, who)
+                print_problems(expected.stored.warnings)
+                if accept:
+                    expected = _accept_loss(expected, pki, who)
+                report = _check_until_healthy(expected, who, deadline)
+                report = _complete_report(report, spec, output, who, compare_all=compare)
+        except ImagegenError as error:
+            print_problems(error.problems)
+            unknown.append(str(spec))
+            continue
+        if as_json:
+            print(json.dumps(report.to_json(), indent=2))
+        else:
+            print_report(report, verbose=verbose)
+        sys.stdout.flush()
+        _save_observation(report, pki)
+        if report.health == "unknown":
+            unknown.append(report.known.cluster.name)
+        elif not report.healthy:
+            unhealthy.append(report.known.cluster.name)
+    if len(specs) > 1 and not as_json:
+        print_message(f"\n{_summarize(len(specs), unhealthy, unknown)}")
+    if unhealthy or unknown:
+        raise typer.Exit(1)
+
+
+def _summarize(clusters: int, unhealthy: list[str], unknown: list[str]) -> str:
+    groups = {"not healthy": unhealthy, "unknown": unknown}
+    parts = [f"{state}: {', '.join(names)}" for state, names in groups.items() if names]
+    healthy = clusters - len(unhealthy) - len(unknown)
+    return "; ".join((*parts, f"healthy: {healthy} of {clusters} clusters"))
+
+
+def _accept_loss(expected: ExpectedCluster, pki: Path, caller: CallerFactory) -> ExpectedCluster:
+    """Record that the operator accepts a loss of data, and return the cluster without it."""
+    if expected.data_loss is None:  # only `imagegen status` records a loss of data
+        save_observation(_check_once(expected, caller), pki)
+        expected = ExpectedCluster.load(expected.cluster.spec, pki)
+    return accept_loss(expected, at=datetime.now(UTC))
+
+
+def _check_until_healthy(
+    expected: ExpectedCluster, caller: CallerFactory, deadline: float | None
+) -> StatusReport:
+    """Check the cluster until it is healthy or the deadline is near; once, without a deadline."""
+    if deadline is None:
+        return _check_once(expected, caller)
+    with show_waiting(sys.stderr) as show:
+        while True:
+            report = add_first_boots(_check_once(expected, caller), caller)
+            reasons = _list_first_boot_lines(report)
+            show([*format_tables(report), *reasons], [_format_line(report), *reasons])
+            if report.healthy or time.monotonic() + CHECK_INTERVAL > deadline:
+                return report
+            time.sleep(CHECK_INTERVAL)
+
+
+def _check_once(expected: ExpectedCluster, caller: CallerFactory) -> StatusReport:
+    return check_status(expected, clock=partial(datetime.now, UTC), who=caller)
+
+
+def _complete_report(
+    report: StatusReport, spec: Path, output: Path, caller: CallerFactory, *, compare_all: bool
+) -> StatusReport:
+    """Add the checks that are not repeated while waiting: data, machines, clients and backups."""
+    report = compare_data(report, who=caller, hashed_size=math.inf if compare_all else HASHED_SIZE)
+    report = add_clients(add_machines(report, caller, spec), output)
+    return add_backup_ages(report, spec, os.environ)
+
+
+def _save_observation(report: StatusReport, pki: Path) -> None:
+    """Save the report's counters and members in the store, for the next check."""
+    try:
+        save_observation(report, pki)
+    except ImagegenError as error:
+        print_message(f"warning: cannot save this status in the store: {error}", file=sys.stderr)
+
+
+def _list_first_boot_lines(report: StatusReport) -> list[str]:
+    return [
+        f"{finding.where}: {finding.what}"
+        for finding in report.findings
+        if finding.kind in ("first-boot", "refused-start", "site-error")
+        if finding.where in report.machines.first_boots
+    ]
+
+
+def _format_line(report: StatusReport) -> str:
+    states = ", ".join(f"{probe.name} {report.state_of(probe)}" for probe in report.view.probes)
+    kinds = ", ".join(dict.fromkeys(finding.kind for finding in report.findings))
+    return f"{report.known.cluster.name}: {states}; {kinds or 'healthy'}"
+
+
+def print_report(report: StatusReport, *, verbose: bool = False) -> None:
+    """Print the tables, the result and the problems, or only the cause if no member answers."""
+    print_problems((item for item in report.findings if item.kind == runs.KIND), file=sys.stdout)
+    findings = [item for item in report.findings if item.kind != runs.KIND]
+    others = [item for item in findings if item.kind not in ("unreachable", "quorum-unknown")]
+    states = {report.state_of(probe) for probe in report.view.probes}
+    notes = [note for note in report.notes if verbose or not note.summary]
+    if not verbose and states == {"unreachable"}:
+        _print_unreachable(report)
+        print_problems((*others, *notes), file=sys.stdout)
+        return
+    view, data = report.view, describe_data(report.view)
+    print_message("\n".join(format_tables(report)), wrap=False)
+    print_message(
+        f"\n{report.known.cluster.name}: {report.health}; "
+        f"cluster ID {format_id(view.cluster_id)}; {_format_quorum(view)}"
+        f"{f'; {data.why}' if data.is_good else ''}"
+    )
+    print_problems((*findings, *notes), file=sys.stdout)
+
+
+def _format_quorum(view: ClusterState) -> str:
+    """Return how many members serve, and how many a quorum needs."""
+    serving, needed = len(view.serving), view.quorum_size
+    return (
+        f"{serving} of {format_count(view.voter_count, 'voting member')} "
+        f"{'is' if 1 in (serving, view.voter_count) else 'are'} serving; "
+        f"{format_count(needed, 'is', 'are')} needed for a quorum"
+    )
+
+
+def _print_unreachable(report: StatusReport) -> None:
+    """Print a line for each member, and what prevents imagegen from reaching them."""
+    probes = report.view.probes
+    for probe in probes:
+        print_message(f"{probe.name}: unreachable at {probe.client_url}")
+    causes = dict.fromkeys(describe_error(probe.error) for probe in probes)
+    hints = dict.fromkeys(item.hint for item in report.findings if item.kind == "unreachable")
+    message = f"not healthy; no member answers: {', '.join(causes)}"
+    if report.health == "unknown":
+        message = f"cannot reach any member, so its health is unknown: {', '.join(causes)}"
+    problem = Problem(where=report.known.cluster.name, what=message, hint=" ".join(hints))
+    print_problems([problem], file=sys.stdout)
+
+
+def format_tables(report: StatusReport) -> Iterator[str]:
+    """Yield the lines of two tables: the members' states, and their performance."""
+    yield from format_table(STATE_COLUMNS, _list_states(report))
+    yield ""
+    yield from format_table(PERFORMANCE_COLUMNS, _list_performance(report))
+
+
+def _list_states(report: StatusReport) -> Iterator[tuple[str, ...]]:
+    """Yield the rows of the first table: the cluster, then each member.
+
+    The last cell has the days until the first of the member's certificates expires.
+    """
+    view = report.view
+    yield _shorten(report.known.cluster.name), report.health, *_format_facts(view.facts), ""
+    for probe in view.probes:
+        chains = (probe.certificates, probe.peer.certificates)
+        days = [count_days_left(chain, report.at) for chain in chains]
+        first = str(min((number for number in days if number is not None), default="?"))
+        facts = _format_facts(view.get_facts(probe))
+        yield _label(report, probe), report.state_of(probe), *facts, first
+
+
+def _format_facts(facts: Facts) -> tuple[str, ...]:
+    """Return one word for each fact, in the order of STATE_COLUMNS."""
+    marks = {"good": "yes", "bad": "NO", "unknown": "?"}
+    alarms = facts.alarms
+    return (
+        marks[facts.reached.known],
+        marks[facts.tls.known],
+        marks[facts.authentication.known],
+        marks[facts.quorum.known],
+        "none" if alarms.is_good else "RAISED" if alarms.is_bad else "?",
+    )
+
+
+def _list_performance(report: StatusReport) -> Iterator[tuple[str, ...]]:
+    for probe in report.view.probes:
+        status, metrics = probe.status, probe.metrics
+        if status is None:
+            yield (_label(report, probe), *("?" for _ in PERFORMANCE_COLUMNS[1:]))
+            continue
+        lag = report.view.count_entries_behind(status)
+        disk_latencies = (metrics.fsync, metrics.commit)
+        quota = get_quota(report, probe)
+        yield (
+            _label(report, probe),
+            status.version,
+            format_duration(probe.response_seconds or 0),
+            "?" if lag is None else str(lag),
+            format_size(status.db_size),
+            f"{status.db_size / quota:.0%}" if quota > 0 else "none",
+            *("?" if value is None else format_duration(value) for value in disk_latencies),
+        )
+
+
+def _label(report: StatusReport, probe: MemberProbe) -> str:
+    """Return a member's name, with its address if it was asked at several addresses."""
+    if sum(other.name == probe.name for other in report.view.probes) == 1:
+        return _shorten(probe.name)
+    return f"{_shorten(probe.name)} at {urlsplit(probe.client_url).hostname}"
+
+
+def _shorten(name: str) -> str:
+    """Shorten a long name in the middle, so that a row fits in 80 characters."""
+    return name if len(name) <= NAME_WIDTH else f"{name[:8]}..{name[10 - NAME_WIDTH :]}"

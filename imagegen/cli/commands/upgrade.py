@@ -1,0 +1,132 @@
+"""``imagegen upgrade``: upgrade etcd on running members."""
+
+import json
+import sys
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from imagegen.base.problems import raise_errors
+from imagegen.cli import parameters
+from imagegen.cli.access import choose_caller, reach_cluster
+from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
+from imagegen.cli.hints import REBUILD
+from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
+from imagegen.cli.rollout import open_rollout, print_rebuild
+from imagegen.day2 import upgrade as upgrading
+from imagegen.day2.upgrade import UpgradePlan
+from imagegen.documents.output_names import BUNDLE_DISC
+
+
+def upgrade(
+    spec: parameters.Spec,
+    ssh: parameters.Ssh = False,
+    via: Annotated[
+        list[Path] | None,
+        typer.Option(
+            help="With --ssh: archive of an intermediate release to install before the release in"
+            " the spec; repeatable.",
+            metavar="FILE",
+        ),
+    ] = None,
+    yes: parameters.Yes = False,
+    dry_run: parameters.DryRun = False,
+    as_json: parameters.Json = False,
+    directory: parameters.ScriptsDirectory = None,
+    pki: parameters.Pki = PKI,
+    output: parameters.Output = OUT,
+    templates: parameters.Templates = None,
+    now: parameters.Now = None,
+    user: parameters.User = None,
+    password_file: parameters.PasswordFile = None,
+) -> None:
+    """Write a script for each member that upgrades etcd to the version in the spec.
+
+    imagegen checks the members first. If they must run another version before that, or if a
+    problem must be fixed first, it reports this and writes no script. Before an upgrade from 3.5
+    to 3.6 it also makes etcd save its member list again.
+    """
+    check_ssh_options(ssh, yes or dry_run)
+    if via and not ssh:
+        raise typer.BadParameter("--via requires --ssh")
+    loaded, options = load_spec_and_options(spec, now, pki=pki, output=output, templates=templates)
+    announce = _print_json if as_json else _print_plan
+    caller = choose_caller(user, password_file)
+    *earlier, _ = upgrading.split_upgrade(loaded, via or ())
+    releases = [item.spec.etcd_version for item in earlier]
+    plan_upgrade = partial(
+        upgrading.plan_upgrade, loaded, options, via=releases, directory=directory
+    )
+    if dry_run:
+        with reach_cluster(loaded.spec, pki, caller, ssh=ssh) as who:
+            plan = plan_upgrade(who=who)
+        announce(plan)
+        raise_errors(plan.first)
+        if not as_json:
+            print_message(DRY_RUN)
+    elif ssh:
+        with open_rollout(loaded, options, caller, yes=yes, as_json=as_json) as rollout:
+            plan = plan_upgrade(who=rollout.who)
+            announce(plan)
+            raise_errors(plan.first)
+            if not plan.order:
+                return
+            if not as_json:
+                print_message("Save a snapshot first: imagegen snapshot save SPEC FILE")
+            upgrading.upgrade_over_ssh(rollout, via or (), plan, announce)
+        if not as_json:
+            print_rebuild()
+    else:
+        with reach_cluster(loaded.spec, pki, caller, ssh=ssh) as who:
+            plan = upgrading.upgrade(
+                loaded, options, directory=directory, announce=announce, who=who
+            )
+        if plan.order and not as_json:
+            _print_next_steps(plan)
+
+
+def _print_json(plan: UpgradePlan) -> None:
+    print(json.dumps(plan.to_json(), indent=2), flush=True)
+
+
+def _print_plan(plan: UpgradePlan) -> None:
+    print_problems(plan.problems)
+    install = plan.cluster.spec.install
+    newest = "" if install.release_version or install.pinned_etcd_version else " or newer"
+    print_message(
+        f"upgrade to etcd {plan.version}{newest}; "
+        f"the current cluster version is {plan.cluster_version.branch}"
+    )
+    for name in plan.order:
+        remark = "  (leader: upgrade it last)" if name == plan.leader else ""
+        print_message(f"  {name} runs {plan.running.get(name, 'an unknown version')}{remark}")
+    if len(plan.way) > 1:
+        print_message("All members must go through these versions, in this order:")
+        for number, step in enumerate(plan.way, 1):
+            source = f" ({step.source})" if step.source else ""
+            print_message(f"  {number}. {step}: {step.why}{source}")
+    sys.stdout.flush()
+
+
+def _print_next_steps(plan: UpgradePlan) -> None:
+    bundle = ""
+    if plan.cluster.spec.install.mode == "bundle":
+        bundle = (
+            f"\n     Before you run the script, attach the member's new seed or {BUNDLE_DISC}."
+            f"\n     To build these files: {REBUILD}"
+        )
+    print_message(f"""wrote {plan.directory}
+
+Next:
+  1. Save a snapshot:
+       imagegen snapshot save SPEC FILE
+  2. Copy each directory in {plan.directory} to its member. In that directory, run as root:
+       sh apply.sh{bundle}
+     Upgrade one member at a time, in the order above: wait until the script prints "done".
+     If the new version does not start, the script restores the old one. If the script is
+     interrupted, run it again. To go back to the previous version, run `sh apply.sh back`.
+     This works within a minor version, or while at least one member runs the older one.
+  3. Rebuild the seeds, so that new machines get the same version:
+       {REBUILD}""")
