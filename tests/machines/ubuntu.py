@@ -91,6 +91,8 @@ def early_address(testbed: Testbed) -> str:
         member.machine.power_on()
         member.machine.wait_for_line(CLOUD_INIT_DONE, FIRST_BOOT)
         member.sh("systemctl is-active early-address")
+        # The address alone proves little: without a DHCP server, a later renaming succeeds.
+        member.sh("! grep 'Error renaming' /var/log/cloud-init.log")
         nic, _, *addresses = member.sh("ip -4 -brief address show scope global").split()
         require(nic.startswith("en") and addresses == ["10.240.0.11/24"], f"{nic}: {addresses}")
         cluster.wait_for_state("healthy")
