@@ -160,6 +160,54 @@ def rejoined(testbed: Testbed) -> str:
     return "the printed steps freed the machine, and it joined again"
 
 
+def blocked(testbed: Testbed) -> str:
+    """Install behind a firewall that drops the peer port. Later, install without the store."""
+    rule = "INPUT --protocol tcp --dport 2380 --jump DROP"
+    with ContainerCluster(testbed, 2) as cluster:
+        cluster.boot_existing()
+        for machine in cluster.machines:
+            machine.sh(f"iptables --append {rule}")
+        progress = _fail(cluster, options="--wait 90s")
+        require("no answer within" in progress and "firewall" in progress, progress)
+        for machine in cluster.machines:
+            machine.sh(f"iptables --delete {rule}")
+        _install(cluster)
+
+        cluster.sh("mkdir right; mv pki out right")
+        _fail(cluster, "is running here", "the right store")
+        cluster.sh("rm -r pki out; mv right/* .")
+        cluster.imagegen(_INSTALL)
+        _reboot_and_check(cluster)
+    return "the progress named the firewall, and the refusal named the store"
+
+
+def reused(testbed: Testbed) -> str:
+    """Try a release, backups and a restore. Then install the package, without an uninstallation."""
+    backup = {"repository": "/srv/backups", "password_file": "word"}
+    with (
+        ContainerCluster(testbed, 1, backup=backup) as cluster,
+        _serve_release(testbed, cluster) as release,
+    ):
+        (cluster.folder / "word").write_text("a password")
+        cluster.spec["install"] = release
+        cluster.boot_existing()
+        [machine] = cluster.machines
+        _install(cluster)
+        cluster.imagegen("snapshot save cluster.yaml trial.db")
+        cluster.imagegen("snapshot restore cluster.yaml trial.db --ssh --yes")
+
+        cluster.sh("rm -r pki out")
+        del cluster.spec["install"], cluster.spec["backup"]
+        machine.sh("systemctl stop etcd")
+        _fail(cluster, "/var/lib/etcd/member", "has the data of an earlier member")
+        machine.sh("mv /var/lib/etcd/member /root")
+        _install(cluster)
+        _reboot_and_check(cluster)
+        machine.sh("test -d /var/lib/etcd/before-*/member")
+        machine.sh("test $(readlink /proc/$(pidof etcd)/exe) = /usr/bin/etcd")
+    return "the package runs, and the restore's folder is still there"
+
+
 def purged_leftover(testbed: Testbed) -> str:
     """Install a release where the package once was. Let the package come back, and purge it."""
     with ContainerCluster(testbed, 1) as cluster, _serve_release(testbed, cluster) as release:
@@ -209,6 +257,8 @@ BORROWED = {
     "corrected": corrected,
     "corrected-older": corrected_older,
     "rejoined": rejoined,
+    "blocked": blocked,
+    "reused": reused,
     "purged-leftover": purged_leftover,
     "purged": purged,
     "purged-seed": partial(purged, has_seed=True),
