@@ -8,14 +8,14 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
   test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full test-clients \
-  fuzz fuzz-short bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms boot-ubuntu \
-  boot-events boot-events-full boot-hardened boot-red-hat boot-weekly lint audit airgap dist pins clean
+  fuzz fuzz-short mutations bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms boot-ubuntu \
+  boot-events boot-events-full boot-existing boot-hardened boot-red-hat boot-weekly lint audit airgap dist pins clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 22
 
 # Each stamp is newer than the requirements if they are installed: .runs for imagegen, .stamp for
-# its tests, .callers for programs that use the build output, and .fuzz for the fuzzer.
+# its tests, .callers for programs that use the build output, and the others for their targets.
 PIP := $(BIN)/pip install --quiet --disable-pip-version-check
 PINNED := $(PIP) --no-deps --require-hashes --requirement
 venv: $(VENV)/.stamp $(if $(IMAGEGEN_REQUIRE_ALL),$(VENV)/.callers)
@@ -29,7 +29,7 @@ $(VENV)/.runs: pyproject.toml .ci/pins/run.txt
 $(VENV)/.stamp: $(VENV)/.runs .ci/pins/dev.txt
 	$(PINNED) .ci/pins/dev.txt
 	@touch $@
-$(VENV)/.callers $(VENV)/.fuzz: $(VENV)/.%: $(VENV)/.stamp
+$(VENV)/.callers $(VENV)/.fuzz $(VENV)/.mutations: $(VENV)/.%: $(VENV)/.stamp
 	$(PIP) --editable '.[$*]'
 	@touch $@
 
@@ -135,6 +135,9 @@ fuzz: $(VENV)/.fuzz  ## fuzz with a million specs and 200,000 ISOs; takes an hou
 fuzz-short: $(VENV)/.fuzz  ## fuzz each target for 40 seconds
 	$(BIN)/python -m tests.fuzz --seconds 40 specs isos fats certificates
 
+mutations: $(VENV)/.mutations  ## list planted bugs that `make test` misses; SEED=1 SIZE=100
+	$(BIN)/python -m tests.mutations --seed $(or $(SEED),1) --size $(or $(SIZE),100)
+
 docs: venv  ## write the generated pages in docs/
 	$(BIN)/python -m tests.docs
 
@@ -157,7 +160,8 @@ boot-events-full: boot-events-trixie boot-events-bookworm  ## the same for each 
 
 boot-existing: venv  ## install, correct, uninstall and purge on other teams' machines, in containers; needs root and .ci/tools
 	$(BOOT) --cloud-image handed-back handed-back-release handed-back-older rejoined events-existing
-	$(BOOT) --cloud-image corrected corrected-older purged-leftover purged purged-seed purged-older
+	$(BOOT) --cloud-image corrected corrected-older blocked reused
+	$(BOOT) --cloud-image purged-leftover purged purged-seed purged-older
 
 packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root and .ci/packer-plugin
 	$(BOOT) golden-one

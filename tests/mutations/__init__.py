@@ -1,0 +1,1 @@
+"""Measure how many planted bugs `make test` catches."""

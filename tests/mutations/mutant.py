@@ -1,0 +1,29 @@
+"""A planted bug."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, order=True)
+class Mutant:
+    """Other text for the lines ``start:end`` of a file."""
+
+    path: str
+    start: int
+    end: int
+    text: str
+
+    def __str__(self) -> str:
+        return f"{self.path}:{self.start + 1}: {self.text.strip()}"
+
+    def overlaps(self, other: "Mutant") -> bool:
+        """Tell whether both change the same line, so that they cannot be planted together."""
+        return self.path == other.path and self.start < other.end and other.start < self.end
+
+
+def plant(source: str, mutants: Iterable[Mutant]) -> str:
+    """Return a file's text with these mutants."""
+    lines = source.splitlines(keepends=True)
+    for mutant in sorted(mutants, reverse=True):
+        lines[mutant.start : mutant.end] = [mutant.text]
+    return "".join(lines)
