@@ -27,7 +27,9 @@ ALL_PROGRAMS = ("firstboot.py", *PROGRAMS)
 VERSIONS = sorted(Path(__file__).parent.glob("*/templates"))
 #: The versions that also exported the members' programs.
 WITH_PROGRAMS = [path for path in VERSIONS if (path / "firstboot.py").exists()]
-with_programs = pytest.mark.parametrize("exported", WITH_PROGRAMS, ids=lambda p: p.parent.name)
+with_programs = pytest.mark.parametrize(
+    "exported", WITH_PROGRAMS, ids=lambda p: p.parent.name, indirect=True
+)
 
 
 @pytest.fixture(params=VERSIONS, ids=lambda path: path.parent.name)
@@ -36,6 +38,8 @@ def exported(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     folder = shutil.copytree(request.param, tmp_path / "exported")
     for path in folder.glob("*.j2"):
         path.write_text(path.read_text() + "{# changed #}")
+    for path in folder.glob("*.py"):
+        path.write_text(path.read_text() + "# changed\n")
     return folder
 
 
@@ -82,16 +86,18 @@ def test_programs_of_scripts_find_each_other(
 
 
 @with_programs
-def test_old_and_new_programs_are_never_mixed(exported: Path, tmp_path: Path) -> None:
-    """One exported script selects the whole old set; exported documents and units do not."""
+def test_old_and_new_programs_are_never_mixed(exported: Path) -> None:
+    """One changed script selects the whole old set; exported documents and units do not."""
+    texts = {}
     for name, is_old in (("user-data.yaml.j2", False), ("upgrade.sh.j2", True)):
-        shutil.copy(exported / name, tmp_path)
-        program = files_of(documents("icc-etcd", templates=Templates(tmp_path)))[guest.PROGRAM]
+        texts[name] = (exported / name).read_text()
+        templates = Templates.from_texts(texts)
+        program = files_of(documents("icc-etcd", templates=templates))[guest.PROGRAM]
         assert ("imagegen/on_member" not in program["content"]) is is_old
-        assert any(check_templates(Templates(tmp_path))) is is_old
+        assert any(check_templates(templates)) is is_old
 
 
-@pytest.mark.parametrize("exported", WITH_PROGRAMS, indirect=True)
+@with_programs
 def test_exported_files_with_known_faults_cause_warnings(exported: Path) -> None:
     faulty = {"firstboot.py", "apply.sh.j2", "upgrade.sh.j2", "backup.py", "renew.py"}
     faulty |= {"imagegen-backup.service.j2", "imagegen-renewal.service.j2"}
@@ -108,7 +114,18 @@ def test_corrected_files_cause_no_warning_about_faults(tmp_path: Path) -> None:
 @pytest.mark.parametrize("released", VERSIONS, ids=lambda path: path.parent.name)
 def test_unchanged_templates_do_not_hold_back_fixes(released: Path) -> None:
     """After a release, this fails until `released_templates` has the digests that it needs."""
-    assert Templates(released).replacements.keys() <= set(OLD_PROGRAMS)
+    assert not Templates(released).replacements
+
+
+@pytest.mark.parametrize("released", WITH_PROGRAMS, ids=lambda path: path.parent.name)
+def test_only_a_changed_program_keeps_the_other_old_programs(released: Path) -> None:
+    texts = {path.name: path.read_text() for path in released.glob("*.*")}
+    texts[GUARDED] += "{# changed #}"
+    assert Templates.from_texts(texts).replacements.keys() == {GUARDED}
+
+    texts["etcd_log.py"] += "# changed\n"
+    programs = texts.keys() & OLD_PROGRAMS
+    assert Templates.from_texts(texts).replacements.keys() == {GUARDED, *programs}
 
 
 @pytest.mark.sampled(2)

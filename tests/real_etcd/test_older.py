@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import sys
 from contextlib import AbstractContextManager
@@ -95,12 +96,9 @@ def test_the_upgrade_steps_of_the_manual(commit, releases, tmp_path):
         before, template_step, after = re.split(r"(?m)^(3\. .*)", steps)
         with cluster.written_to():
             typist.follow(before)
-            setting, *old_files = list_inline_code(template_step)
+            [setting] = list_inline_code(template_step)
             with (tmp_path / "cluster.yaml").open("a") as spec:
                 spec.write(setting.replace("DIR", "templates"))
-            for pattern in old_files if commit == "457a81a" else ():
-                for path in templates.glob(pattern):
-                    path.unlink()
             typist.follow(after)
         assert "member-programs" not in typist.type("imagegen status cluster.yaml")
         typist.type("imagegen diff cluster.yaml --exit-code")
@@ -129,15 +127,34 @@ def test_members_of_a_released_version(commit, releases, tmp_path):
 
 @pytest.mark.parametrize("version", ["0.2.0", "0.2.0+457a81a", "frozen"])
 def test_members_with_exported_programs(version, releases, tmp_path):
-    """Boot with all files of an export, or with the frozen set and one file of the user."""
-    templates = ROOT / "tests/compatibility" / version / "templates"
+    """Boot with one changed program, and the rest of an export or the frozen set."""
+    templates = tmp_path / "templates"
     if version == "frozen":
-        templates = tmp_path / "templates"
         templates.mkdir()
-        text = (FROZEN / "etcd_log.py").read_text()
-        (templates / "etcd_log.py").write_text(f"{text}# changed\n")
+        shutil.copy(FROZEN / "etcd_log.py", templates)
+    else:
+        shutil.copytree(ROOT / "tests/compatibility" / version / "templates", templates)
+    with (templates / "etcd_log.py").open("a") as changed:
+        changed.write("# changed\n")
 
     with built_by(ROOT, tmp_path, releases, f"--templates={templates}") as cluster:
         change_renew_and_upgrade(cluster, tmp_path, releases, f"--templates={templates}")
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
         assert "with comments: firstboot.py" in program.read_text()
+
+
+@pytest.mark.parametrize("version", ["0.2.0", "0.2.0+457a81a"])
+def test_apply_replaces_the_programs_of_an_unchanged_export(version, releases, tmp_path):
+    """imagegen 0.6.0 gave members these programs, and its store remembers them."""
+    option = f"--templates={ROOT / 'tests/compatibility' / version / 'templates'}"
+    with built_by(export("d4ef3162", tmp_path), tmp_path, releases, option) as cluster:
+        programs = [member.folder / guest.PROGRAM.lstrip("/") for member in cluster.members]
+        assert all("with comments: firstboot.py" in path.read_text() for path in programs)
+        Ssh(cluster, tmp_path / "ssh")
+        typist = Typist(cluster, tmp_path, {})
+        with cluster.written_to():
+            typist.type("imagegen apply cluster.yaml --ssh --yes")
+            assert all("imagegen/on_member" in path.read_text() for path in programs)
+            typist.type("imagegen apply cluster.yaml --ssh --yes --restart")
+        typist.type("imagegen status cluster.yaml")
+        typist.type("imagegen diff cluster.yaml --ssh --exit-code")
