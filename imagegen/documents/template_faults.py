@@ -52,8 +52,9 @@ def check_templates(templates: Templates) -> Iterator[Problem]:
     if names := [name for name in OLD_PROGRAMS if name in templates.replacements]:
         yield create_warning(
             ", ".join(names),
-            "the programs that run on members are no longer templates. As long as you keep these"
-            " files, members run the versions from imagegen 0.2.0, which no longer receive fixes",
+            "the programs that run on members are no longer templates. As long as you keep a"
+            " changed one, members run the versions from imagegen 0.2.0, which no longer receive"
+            " fixes",
             "remove these files from your templates; use extra_user_data for your own steps",
         )
     yield from find_template_faults(templates)

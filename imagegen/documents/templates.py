@@ -101,7 +101,6 @@ class Templates:
                 hint = f"rename or remove it; templates are: {', '.join(NAMES)}"
                 problems.append(Problem(where=str(path), what=message, hint=hint))
         raise_errors(problems)
-        self._drop_unchanged_programs()
 
     @classmethod
     def from_texts(cls, replacements: Mapping[str, str]) -> Templates:
@@ -109,20 +108,13 @@ class Templates:
         templates = cls()
         for name, text in replacements.items():
             templates._replace(name, text)
-        templates._drop_unchanged_programs()
         return templates
 
     def _replace(self, name: str, text: str) -> None:
         """Use a file of the user. Ignore an unchanged export, which would only hold back fixes."""
-        if name not in NAMES or not (text == read_shipped(name) or is_released(name, text)):
+        is_shipped = name in NAMES and text == read_shipped(name)
+        if not is_shipped and not is_released(name, text):
             self._replacements[name] = text
-
-    def _drop_unchanged_programs(self) -> None:
-        """Ignore the programs of 0.2.0, unless the user has changed one of them."""
-        names = self._replacements.keys() & set(OLD_PROGRAMS)
-        if all(is_released(name, self._replacements[name]) for name in names):
-            for name in names:
-                del self._replacements[name]
 
     def drop_comments(self) -> Templates:
         """Return the same set without the comment lines of shipped templates, to save space."""

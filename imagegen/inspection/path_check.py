@@ -21,6 +21,7 @@ from imagegen.base.problems import (
     select_warnings,
     soften_errors,
 )
+from imagegen.documents.template_faults import check_templates
 from imagegen.inputs.load import (
     collect_notes,
     load_spec,
@@ -87,6 +88,7 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
 
 def _check_next_boot(session: Session) -> Iterator[Problem]:
     with suppress(ImagegenError):  # as below
+        yield from check_templates(session.templates)
         yield from check_existing_machines(session, [m.name for m in session.spec.members])
         if not session.has_run:
             yield from warn_of_shared_addresses(session.spec, session.store, session.options.output)

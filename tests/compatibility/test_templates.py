@@ -17,10 +17,11 @@ from imagegen.documents import guest
 from imagegen.documents.old_programs import load_script_programs
 from imagegen.documents.readback import drop_file_defaults
 from imagegen.documents.template_faults import check_templates, find_template_faults
-from imagegen.documents.templates import OLD_PROGRAMS, Templates
+from imagegen.documents.templates import Templates
 from imagegen.media.encodings import decode_file_content
 from tests.conftest import EXAMPLES, FROZEN, NOW, TEMPLATES
 from tests.documents.rendered import RENDERED, built, documents, files_of
+from tests.helpers.command import Run, append
 
 GUARDED, PLAIN = "user-data.yaml.j2", "user-data-plain.yaml.j2"
 ALL_PROGRAMS = ("firstboot.py", *PROGRAMS)
@@ -118,14 +119,21 @@ def test_unchanged_templates_do_not_hold_back_fixes(released: Path) -> None:
 
 
 @pytest.mark.parametrize("released", WITH_PROGRAMS, ids=lambda path: path.parent.name)
-def test_only_a_changed_program_keeps_the_other_old_programs(released: Path) -> None:
+def test_a_changed_program_does_not_keep_the_faults_of_the_others(released: Path) -> None:
     texts = {path.name: path.read_text() for path in released.glob("*.*")}
-    texts[GUARDED] += "{# changed #}"
-    assert Templates.from_texts(texts).replacements.keys() == {GUARDED}
-
     texts["etcd_log.py"] += "# changed\n"
-    programs = texts.keys() & OLD_PROGRAMS
-    assert Templates.from_texts(texts).replacements.keys() == {GUARDED, *programs}
+    templates = Templates.from_texts(texts)
+
+    assert [warning.where for warning in check_templates(templates)] == ["etcd_log.py"]
+    assert templates.text("firstboot.py") == (FROZEN / "firstboot.py").read_text()
+
+
+@with_programs
+def test_check_warns_of_changed_programs(exported: Path, tmp_path: Path) -> None:
+    spec = Path(shutil.copy(EXAMPLES / "smallest.yaml", tmp_path))
+    append(spec, f"templates: {exported.name}")
+    checked = Run("check", spec, cwd=tmp_path)
+    assert "firstboot.py" in checked.out + checked.err
 
 
 @pytest.mark.sampled(2)

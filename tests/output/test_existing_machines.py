@@ -70,6 +70,24 @@ def test_each_setting_is_supported_or_refused():
     assert sorted(spec_schema()["properties"]) == sorted((*SUPPORTED, *refused))
 
 
+def test_no_new_setting_hides_in_a_section_that_is_only_partly_supported():
+    """As above. Then add the setting here."""
+    sections = spec_schema()["properties"]
+    assert sections["install"]["properties"].keys() == {
+        *("apt", "bundle", "extra_packages", "hold", "minimum_version", "mode", "packages"),
+        *("release", "seed_label"),
+    }
+    assert sections["network"]["properties"].keys() == {
+        *("accept_ra", "dhcp", "dns", "gateway", "mtu", "prefix", "renderer", "routes", "search"),
+        *("version", "vlan", "vpn"),
+    }
+    assert sections["members"]["items"]["properties"].keys() == {
+        *("address", "client_address", "dns_names", "extra_addresses", "gateway", "generation"),
+        *("interface", "mac", "name", "network_config", "nics", "peer_address", "prefix"),
+        "ssh_address",
+    }
+
+
 def test_settings_without_effect_are_an_error(spec):
     append(spec, "\n".join(REFUSED.values()))
     assert_is_refused(spec, REFUSED)
