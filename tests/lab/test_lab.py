@@ -349,7 +349,7 @@ def test_slow_or_broken_kvm_is_not_used(monkeypatch, seconds, status, works):
 
     monkeypatch.setattr(virtualization.subprocess, "run", run)
     monkeypatch.setattr(virtualization.time, "monotonic", lambda: clock[0])
-    monkeypatch.setattr(Path, "exists", lambda _: True)  # /dev/kvm
+    monkeypatch.setattr(virtualization, "exists", lambda _: True)  # /dev/kvm
     assert virtualization.check_kvm() is works
 
 
