@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.firstboot.data_disk import prepare_data_disk, wait_for_device
+from imagegen.on_member.firstboot.data_disk import is_zero, prepare_data_disk, wait_for_device
+from imagegen.on_member.firstboot.disk_order import name_next_disk
 from tests.helpers.guest_root import GuestRoot
 
 
@@ -31,3 +32,19 @@ def test_no_hint_erases_a_mounted_disk(tmp_path, monkeypatch, mount_point):
     with pytest.raises(FailedError) as failure:
         prepare_data_disk({"data_disk": disk, "state_dir": str(tmp_path)}, None)
     assert ("wipefs" in failure.value.hint) == (not mount_point)
+
+
+@pytest.mark.parametrize("sixteenth", [0, 1, 8, 15])
+def test_data_in_any_part_of_a_disk_is_found(tmp_path, sixteenth):
+    with (tmp_path / "disk").open("wb") as disk:
+        disk.truncate(64 << 20)
+        disk.seek(sixteenth * (4 << 20) + 1_000_000 if sixteenth else 0)
+        disk.write(b"x")
+    assert not is_zero(tmp_path / "disk")
+
+
+@pytest.mark.parametrize(
+    ("name", "following"), [("/dev/vdb", "/dev/vdc"), ("/dev/nvme9n1", "/dev/nvme10n1")]
+)
+def test_the_kernels_next_name(name, following):
+    assert name_next_disk(name) == following

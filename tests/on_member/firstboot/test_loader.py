@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import hashlib
+import json
+import os
+import runpy
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from imagegen.on_member.common import files, progress
 from imagegen.on_member.firstboot import loader
+from tests.on_member.firstboot.surroundings import Restarted, write
 
 PROGRAM = b"#!/usr/bin/python3 -I\nprint('first boot')\n"
 
@@ -54,3 +59,41 @@ def test_a_program_that_apply_has_replaced_is_not_awaited(config, tmp_path):
     (tmp_path / "firstboot").write_bytes(b"newer")
     loader.load(config)
     assert (tmp_path / "firstboot").read_bytes() == b"newer"
+
+
+@pytest.fixture
+def run(config, programs, clock, tmp_path, monkeypatch):
+    """Return a function that starts the loader as its unit does."""
+    config |= dict.fromkeys(("cluster", "cluster_id", "member", "member_id"), "a")
+    config |= {"addresses": [], "finished": f"{tmp_path}/finished", "console": os.devnull}
+    monkeypatch.setattr(files, "CONFIG", write(config, "member.json", json.dumps(config)))
+    monkeypatch.setattr(progress, "tell", lambda line, *_: print(line))
+    monkeypatch.setattr("sys.argv", ["loader", "firstboot", "run"])
+    umask = os.umask(0o077)
+    yield lambda: runpy.run_path(loader.__file__, run_name="__main__")
+    assert os.umask(umask) == 0o022
+
+
+def test_first_boot_starts_when_its_program_has_arrived(config, run, monkeypatch, tmp_path):
+    monkeypatch.setattr("time.sleep", lambda _: write(config, "etcd/program-firstboot", PROGRAM))
+    with pytest.raises(Restarted) as restart:
+        run()
+    assert restart.value.args == ("firstboot", ["firstboot", "run"])
+    assert (tmp_path / "firstboot").stat().st_mode & 0o777 == 0o755
+
+
+@pytest.mark.parametrize("damaged", ["member.json", "/etc/hosts"])
+def test_a_file_that_a_power_cut_has_emptied_is_named(config, run, capsys, damaged):
+    write(config, "etcd/program-firstboot", PROGRAM)
+    write(config, "member.json", json.dumps(config | {"files": {"/etc/hosts": "abcd"}}))
+    write(config, damaged.lstrip("/"))
+    with pytest.raises(SystemExit, match="255"):
+        run()
+    assert damaged in capsys.readouterr().out
+
+
+def test_the_second_program_may_arrive_after_the_first(config, tmp_path):
+    [first] = config["programs"]
+    config["programs"].append(first | {"path": f"{tmp_path}/backup", "name": "program-backup"})
+    write(config, "firstboot", PROGRAM)
+    assert "program-backup" in loader.take_programs(config)

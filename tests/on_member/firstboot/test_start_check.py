@@ -14,6 +14,7 @@ from imagegen.on_member.common.files import locate, write_file
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.firstboot import start_check
 from tests.harness.simulation.wal import encode_wal
+from tests.on_member.firstboot.surroundings import Restarted, read_result
 
 OWN, OTHER, EARLIER, CLUSTER = 0xA, 0xB, 0xE, 0xC1
 
@@ -136,3 +137,26 @@ def test_a_disk_that_is_smaller_than_the_quota_is_named(config, settings, is_nam
     Path(config["console"]).touch()
     check(config)
     assert ("1863 MiB" in Path(config["console"]).read_text()) is is_named
+
+
+def test_an_empty_member_asks_again_after_its_twin_has_gone(config, programs, monkeypatch):
+    searches = ["192.0.2.11", "192.0.2.11", ""]
+    monkeypatch.setattr(start_check, "find_twin", lambda _: searches.pop(0))
+    with pytest.raises(Restarted):
+        check(config)
+    assert not searches
+
+
+def test_a_refusal_of_the_wrong_disk_ends_with_the_consent_of_the_others(config):
+    Path(config["gate"]).touch()
+    Progress(config, "start-check").report("refused", "the data belongs to b")
+    check(config)
+    assert read_result(config)["state"] == "starting"
+
+
+@pytest.mark.parametrize(("used", "is_small"), [(9, True), (10, False)])
+def test_the_database_counts_as_room_for_the_default_quota(config, monkeypatch, used, is_small):
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=2 * 2**30 - 10))
+    write_data(config, "snap/db", bytes(used))
+    write_file(locate(config, "etc/default/etcd"), "")
+    assert bool(start_check.describe_small_disk(config)) is is_small
