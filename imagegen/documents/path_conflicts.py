@@ -214,7 +214,7 @@ def _make_absolute(path: str) -> str:
 
 def _is_true(value: object) -> bool:
     """Tell whether a value is true for cloud-init, which also accepts text."""
-    return value is True or str(value).lower().strip() in ("true", "1", "on", "yes")
+    return str(value).lower().strip() in ("true", "1", "on", "yes")
 
 
 def find_path_conflicts(guest_paths: Iterable[GuestPath]) -> Iterator[Problem]:

@@ -202,3 +202,33 @@ def test_http_urls(http_urls: str, local_url: str, remote_url: str | None) -> No
     [member] = cluster.members
     assert cluster.own_http_url(member) == local_url
     assert cluster.http_url(member) == remote_url
+
+
+@pytest.mark.parametrize(
+    ("address", "listen", "metrics", "url"),
+    [
+        ("10.0.0.1", "", "", "http://127.0.0.1:2381"),
+        ("fd00::1", "", "tls: true", "https://[::1]:2381"),
+        ("10.0.0.1", "", "at: member", "https://10.0.0.1:2381"),
+        ("10.0.0.1", "listen: any", "at: member, tls: false", "http://0.0.0.0:2381"),
+        ("fd00::1", "listen: any", "at: member", "https://[::]:2381"),
+    ],
+)
+def test_the_url_for_metrics(address, listen, metrics, url):
+    cluster = make_cluster(
+        f"cluster: c\nmembers: [{{name: a, address: '{address}'}}]\n"
+        f"etcd: {{metrics: {{port: 2381, {metrics}}}, {listen}}}"
+    )
+    assert cluster.settings(cluster.members[0])["ETCD_LISTEN_METRICS_URLS"] == url
+
+
+@pytest.mark.parametrize(
+    ("etcd", "peer", "client"),
+    [("", "10.1.0.1", "10.2.0.1"), ("listen: any", "10.0.0.1", "10.0.0.1")],
+)
+def test_programs_on_a_member_use_an_address_that_it_has(etcd, peer, client):
+    entry = "name: a, address: 10.0.0.1, peer_address: 10.1.0.1, client_address: 10.2.0.1"
+    cluster = make_cluster(f"cluster: c\nmembers: [{{{entry}}}]\netcd: {{{etcd}}}")
+    [member] = cluster.members
+    assert member.own_peer_url == f"https://{peer}:2380"
+    assert cluster.own_http_url(member) == f"https://{client}:2379"

@@ -11,14 +11,15 @@ import pytest
 from imagegen.base.problems import ProblemsError
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
-from imagegen.documents.backup_files import compose_sftp_command
+from imagegen.documents.backup_files import compose_sftp_command, render_timer
+from imagegen.documents.contents import Sources
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.inputs.load import load_spec
 from imagegen.pki.issue import issue_pki
 from tests.conftest import NOW, make_cluster
 from tests.documents.rendered import files_in
-from tests.helpers.command import Run
+from tests.helpers.command import Run, spec_of
 
 SPEC = """\
 cluster: c
@@ -119,3 +120,11 @@ def test_the_build_output_is_valid(tmp_path: Path, secrets: str) -> None:
     assert run.status == 0, run.err
     assert ("backup-* files go in /etc/imagegen" in run.out) == (secrets == "external")
     assert Run("check", "out", cwd=tmp_path).status == 0
+
+
+@pytest.mark.parametrize(("every", "minutes"), [("10m", 5), ("50m", 25), ("6h", 30)])
+def test_the_timer_runs_at_least_twice_in_an_interval(every, minutes):
+    backup = f"backup: {{repository: /mnt/backup, password_file: p, every: {every}}}"
+    cluster = make_cluster(spec_of("c") + backup)
+    sources = Sources(cluster=cluster, member=cluster.members[0], templates=Templates(), pki=None)
+    assert f"OnCalendar=*:0/{minutes}\n" in render_timer(sources)

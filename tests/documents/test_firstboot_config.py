@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 
+from imagegen.cluster.identity import SnapshotRestored
 from imagegen.documents import guest
-from imagegen.documents.firstboot_config import compose_firstboot_config, select_modules
+from imagegen.documents.firstboot_config import (
+    compose_firstboot_config,
+    compose_install_config,
+    select_modules,
+)
 from imagegen.documents.program import join_program
 from imagegen.etcd.ids import format_id
+from imagegen.media.iso_writer import DISC_LIMIT
 from tests.conftest import NOW, make_cluster
 from tests.documents.rendered import built, documents, files_of
+from tests.helpers.command import spec_of
+from tests.helpers.releases import install_section
 from tests.specification.specs import PLAIN
 
 
@@ -84,3 +93,17 @@ def test_disks_whose_order_can_change(device, secrets, can_change):
     config = compose_firstboot_config(cluster, cluster.members[0], NOW, secrets, "keys-1")
     assert config["data_disk"].get("skip") == ("keys-1" if can_change else None)
     assert ("disk_order" in select_modules(config)) is can_change
+
+
+def test_a_release_is_downloaded_through_its_proxy():
+    section = install_section("3.6.17").replace("version:", "proxy: 'http://p:3128', version:")
+    [file] = compose_install_config(make_cluster(spec_of("c") + section).spec.install)["files"]
+    assert file["proxy"] == "http://p:3128"
+
+
+@pytest.mark.parametrize(("size", "has_disk"), [(DISC_LIMIT, True), (DISC_LIMIT + 1, False)])
+def test_a_member_waits_for_a_disk_only_if_the_snapshot_fits(small_cluster, size, has_disk):
+    restored = SnapshotRestored(at=NOW, sha256="ab", size=size, bump_revision=0)
+    cluster = replace(small_cluster, identity=replace(small_cluster.identity, restored=restored))
+    config = compose_firstboot_config(cluster, cluster.members[0], NOW, "embed")
+    assert bool(config["snapshot"]["disk"]) is has_disk

@@ -39,3 +39,14 @@ def test_mount_units_are_named_by_systemds_rules(path, unit):
         [program, "--path", "--suffix=mount", path], capture_output=True, text=True, check=True
     )
     assert result.stdout.strip() == unit
+
+
+def test_labels_stay_those_that_released_seeds_wait_for():
+    digest = "0123456789abcdef"
+    assert guest.get_keys_label(f"etcd-1-{digest}-g1") == "keys-0123456789a"
+    assert guest.get_snapshot_label(digest) == "snap-0123456789a"
+    assert guest.get_bundle_label(["abc"]) == "etcd-ba7816bf8f0"
+
+
+def test_special_characters_in_the_name_of_a_mount_unit():
+    assert guest.get_mount_unit_name("/srv/etcd-data") == r"srv-etcd\x2ddata.mount"

@@ -185,3 +185,20 @@ network: {{prefix: 64, gateway: "fd00::1", dns: ["fd00::53"], vlan: 12, renderer
     command = [program, "schema", "--schema-type", "network-config", "--config-file", str(path)]
     is_valid = subprocess.run(command, capture_output=True, check=False).returncode == 0
     assert is_valid is (version == 2)
+
+
+def test_each_route_of_version_1_is_in_one_subnet():
+    spec = BOTH.replace("mtu: 1400", "version: 1").replace(
+        'addresses: [10.1.0.11/24, "2001:db8:1::11/64"], gateway: "2001:db8:1::1"',
+        'addresses: ["fd01::11/64", "fd01::12/64"], dhcp: true, gateway: 10.1.0.1, routes:'
+        ' [{to: 10.8.0.0/16, via: 10.1.0.2}, {to: "fd02::/64", via: "fd01::2"}]',
+    )
+    routes = [
+        (subnet["type"], [route["destination"] for route in subnet.get("routes", ())])
+        for subnet in config_of(spec)["config"][1]["subnets"]
+    ]
+    assert routes == [
+        ("static6", ["fd02::/64"]),
+        ("static6", []),
+        ("dhcp4", ["10.8.0.0/16", "0.0.0.0/0"]),
+    ]

@@ -12,7 +12,9 @@ from imagegen.documents.path_conflicts import (
     find_path_conflicts,
     list_firstboot_paths,
     list_guest_paths,
+    list_mount_points,
     list_user_data_paths,
+    list_written_paths,
 )
 from imagegen.documents.program import list_sources
 from imagegen.documents.render import render_node
@@ -273,3 +275,25 @@ def test_the_mount_point_matches_the_spec():
     cluster = make_cluster(text)
     [mount] = [path for path in list_guest_paths(cluster) if path.kind is GuestPathKind.MOUNT_POINT]
     assert yaml.safe_load(text)["data_disk"].get("mount_point", "/var/lib/etcd") == mount.path
+
+
+def test_entries_that_add_no_file_do_not_hide_the_next():
+    files = [
+        "not an entry",
+        {"content": "no path"},
+        {"path": "/etc/hosts", "append": True},
+        {"path": "/a", "defer": False},
+        {"path": "a", "append": "yes"},
+        {"path": "/b", "append": True, "defer": True},
+    ]
+    paths = list_written_paths({"write_files": files}, prefix="extra_user_data.")
+    assert [(p.path, p.stage.name) for p in paths] == [("/a", "WRITTEN"), ("/b", "DEFERRED")]
+    mounts = ["text", ["vdb"], ["vdb", None], ["vdc", "none"], ["vdd", "/srv"]]
+    assert [point.path for point in list_mount_points({"mounts": mounts})] == ["/srv"]
+
+
+@pytest.mark.parametrize(("count", "end"), [(3, "/a/2"), (4, "/a/2 and 1 more")])
+def test_a_conflict_counts_the_paths_that_it_does_not_list(count, end):
+    files = [{"path": path} for path in ("/a", *(f"/a/{number}" for number in range(count)))]
+    [problem] = find_path_conflicts(list_written_paths({"write_files": files}))
+    assert problem.what.endswith(end)

@@ -6,6 +6,7 @@ import pytest
 import yaml
 
 from imagegen.base.problems import ImagegenError
+from imagegen.documents.readback import check_rendered, parse_hosts, parse_unit
 from imagegen.documents.templates import Templates
 from tests.conftest import TEMPLATES
 from tests.documents.rendered import documents
@@ -59,3 +60,23 @@ def test_a_template_may_add_settings(tmp_path):
     config = yaml.safe_load(documents("icc-etcd", templates=Templates(tmp_path)).user_data)
     assert config["timezone"] == "Europe/Berlin"
     assert config["runcmd"][-1] == ["touch", "/mine"]
+
+
+def test_comments_are_not_settings():
+    assert parse_unit("[Unit]\n# A=1\n; B=2\n\nC = [3]\n") == {"Unit/C": "[3]"}
+    assert list(parse_hosts("::1 a b # c")) == ["::1 a", "::1 b"]
+
+
+@pytest.mark.parametrize(
+    ("text", "fault"),
+    [
+        ("[a]", "not a YAML mapping"),
+        ("a: b\nc: d: e", "line 2"),
+        ("write_files: 1", "not a list"),
+        ("write_files: [a]", "not a list"),
+        ("write_files: [{path: a}, {path: a, content: b}]", "more than once"),
+    ],
+)
+def test_a_result_with_another_structure_is_an_error(text, fault):
+    with pytest.raises(ImagegenError, match=fault):
+        check_rendered("t.j2", text, yaml.safe_load, {"write_files": [{"path": "a"}]})

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import bz2
+import lzma
+import os
 import random
+import re
+import struct
 import time
 from contextlib import suppress
 from io import BytesIO
@@ -12,11 +17,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from imagegen.media.iso9660 import list_volumes
+from imagegen.media import iso_reader
+from imagegen.media.iso9660 import is_udf, list_volumes
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.iso_writer import build_image
 from imagegen.media.nocloud import build_seed
-from imagegen.media.seed_files import SIZE_LIMIT, SeedError
+from imagegen.media.seed_files import SIZE_LIMIT, ImageFile, SeedError, resolve_links
 from tests.media.seeds import FILES, WHEN, run
 
 
@@ -103,6 +109,18 @@ class TestRead:
             (b"QFI\xfb" + bytes(99), "a qcow2 disk image"),
             (b"#cloud-config\n", "a cloud-config document"),
             (bytes(257) + b"ustar", "a tar archive"),
+            (bz2.compress(b""), "bzip2"),
+            (lzma.compress(b""), "xz"),
+            (b"\x28\xb5\x2f\xfd", "zstd"),
+            (b"PK\3\4", "zip"),
+            (b"QED\0", "QED"),
+            (b"KDMV", "VMDK"),
+            (b"conectix", "VHD"),
+            (b"vhdxfile", "VHDX"),
+            (b"WithoutFreeSpace", "Parallels"),
+            (bytes(64) + b"\x7f\x10\xda\xbe", "VDI"),
+            (bytes(82) + b"FAT32", "FAT file system"),
+            (bytes(1024 + 56) + b"\x53\xef", "ext file system"),
             (bytes(100_000), "neither an ISO 9660"),
         ],
     )
@@ -217,3 +235,69 @@ def test_a_directory_that_contains_itself_is_read_once() -> None:
     )
     image[first_record + 25] |= 2
     assert [file.name for file in read_seed(bytes(image)).files] == []
+
+
+def test_dates_in_another_time_zone_and_a_full_label(tmp_path):
+    (file := tmp_path / "user-data").write_bytes(b"u")
+    os.utime(file, (WHEN.timestamp(),) * 2)
+    seed = read_seed(run("genisoimage", "-V", "L" * 32, file, env={"TZ": "IST-5:30"}))
+    assert (seed.label, seed.files[0].modified) == ("L" * 32, WHEN)
+    assert not seed.later_session
+
+
+def test_a_directory_of_several_blocks():
+    files = {f"{'n' * (number % 7)}{number}": b"%d" % number for number in range(60)}
+    seed = read_seed(build_image(files, when=WHEN, label="cidata"))
+    assert {file.content for file in seed.plain} == set(files.values())
+
+
+@pytest.mark.parametrize(
+    ("flags", "contents"),
+    [(0x01, [b"1", b"2", b"3"]), (0x04, [b"2", b"3"]), (0x80, [b"12", b"3"])],
+    ids=["hidden", "associated", "continued"],
+)
+def test_the_flags_of_a_record(flags, contents):
+    image = bytearray(build_image({"a": b"1", "b": b"2", "c": b"3"}, when=WHEN, label="cidata"))
+    image[image.index(b"A.;1") - 8] = flags
+    assert [file.content for file in read_seed(bytes(image)).plain] == contents
+
+
+def test_a_name_may_follow_an_entry_without_content(iso):
+    """SUSP allows padding entries of four bytes."""
+    padded = re.sub(
+        rb"(?s)RR\x05\x01.NM\x0e\x01\0user-data",
+        b"PD\x04\x01NM\x0f\x01\0user-data2",
+        iso.read_bytes(),
+    )
+    assert read_seed(padded).find("user-data2").content == FILES["user-data"]
+
+
+def test_joliet_counts_if_the_other_tree_is_empty(tmp_path):
+    (file := tmp_path / "user-data").write_bytes(b"u")
+    seed = read_seed(run("genisoimage", "-R", "-J", "-hide", "user-data", file))
+    assert seed.find("user-data").content == b"u"
+
+
+@pytest.mark.parametrize("block", [512, 1024, 2048, 4096])
+def test_udf_needs_a_descriptor_and_an_anchor(block):
+    image = bytearray(2 << 20)
+    struct.pack_into("x5s", image, 16 * 2048, b"NSR03")
+    struct.pack_into("<H", image, 256 * block, 2)
+    assert not is_udf(bytes(image))
+    struct.pack_into("<I", image, 256 * block + 12, 256)  # the anchor names its own block
+    assert is_udf(bytes(image))
+
+
+def test_an_image_may_have_exactly_the_largest_size(iso, monkeypatch):
+    image = iso.read_bytes()
+    monkeypatch.setattr(iso_reader, "SIZE_LIMIT", len(image))
+    assert read_seed(BytesIO(image)).files
+    with pytest.raises(SeedError, match="larger than"):
+        read_seed(BytesIO(image + b"\0"))
+
+
+@pytest.mark.parametrize(("count", "is_found"), [(40, True), (41, False)])
+def test_a_path_has_as_many_links_as_in_linux(count, is_found):
+    files = {str(count): ImageFile(name=str(count), modified=None, content=b"")}
+    links = {str(number): str(number + 1) for number in range(count)}
+    assert any(file.name == "0" for file in resolve_links(files, links)) is is_found

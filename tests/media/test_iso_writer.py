@@ -17,7 +17,8 @@ from imagegen.media import iso_writer
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.iso_writer import build_image
 from imagegen.media.nocloud import build_seed
-from imagegen.media.seed_files import SeedError
+from imagegen.media.seed_files import SIZE_LIMIT, SeedError
+from tests.conftest import ROOT
 from tests.media.seeds import FILES, WHEN, run
 
 
@@ -217,3 +218,14 @@ def test_each_size_is_right_in_both_byte_orders() -> None:
     """ECMA-119, 7.3.3. Each name space has a record of the file."""
     image = build_image({"file": bytes(70_001)}, when=WHEN, label="A")
     assert image.count((70_001).to_bytes(4, "little") + (70_001).to_bytes(4, "big")) == 2
+
+
+def test_the_manual_has_the_largest_size_of_a_snapshot_on_a_disk():
+    assert f"{iso_writer.DISC_LIMIT / 2**20:g} MiB" in (ROOT / "docs/restore.md").read_text()
+    assert iso_writer.DISC_LIMIT < SIZE_LIMIT  # each image is read back
+
+
+def test_only_root_can_enter_a_directory(tmp_path):
+    (tmp_path / "iso").write_bytes(build_image({"folder/key": b""}, when=WHEN, label="keys"))
+    listing = run("bsdtar", "-tvf", tmp_path / "iso", "folder").splitlines()
+    assert [line[:10] for line in listing] == [b"dr-x------", b"-r--------"]

@@ -148,3 +148,23 @@ def test_an_output_root_that_is_a_file_is_reported(tmp_path):
 def test_repr_does_not_show_the_content():
     """An artifact may contain keys, which must not appear in logs."""
     assert "secret" not in repr(make_artifact("a", "secret"))
+
+
+@pytest.mark.parametrize(("user", "handed_over"), [(0, ["c/members/d", "c/renew"]), (1, [])])
+def test_root_gives_new_files_to_the_owner_of_the_build(tmp_path, monkeypatch, user, handed_over):
+    write_artifacts(FIRST, tmp_path, "c")
+    monkeypatch.setattr("os.geteuid", lambda: user)
+    monkeypatch.setattr("imagegen.output.artifacts.copy_owner", lambda _, top: top.chmod(0o770))
+    write_artifacts([make_artifact("members/d/user-data")], tmp_path, "c")
+    write_artifacts([make_artifact("apply.sh")], tmp_path / "c", "renew")
+    marked = sorted(path for path in tmp_path.rglob("*") if path.stat().st_mode & 0o070)
+    assert marked == [tmp_path / name for name in handed_over]
+
+
+def test_a_copy_without_modes_becomes_private_again(tmp_path):
+    write_artifacts([*FIRST, make_artifact("renew/apply.sh")], tmp_path, "c")
+    for path in tmp_path.rglob("*"):
+        path.chmod(0o755)
+    write_artifacts(FIRST, tmp_path, "c")
+    assert stat.S_IMODE((tmp_path / "c/renew/apply.sh").stat().st_mode) == 0o700
+    assert not any(path.stat().st_mode & 0o077 for path in tmp_path.rglob("*"))

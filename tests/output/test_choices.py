@@ -7,6 +7,7 @@ import re
 import shlex
 import shutil
 from dataclasses import replace
+from itertools import permutations
 from pathlib import Path
 from typing import Any
 
@@ -15,20 +16,22 @@ import pytest
 from imagegen.documents import guest
 from imagegen.documents.templates import read_shipped
 from imagegen.inputs.load import load_spec
-from imagegen.inputs.options import Options
+from imagegen.inputs.options import Options, resolve_document_secrets
 from imagegen.media.encodings import Encoding
 from imagegen.output.artifacts import FileChanges
 from imagegen.output.build import build_cluster
+from imagegen.output.choices import apply_choices, choose_templates, record_choices
 from imagegen.output.comparison import compare_cluster
 from imagegen.output.older_output import guess_options
 from imagegen.output.start import DEFAULT_BUMP
 from imagegen.specification.read import parse_spec
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.starter import build_starter_spec
+from imagegen.store.last_build import LastBuild, TemplateCopy
 from imagegen.store.links import remove_path
 from imagegen.targets.target import PayloadOptions as Payload
 from tests.conftest import EXAMPLES, NOW
-from tests.helpers.command import Run, edit, tree
+from tests.helpers.command import Run, edit, spec_of, tree
 
 SPEC = "smallest.yaml"
 OUTPUT = "out/small"
@@ -312,3 +315,24 @@ def test_check_accepts_an_output_whose_keys_were_deleted(folder, flags, pattern)
     run = Run("check", "out", "--verbose", cwd=folder)
     assert run.status == 0, run.err
     assert "deleted seed file" in run.err
+
+
+def test_a_further_target_does_not_change_the_documents(small_cluster):
+    spec = small_cluster.spec
+    for first, second in permutations(("ec2", "nocloud-iso")):
+        before = Options(now=NOW, targets=(first,))
+        after = apply_choices(
+            spec, Options(now=NOW, targets=(second,)), record_choices(spec, before)
+        )
+        assert after.targets == ("ec2", "nocloud-iso")
+        assert resolve_document_secrets(spec, after) == resolve_document_secrets(spec, before)
+
+
+def test_the_store_has_a_copy_of_templates_that_are_gone(tmp_path):
+    (tmp_path / "c.yaml").write_text(spec_of("c"))
+    last = LastBuild(templates=TemplateCopy(directory="gone", files={"hosts.j2": "mine"}))
+    loaded = load_spec(tmp_path / "c.yaml", now=NOW)
+    chosen = choose_templates(loaded, Options(now=NOW, pki=tmp_path), last)
+    assert (chosen.templates.text("hosts.j2"), len(chosen.problems)) == ("mine", 1)
+    chosen = choose_templates(loaded, Options(now=NOW, pki=tmp_path, forget=("templates",)), last)
+    assert not chosen.templates.replacements

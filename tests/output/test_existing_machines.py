@@ -131,3 +131,11 @@ def test_a_replacement_prints_this_way(simulated):
     steps = simulated.imagegen("member", "replace", "cluster.yaml", name, "--target", "existing")
     assert f"imagegen member install cluster.yaml --ssh --member {name}" in steps
     assert "Power on" not in steps
+
+
+def test_a_members_machine_settings_are_refused(tmp_path):
+    member = "name: a, address: 10.0.0.1, mac: '52:54:00:00:00:01', generation: 2"
+    (spec := tmp_path / "c.yaml").write_text(
+        f"cluster: c\ntargets: [existing]\nmembers: [{{{member}}}]"
+    )
+    assert_is_refused(spec, ["members[].mac", "members[].generation"])

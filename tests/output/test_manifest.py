@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -31,3 +32,27 @@ def test_the_hint_to_delete_a_manifest(make, hint, tmp_path):
     with pytest.raises(ImagegenError) as caught:
         read_manifest(tmp_path)
     assert caught.value.problems[0].hint == hint
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"files": {"/etc/passwd": {"sha256": "a"}}},
+        {"files": {"../other/key": {"sha256": "a"}}},
+        {"files": {"a": {}}},
+        {"files": []},
+        {"members": None},
+        {"members": [{"name": "a", "files": {}}]},
+    ],
+    ids=str,
+)
+def test_a_build_does_not_rely_on_a_strange_manifest(change, tmp_path):
+    valid = {"cluster": "c", "cluster_id": "1", "token": "t", "members": []}
+    path = tmp_path / "manifest.json"
+    path.write_text(json.dumps(valid))
+    assert read_manifest(tmp_path) == valid
+    path.write_text(json.dumps(valid | change))
+    with pytest.raises(ImagegenError):
+        read_manifest(tmp_path)
+    path.write_text(json.dumps(valid)[:9])
+    assert read_manifest(tmp_path) is None

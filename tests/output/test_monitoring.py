@@ -189,7 +189,7 @@ def test_a_build_records_the_number_of_the_crl(tmp_path):
     }
 
 
-@pytest.mark.parametrize(("heartbeat", "limit"), [(100, 0.2048), (300, 0.8192)])
+@pytest.mark.parametrize(("heartbeat", "limit"), [(100, 0.2048), (300, 0.8192), (2000, 1.6384)])
 def test_the_limit_for_round_trips_follows_the_heartbeat(heartbeat, limit, tmp_path):
     timing = f"heartbeat_interval_ms: {heartbeat}, election_timeout_ms: {10 * heartbeat}"
     build(tmp_path, f"renewal: {{}}\netcd: {{{timing}}}\n")

@@ -5,10 +5,15 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
-from imagegen.pki.certificate_checks import check_credential
+import pytest
+
+from imagegen.base.problems import Severity
+from imagegen.pki.certificate_checks import check_authority, check_credential, check_leaf
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
-from imagegen.pki.model import Credential
+from imagegen.pki.model import Credential, Leaf, Role
 from tests.conftest import NOW
+from tests.pki import chains
+from tests.pki.chains import ca_true, limits, make
 from tests.pki.clusters import (
     create_cluster,
     issue,
@@ -47,3 +52,23 @@ def test_check_credential_reports_each_fault():
     assert message.endswith("only: private key")
     ca_credential = Credential(certificate_pem=ca_pem, key_pem=pki.ca.key_pem or "")
     assert "CA:TRUE" in find_problems(ca_credential)[0]
+
+
+def test_names_that_only_a_cas_issuer_forbids_cause_a_warning():
+    cluster = create_cluster()
+    root = make("root", None, ca_true(), limits(excluded=["10.240.0.0/24"]))
+    chain = [make("issuing", root, ca_true()).certificate, root.certificate]
+    leaves = plan_member_leaves(cluster, cluster.members[0])
+    [problem] = check_authority(chain, leaves, key=None, now=chains.NOW)
+    assert problem.severity is Severity.WARNING
+    assert all(name in problem.what for name in ("CN=root", "10.240.0.11"))
+
+
+@pytest.mark.parametrize(
+    ("name", "is_covered"), [("a.example.org", True), ("a.b.example.org", False)]
+)
+def test_a_wildcard_stands_for_one_label(name, is_covered):
+    wanted = Leaf(owner="a", role=Role.SERVER, common_name="a", days=1, sans=(name,))
+    pair = chains.leaf(make("root", None, ca_true()), names=["*.example.org"])
+    problems = check_leaf([pair.certificate], wanted, key=None, roots=(), now=chains.NOW)
+    assert (problems == []) is is_covered

@@ -5,14 +5,17 @@ from __future__ import annotations
 import ssl
 import subprocess
 import sys
+from datetime import timedelta
 
 import pytest
 from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from imagegen.base.problems import Severity
 from imagegen.pki.certificate_checks import check_leaf
 from imagegen.pki.certificate_rules import (
+    SOON,
+    check_dates,
     check_key_size,
     check_readable,
     check_release_support,
@@ -21,6 +24,8 @@ from imagegen.pki.chain import check_issuers
 from imagegen.pki.model import Leaf, Role
 from imagegen.pki.pem import InvalidTextError, parse_certificates
 from tests.conftest import EXAMPLES, make_cluster
+from tests.helpers.command import spec_of
+from tests.helpers.releases import install_section
 from tests.pki.chains import NOW, ca_true, leaf, make, replace_text
 
 CA = make("ca", None, ca_true())
@@ -142,3 +147,52 @@ def test_python_warnings_about_long_names_are_not_shown(tmp_path):
         [sys.executable, "-c", code, str(path)], capture_output=True, text=True, check=True
     )
     assert run.stderr == ""
+
+
+@pytest.mark.parametrize("tag", [b"\x81", b"\x86"], ids=["e-mail address", "URI"])
+def test_other_alternative_names_that_cannot_be_decoded_are_named(tag):
+    pair = leaf(CA, names=["long" * 15 + ".example"] * 5 + ["munchen"])
+    with pytest.raises(InvalidTextError, match="nchen"):
+        parse_certificates(replace_text(pair, CA, b"\x82\x07mu", tag + b"\x07m\xfc"))
+
+
+@pytest.mark.parametrize(
+    ("now", "severities"),
+    [
+        (CA.certificate.not_valid_before_utc - timedelta(seconds=1), [Severity.ERROR]),
+        (CA.certificate.not_valid_before_utc, []),
+        (CA.certificate.not_valid_after_utc - SOON, []),
+        (CA.certificate.not_valid_after_utc, [Severity.WARNING]),
+        (CA.certificate.not_valid_after_utc + timedelta(seconds=1), [Severity.ERROR]),
+    ],
+)
+def test_both_dates_belong_to_the_validity(now, severities):
+    assert [problem.severity for problem in check_dates(CA.certificate, now, "")] == severities
+
+
+def test_the_curve_that_etcd_cannot_read_is_named():
+    [problem] = check_readable(leaf(CA, key=ec.generate_private_key(ec.SECP256K1())).certificate)
+    assert "secp256k1" in problem.what
+
+
+@pytest.mark.parametrize(
+    ("setting", "rejects_policies", "rejects_serial"),
+    [
+        ("distribution: debian-12", True, False),
+        ("distribution: debian-13", False, False),
+        (install_section("3.5.18"), True, False),
+        (install_section("3.6.4"), True, True),
+        (install_section("3.6.5"), False, True),
+    ],
+)
+@pytest.mark.filterwarnings("ignore:Parsed a")
+def test_what_depends_on_the_go_version_of_etcd(setting, rejects_policies, rejects_serial):
+    def is_rejected(pem):
+        problems = check_release_support(parse_certificates(pem)[0], spec)
+        return any(problem.severity is Severity.ERROR for problem in problems)
+
+    spec, policy = make_cluster(spec_of("c") + setting).spec, x509.InhibitAnyPolicy(0)
+    harmless = make("a", CA, policy, (ca_true(),), serial=0x71)
+    assert not is_rejected(harmless.pem)
+    assert is_rejected(make("a", CA, (policy,)).pem) is rejects_policies
+    assert is_rejected(replace_text(harmless, CA, b"\2\2\1\x71", b"\2\2\1\xff")) is rejects_serial

@@ -355,23 +355,29 @@ def test_a_certificate_may_name_the_serial_number_of_its_ca():
     assert Chain((leaf(root, identifier),), (root,)).find_errors() == []
 
 
+@pytest.mark.parametrize("case", ACCEPTED)
+def test_accepted_chains(case):
+    assert ACCEPTED[case]().find_errors() == []
+
+
+@pytest.mark.parametrize("case", REJECTED)
+def test_rejected_chains(case):
+    build, *words = REJECTED[case]
+    error = build().find_errors()[0]
+    assert all(word in error for word in words)
+
+
 @pytest.mark.programs
 @pytest.mark.parametrize("case", ACCEPTED)
-def test_accepts_what_go_and_openssl_accept(case):
-    chain = ACCEPTED[case]()
-    assert find_refusals([chain]) == [""]
-    assert chain.find_errors() == []
+def test_go_and_openssl_accept_the_same_chains(case):
+    assert find_refusals([ACCEPTED[case]()]) == [""]
 
 
 @pytest.mark.programs
 @pytest.mark.parametrize("case", REJECTED)
-def test_rejects_what_one_of_them_rejects(case):
-    build, *words = REJECTED[case]
-    chain = build()
-    [refusal] = find_refusals([chain])
-    assert refusal
-    error = chain.find_errors()[0]
-    assert all(word in error for word in words)
+def test_go_or_openssl_rejects_the_same_chains(case):
+    build, *_ = REJECTED[case]
+    assert find_refusals([build()]) != [""]
 
 
 @pytest.mark.programs
@@ -385,6 +391,11 @@ def test_clients_of_openssl_need_digital_signature_in_their_key_usage():
     assert find_go_refusals([as_server, as_client]) == ["", ""]
     assert not find_openssl_refusal(*as_server)
     assert find_openssl_refusal(*as_client)
+
+
+def test_a_missing_digital_signature_is_an_error_only_for_peers():
+    root = make("root", None, ca_true())
+    limited = Chain((leaf(root, key_usage("key_encipherment"), key=rsa_key()),), (root,))
     for role in Role:
         [problem] = check_leaf(
             [limited.sent[0].certificate],

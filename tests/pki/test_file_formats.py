@@ -18,7 +18,9 @@ from cryptography.hazmat.primitives.serialization import (
     pkcs12,
 )
 
+from imagegen.base.problems import ImagegenError
 from imagegen.pki.file_formats import identify_format
+from imagegen.pki.import_files import read_pem_file
 from imagegen.pki.pem import parse_certificates, parse_private_key
 from tests.conftest import require_program
 from tests.pki.chains import CertificateWithKey, ca_true, leaf, make
@@ -145,3 +147,32 @@ def test_openssh_keys_are_accepted():
     pair: CertificateWithKey = LEAF
     text = pair.key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()).decode()
     assert parse_private_key(text).public_key() == pair.key.public_key()
+
+
+@pytest.mark.parametrize(
+    ("data", "where", "command"),
+    [
+        (make_vault_answer().decode().encode("utf-16"), "client.key (f)", ".data.private_key"),
+        (make_vault_answer(), "peer_ca_certificate (f)", ".data.ca_chain"),
+        (gzip.compress(b""), "client.key (f)", "gzip -dc"),
+        (make_pkcs12(), "client.key (f)", "openssl pkcs12"),
+        (b"\x30\x03cut", "client.key (f)", "openssl pkey"),
+        (LEAF.certificate.public_bytes(Encoding.DER), "client.key (f)", "openssl x509"),
+        (b"-----BEGIN TRUSTED CERTIFICATE-----", "ca_certificate (f)", "openssl x509"),
+    ],
+    ids=["PowerShell", "CA", "gzip", "PKCS#12", "damaged DER", "wrong DER", "trusted"],
+)
+def test_the_hint_fits_the_file_and_its_setting(data, where, command, tmp_path):
+    (tmp_path / "f").touch(0o600)
+    (tmp_path / "f").write_bytes(data)
+    with pytest.raises(ImagegenError) as caught:
+        read_pem_file(tmp_path, "f", where)
+    assert command in caught.value.problems[0].hint
+
+
+def test_a_file_may_have_64_kib(tmp_path):
+    (tmp_path / "f").write_text(text := LEAF.pem.ljust(2**16))
+    assert read_pem_file(tmp_path, "f", "") == text
+    (tmp_path / "f").write_text(f"{text} ")
+    with pytest.raises(ImagegenError, match="64 KiB"):
+        read_pem_file(tmp_path, "f", "")

@@ -850,3 +850,18 @@ def test_a_key_that_openssl_cannot_parse(make, tmp_path):
     [error] = errors(problems)
     assert "cannot be decoded" in error
     assert text.strip() not in error
+
+
+def test_one_ca_for_peers_and_clients_causes_a_warning(make, tmp_path):
+    files = "{certificate: ca.pem, key: ca-key.pem}"
+    _, [problem] = read(f"{MEMBERS}pki: {{imports: {{ca: {files}, peer_ca: {files}}}}}", tmp_path)
+    assert (problem.where, problem.severity) == ("pki.imports.peer_ca", Severity.WARNING)
+
+
+def test_without_its_key_the_lowest_ca_of_a_file_signs(make, tmp_path):
+    issuing = make.certificate("issuing", signer="ca", ca=True)
+    with (tmp_path / "ca.pem").open("ab") as file:
+        file.write(issuing.public_bytes(Encoding.PEM))
+    (tmp_path / "ca-key.pem").unlink()
+    imported, _ = read(OWN_CA, tmp_path)
+    assert parse_certificates(imported.ca.certificate_pem) == (issuing,)

@@ -8,11 +8,12 @@ from datetime import timedelta
 import pytest
 
 from imagegen.base.problems import ImagegenError, ProblemsError, Severity
-from imagegen.pki.model import Credential, ImportedPki, Pki
+from imagegen.pki.issue import check_stored_pki
+from imagegen.pki.model import Credential, ImportedPki, Pki, Role
 from imagegen.pki.pem import (
     describe_certificate,
 )
-from imagegen.pki.sign import create_authority
+from imagegen.pki.sign import create_authority, update_crls
 from tests.conftest import NOW, make_cluster
 from tests.pki.clusters import (
     SERVER_AND_CLIENT,
@@ -21,6 +22,7 @@ from tests.pki.clusters import (
     create_cluster,
     issue,
     list_credentials,
+    parse,
 )
 
 
@@ -350,3 +352,27 @@ def test_without_a_ca_key_clients_must_be_imported():
     assert "neither a client certificate" in issued.warnings[0].what
     with pytest.raises(ImagegenError, match="cannot sign: the private key of"):
         issue(create_cluster("lab"), imported=without_client)
+
+
+def test_a_reissued_certificate_leaves_the_key_file_as_it_is():
+    pki = issue(create_cluster()).pki
+    client = replace(pki.client, key_pem=f"a comment\n{pki.client.key_pem}")
+    new = issue(create_cluster(leaf_days=100), replace(pki, client=client), reissue=True).pki.client
+    assert new.certificate_pem != client.certificate_pem
+    assert new.key_pem == client.key_pem
+
+
+def test_a_revoked_certificate_cannot_be_imported():
+    cluster = create_cluster()
+    pki = issue(cluster).pki
+    revoked = {Role.SERVER: {parse(pki.client.certificate_pem).serial_number: NOW}}
+    pki = update_crls(pki, revoked, cluster="c", now=NOW)
+    with pytest.raises(ImagegenError, match="is revoked"):
+        issue(cluster, pki, imported=ImportedPki(client=pki.client))
+
+
+def test_a_check_names_the_certificates_that_a_build_has_to_save():
+    stored, other = (issue(create_cluster(clients="")).pki for _ in range(2))
+    cluster, imported = create_cluster(clients="{name: new}"), ImportedPki(client=other.client)
+    problems = check_stored_pki(cluster, stored, imported, NOW)
+    assert [problem.where.split()[-1] for problem in problems] == ["client", "new"]

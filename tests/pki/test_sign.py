@@ -19,8 +19,18 @@ from imagegen.pki.pem import (
     parse_private_key,
     parse_revoked_serials,
 )
-from imagegen.pki.sign import CA_BACKDATED, Signer, create_authority, sign_crl
+from imagegen.pki.sign import (
+    CA_BACKDATED,
+    Signer,
+    create_authority,
+    create_ca_name,
+    is_ca_name_of,
+    sign_crl,
+    sign_request,
+    update_crls,
+)
 from tests.conftest import NOW, require_program
+from tests.pki.chains import ca_true, key_usage
 from tests.pki.clusters import (
     ALGORITHMS,
     SERVER_AND_CLIENT,
@@ -188,3 +198,47 @@ def test_a_certificate_does_not_start_before_the_one_that_it_replaces():
         ca = create_authority(CLIENT_CA, cluster="c", algorithm="ecdsa-p256", days=9, now=created)
         [certificate] = pem.parse_certificates(Signer(ca, None).sign(leaf, key, NOW, certificate))
         assert certificate.not_valid_before_utc == NOW - timedelta(minutes=1)
+
+
+def list_critical(item):
+    return {type(extension.value) for extension in item.extensions if extension.critical}
+
+
+@pytest.mark.parametrize(
+    ("algorithm", "digest"), [("ecdsa-p256", "sha256"), ("ecdsa-p384", "sha384")]
+)
+def test_only_what_every_reader_knows_is_critical(algorithm, digest):
+    _, pki = issue_once("lab", algorithm)
+    signer = Signer(pki.ca, None)
+    request = x509.load_pem_x509_csr(sign_request(signer.certificate.subject, signer.key).encode())
+    for item in (signer.certificate, request, parse(pki.members["etcd-1"].server.certificate_pem)):
+        assert list_critical(item) == {x509.BasicConstraints, x509.KeyUsage}
+        assert item.signature_hash_algorithm.name == digest
+    for item in (signer.certificate, request):
+        assert get_extension(item, x509.BasicConstraints).value == ca_true(0)
+        assert get_extension(item, x509.KeyUsage).value == key_usage("key_cert_sign", "crl_sign")
+    crl = sign_crl(pki.ca, {}, now=NOW, name="c")
+    assert not list_critical(x509.load_pem_x509_crl(crl.encode()))
+
+
+@pytest.mark.parametrize("number", [1, 2, 12])
+def test_the_name_of_a_ca_shows_its_cluster_and_number(number):
+    name = create_ca_name(CLIENT_CA, "c", number)
+    assert is_ca_name_of(name, "c")
+    assert not is_ca_name_of(name, "d")
+    assert (str(number) in name.rfc4514_string()) is (number > 1)
+
+
+def test_a_probe_is_valid_as_long_as_its_ca_can_sign():
+    _, pki = issue_once("lab", "ecdsa-p256")
+    end = parse(pki.ca.certificate_pem).not_valid_after_utc
+    probe = update_crls(pki, {Role.SERVER: {}}, cluster="c", now=NOW + timedelta(hours=1)).probe
+    assert parse(probe.certificate_pem).not_valid_after_utc == end
+    with pytest.raises(ImagegenError, match="expired"):
+        update_crls(pki, {Role.SERVER: {}}, cluster="c", now=end)
+
+
+def test_a_damaged_ca_certificate_is_named():
+    _, pki = issue_once("lab", "ecdsa-p256")
+    with pytest.raises(ImagegenError, match=r"ca\.pem"):
+        Signer(replace(pki.ca, certificate_pem=""), None)

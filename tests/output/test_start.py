@@ -1,0 +1,33 @@
+"""The revision with which a cluster starts from a snapshot."""
+
+import pytest
+
+from imagegen.inputs.load import load_spec
+from imagegen.output.session import Session
+from imagegen.output.start import choose_start
+from tests.conftest import NOW
+from tests.helpers.database import make_snapshot
+from tests.helpers.workspace import SPEC, Workspace
+
+
+@pytest.mark.parametrize(
+    ("client", "debian", "option", "running", "bump", "rollback"),
+    [
+        ("kube-apiserver", 13, None, 0, 10**9, None),
+        ("kube-apiserver", 13, None, 53, 10**9 + 50, None),
+        ("kube-apiserver", 13, 50, 53, 50, None),
+        ("kube-apiserver", 13, 49, 53, 49, "53 to 52"),
+        ("kube-apiserver", 12, None, 53, 0, "53 to 3"),
+        ("other", 13, None, 53, 0, None),
+    ],
+)
+def test_kubernetes_must_not_see_a_lower_revision(
+    tmp_path, client, debian, option, running, bump, rollback
+):
+    workspace, snapshot = Workspace(tmp_path), tmp_path / "snapshot.db"
+    workspace.spec.write_text(f"{SPEC.replace('backup', client)}distribution: debian-{debian}")
+    snapshot.write_bytes(make_snapshot("revision 2", "revision 3"))
+    session = Session(load_spec(workspace.spec, now=NOW), workspace.options)
+    chosen = choose_start(session, snapshot, option, running_revision=running)
+    assert chosen.start.bump_revision == bump
+    assert [rollback in problem.what for problem in chosen.problems] == ([True] if rollback else [])
