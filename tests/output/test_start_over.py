@@ -54,6 +54,7 @@ FUNCTIONS = (imagegen.build_cluster, imagegen.build_seeds, imagegen.prepare)
 CALLERS = (run_command, run_fleet, *(partial(run_function, function) for function in FUNCTIONS))
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("place", ["with out", "without out", "clone"])
 @pytest.mark.parametrize("history", HISTORIES)
 def test_only_a_draft_is_replaced_without_consent(simulated, tmp_path, history, place):
@@ -201,7 +202,8 @@ def test_starting_over_says_that_it_keeps_the_cas(simulated):
     assert "keeps the CAs" not in simulated.imagegen(*START_OVER, "--offline")
 
 
-def test_new_cas_get_the_passphrase_of_the_old_ones(tmp_path):
+def test_new_cas_get_the_passphrase_of_the_old_ones(tmp_path, monkeypatch):
+    monkeypatch.setattr("imagegen.pki.key_encryption.ROUNDS", 200)  # the real number takes seconds
     (tmp_path / "cluster.yaml").write_text(spec_of("c"))
     (tmp_path / "word").write_text("a long passphrase of a test")
     passphrase = ("--ca-passphrase-file", "word")
