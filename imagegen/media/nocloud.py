@@ -17,6 +17,7 @@ REQUIRED = ("user-data", "meta-data")
 
 #: All files that NoCloud reads.
 NOCLOUD = (*REQUIRED, "network-config", "vendor-data")
+_DOCUMENTS_LIMIT = SIZE_LIMIT // 2
 
 
 def build_seed(
@@ -37,9 +38,9 @@ def build_seed(
     if unknown:
         message = f"{min(unknown)!r} is not a file that NoCloud reads"
         raise SeedError(message, hint=f"use {', '.join(NOCLOUD)}")
-    if sum(map(len, files.values())) > SIZE_LIMIT // 2:
+    if sum(map(len, files.values())) > _DOCUMENTS_LIMIT:
         raise SeedError(
-            f"the cloud-init documents total more than {SIZE_LIMIT // 2} bytes",
+            f"the cloud-init documents total more than {_DOCUMENTS_LIMIT} bytes",
             hint="download large files at boot instead of embedding them",
         )
     return build_image({**(bundle or {}), **files}, when=when, label=label)

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from imagegen.base.problems import ImagegenError
 from imagegen.day2.rollout.old_scripts import UPGRADE_PROGRAMS
+from imagegen.documents.contents import Sources
+from imagegen.documents.firstboot_config import render_program
 from imagegen.documents.old_programs import load_script_programs, prepare_firstboot
 from imagegen.documents.templates import Templates
-from tests.conftest import FROZEN
+from imagegen.pki.issue import issue_pki
+from tests.conftest import FROZEN, NOW, make_cluster
+from tests.helpers.command import spec_of
+from tests.helpers.releases import install_section
 
 
 @pytest.mark.parametrize(
@@ -50,3 +56,29 @@ def test_a_program_for_other_settings_is_rejected():
     with pytest.raises(ImagegenError, match="address_timeout") as caught:
         prepare_firstboot('#!\nprint(config["member"], config["address_timeout"])\n')
     assert caught.value.problems[0].where == "firstboot.py"
+
+
+@pytest.mark.parametrize(
+    ("more", "secrets", "parts"),
+    [
+        ("", "embed", {"packages"}),
+        ("", "split", {"packages", "discs"}),
+        ("", "external", {"packages"}),
+        (install_section("3.6.17"), "embed", {"copies", "discs"}),
+    ],
+)
+def test_a_member_gets_the_parts_that_it_needs(more, secrets, parts):
+    names = ("second", "copies", "packages", "discs", "backup", "tokens")
+    source = "#!\n" + "".join(f"# part {name}\n{name}\n# end of part {name}\n" for name in names)
+    cluster, templates = (
+        make_cluster(spec_of("c") + more),
+        Templates.from_texts({"firstboot.py": source}),
+    )
+    pki = issue_pki(cluster, stored=None, now=NOW).pki
+    sources = Sources(
+        cluster=cluster, member=cluster.members[0], pki=pki, templates=templates, secrets=secrets
+    )
+    assert set(render_program(sources).splitlines()[2:]) == parts
+    # Only today's program can wait for a disk and for files at once.
+    assert bool(sources.keys_label) is (secrets == "split")
+    assert bool(replace(sources, templates=Templates()).keys_label) is (secrets != "embed")

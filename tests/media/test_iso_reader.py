@@ -301,3 +301,12 @@ def test_a_path_has_as_many_links_as_in_linux(count, is_found):
     files = {str(count): ImageFile(name=str(count), modified=None, content=b"")}
     links = {str(number): str(number + 1) for number in range(count)}
     assert any(file.name == "0" for file in resolve_links(files, links)) is is_found
+
+
+def test_a_later_session_is_noticed_but_not_read(iso, tmp_path):
+    first = iso.read_bytes()
+    (tmp_path / "later").touch()
+    second = run("genisoimage", "-R", "-C", f"0,{len(first) // 2048}", tmp_path / "later")
+    seed = read_seed(first + second)
+    assert seed.later_session
+    assert {file.name for file in seed.files} == set(FILES)

@@ -20,6 +20,14 @@ class Mutant:
         """Tell whether both change the same line, so that they cannot be planted together."""
         return self.path == other.path and self.start < other.end and other.start < self.end
 
+    def compiles(self, source: str) -> bool:
+        """Tell whether the file is still Python. Any test would catch a syntax error."""
+        try:
+            compile(plant(source, [self]), self.path, "exec")
+        except SyntaxError:
+            return False
+        return True
+
 
 def plant(source: str, mutants: Iterable[Mutant]) -> str:
     """Return a file's text with these mutants."""

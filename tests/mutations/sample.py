@@ -48,7 +48,8 @@ def draw_mutants(seed: int, size: int) -> list[Mutant]:
     sample: list[Mutant] = []
     while places and len(sample) < size:
         mutant = _mutate(*places.pop())
-        if not any(map(mutant.overlaps, sample)):
+        source = (ROOT / mutant.path).read_text()
+        if mutant.compiles(source) and not any(map(mutant.overlaps, sample)):
             sample.append(mutant)
     return sorted(sample)
 

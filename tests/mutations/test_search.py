@@ -20,3 +20,9 @@ def test_only_a_mutant_that_fails_a_test_by_itself_is_caught():
 def test_a_shorter_mutant_does_not_move_the_next():
     mutants = [Mutant("a.py", 0, 2, "short\n"), MUTANTS[3]]
     assert plant("0\n1\n2\n3\n4\n", mutants) == "short\n2\nchanged\n4\n"
+
+
+def test_a_syntax_error_is_not_a_mutant():
+    source = "if a := b:\n    pass\n"
+    assert Mutant("a.py", 0, 1, "if a := not b:\n").compiles(source)
+    assert not Mutant("a.py", 0, 1, "if not a := b:\n").compiles(source)

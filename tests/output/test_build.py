@@ -2,10 +2,16 @@
 
 from dataclasses import replace
 
+from imagegen.documents.contents import Sources
+from imagegen.documents.member_files import render_member_files
+from imagegen.documents.templates import Templates
 from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Start
+from imagegen.inputs.snapshot import read_snapshot
 from imagegen.output.build import open_for_build, plan_build
 from imagegen.output.seeds import build_seeds
 from tests.conftest import NOW
+from tests.helpers.database import make_snapshot
 from tests.helpers.workspace import SPEC, Workspace
 
 
@@ -18,5 +24,30 @@ def test_results_can_be_logged_without_their_secrets(tmp_path):
         plan = plan_build(session)
     pki = replace(plan.prepared.pki, token_key="PRIVATE KEY", passwords={"a": "the password of a"})
     documents = [package.documents for package in plan.packaged.packages]
-    text = repr((plan, pki, documents, build_seeds(workspace.spec, workspace.options)))
+    cluster, written = plan.prepared.cluster, {"key": b"PRIVATE KEY"}
+    sources = Sources(
+        cluster=cluster, member=cluster.members[0], pki=pki, templates=Templates(), written=written
+    )
+    text = repr(
+        (
+            plan,
+            pki,
+            documents,
+            sources,
+            render_member_files(sources),
+            build_seeds(workspace.spec, workspace.options),
+        )
+    )
     assert [secret for secret in ("PRIVATE KEY", "the password of") if secret in text] == []
+
+
+def test_the_disk_with_a_snapshot_stays_until_the_cluster_is_replaced(tmp_path):
+    workspace, disk = Workspace(tmp_path), tmp_path / "out/c/snapshot.iso"
+    workspace.spec.write_text(SPEC)
+    (tmp_path / "saved.db").write_bytes(make_snapshot("key"))
+    start = Start(snapshot=read_snapshot(tmp_path / "saved.db"), bump_revision=0)
+    workspace.build(new_cluster=True, start=start)
+    workspace.build(force=True)
+    assert disk.exists()
+    workspace.build(new_cluster=True, force=True)
+    assert not disk.exists()

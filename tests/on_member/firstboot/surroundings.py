@@ -17,7 +17,7 @@ class Restarted(BaseException):
 
 
 class Clock:
-    """Stands in for the module `time`. Each pause runs the next of ``events``."""
+    """Replaces the module `time`. Each pause runs the next of ``events``."""
 
     strftime, gmtime = staticmethod(time.strftime), staticmethod(time.gmtime)
 
@@ -47,7 +47,7 @@ class Clock:
 
 
 class Programs:
-    """Stands in for the module `subprocess`. A program succeeds unless it has another answer."""
+    """Replaces the module `subprocess`. A program succeeds unless it has another answer."""
 
     DEVNULL = PIPE = STDOUT = None
 

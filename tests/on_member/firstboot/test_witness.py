@@ -17,7 +17,7 @@ MEMBERS = [
 
 
 class Server:
-    """An etcd with these pages, which also stands in for each connection to it."""
+    """An etcd with these pages, and each connection to it."""
 
     def __init__(self):
         self.pages, self.page = {"/members": json.dumps(MEMBERS)}, ""
