@@ -10,7 +10,7 @@ def main() -> None:
         sys.exit(
             "error: imagegen does not run on Windows; run it in WSL (to set up WSL: wsl --install)"
         )
-    gc.set_threshold(100_000)  # imports create many objects, and hardly any garbage
+    gc.set_threshold(200_000)  # imports create many objects, and hardly any garbage
     try:
         from imagegen.cli.entry import main as run
 

@@ -25,7 +25,7 @@ from imagegen.documents import (
     renewal_files,
 )
 from imagegen.documents.contents import Sources
-from imagegen.media.encodings import Encoding, encode_document
+from imagegen.media.encodings import encode_program
 
 ROOT, ETCD = "root:root", f"{guest.ETCD_USER}:{guest.ETCD_USER}"
 #: The sections of a spec that install a systemd timer.
@@ -147,7 +147,7 @@ class RenderedFile:
 @cache
 def _compress(program: bytes) -> str:
     """Compress a program only once for all members."""
-    return encode_document(program, Encoding.GZIP_BASE64).decode()
+    return encode_program(program).decode()
 
 
 def render_member_files(

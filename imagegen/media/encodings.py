@@ -51,13 +51,20 @@ def encode_document(data: bytes, encoding: Encoding) -> bytes:
     if encoding in (Encoding.GZIP, Encoding.GZIP_BASE64):
         # Z_FILTERED saves about 100 bytes if user-data has RSA keys of 4,096 bits. A cluster of
         # five needs that to fit into the 32,000 bytes of OCI and Nutanix.
-        strategies = (zlib.Z_DEFAULT_STRATEGY, zlib.Z_FILTERED)
-        # The memory level sets the length of blocks. Text needs short ones, and base64 long ones.
-        candidates = (_compress(data, each, level) for each in strategies for level in (6, 9))
-        data = min(candidates, key=len)
+        data = _compress_best(data, zlib.Z_DEFAULT_STRATEGY, zlib.Z_FILTERED)
     if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):
         data = base64.b64encode(data)
     return data
+
+
+def encode_program(source: bytes) -> bytes:
+    """Encode source code with gzip and base64. Only the default strategy is worth its time."""
+    return base64.b64encode(_compress_best(source, zlib.Z_DEFAULT_STRATEGY))
+
+
+def _compress_best(data: bytes, *strategies: int) -> bytes:
+    # The memory level sets the length of blocks. Text needs short ones, and base64 long ones.
+    return min((_compress(data, each, level) for each in strategies for level in (6, 9)), key=len)
 
 
 def _compress(data: bytes, strategy: int, memory_level: int) -> bytes:
