@@ -532,8 +532,9 @@ def test_output_directory_with_undecodable_name(workdir):
     assert run.status == 0, run.err
 
 
-def test_encrypted_ca_key(workdir):
+def test_encrypted_ca_key(workdir, monkeypatch):
     """Check that only signing requires the passphrase."""
+    monkeypatch.setattr("imagegen.pki.key_encryption.ROUNDS", 200)  # the real number takes seconds
     (workdir / "word").write_text("correct horse\n")
     assert Run("build", "icc-etcd.yaml", "--ca-passphrase-file", "word", cwd=workdir).status == 0
     assert "ENCRYPTED PRIVATE KEY" in (workdir / "pki/icc-etcd/ca-key.pem").read_text()

@@ -19,6 +19,7 @@ def site(simulated):
     return simulated
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_faulty_base_stops_only_commands_that_need_it(site, fault):
     if FAULTS[fault]:

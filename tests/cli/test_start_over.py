@@ -149,6 +149,7 @@ def test_on_a_terminal_only_yes_replaces_a_cluster_that_has_run(simulated):
     assert simulated.record.is_draft
 
 
+@pytest.mark.slow
 def test_a_corrected_gateway_fits_on_one_screen(tmp_path, monkeypatch):
     monkeypatch.setenv("COLUMNS", "80")
     assert [Run(command, cwd=tmp_path).status for command in ("init", "build")] == [0, 0]

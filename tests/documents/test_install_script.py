@@ -316,6 +316,7 @@ def test_a_second_attempt_spares_the_owners_files_too(machine, node):
     assert "bin/etcdctl" in machine.assert_refuses(second, "not empty")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("install", ["", RELEASE, "install: {mode: preinstalled}"])
 def test_the_removal_leaves_the_data_and_what_was_there(machine, install):
     if "preinstalled" in install:

@@ -19,6 +19,8 @@ from functools import cache
 from importlib import import_module
 from pathlib import Path
 
+import typer
+
 import imagegen
 from imagegen.cli.command_list import COMMANDS
 from imagegen.cli.groups import Command, Group
@@ -70,6 +72,7 @@ def import_all_modules() -> None:
 def _prepare_forks() -> None:
     """Import all modules, and fill the caches of templates with a small build."""
     import_all_modules()
+    _load_option_types()
     # Python imports a codec at its first use, but another user may be unable to read root's Python.
     for encoding in ("ascii", "utf-8-sig"):
         codecs.lookup(encoding)
@@ -82,6 +85,17 @@ def _prepare_forks() -> None:
         loaded = imagegen.load_spec(spec, now=now)
         imagegen.build_cluster(loaded, options)
         imagegen.apply_settings(loaded, options)
+
+
+def _load_option_types() -> None:
+    """Let Typer import what it needs for its first option, which takes as long as a build."""
+
+    def command(number: int = 0) -> None:
+        pass
+
+    app = typer.Typer()
+    app.command()(command)
+    typer.main.get_command(app).make_context("test", ["--number=1"])
 
 
 def _become_command(

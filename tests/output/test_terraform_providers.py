@@ -94,6 +94,7 @@ def test_only_the_plain_field_is_too_large(tmp_path):
     assert "hint: use user_data_base64 with this provider" in run.err
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("size", "resources"), [(15_000, {AWS, HETZNER}), (40_000, {AWS, HETZNER, OPENSTACK})]
 )

@@ -40,6 +40,7 @@ def test_every_cloud_with_steps_is_listed():
     assert clouds - {"existing", "generic", "terraform"} == set(USERS)
 
 
+@pytest.mark.sampled(7)
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
 @pytest.mark.parametrize("target", USERS)
 def test_the_steps_log_in_as_the_platforms_user(target, distribution, tmp_path):
