@@ -1,4 +1,4 @@
-"""Inputs from which no request for a CA can be made."""
+"""A certificate request with wrong inputs gets an error that names them."""
 
 import pytest
 

@@ -18,6 +18,7 @@ from tests.docs.pages import list_inline_code, read
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
+from tests.helpers.command import append
 from tests.helpers.git import export
 from tests.real_etcd.specs import spec_with
 from tests.real_etcd.typist import Typist
@@ -127,15 +128,15 @@ def test_members_of_a_released_version(commit, releases, tmp_path):
 
 @pytest.mark.parametrize("version", ["0.2.0", "0.2.0+457a81a", "frozen"])
 def test_members_with_exported_programs(version, releases, tmp_path):
-    """Boot with one changed program, and the rest of an export or the frozen set."""
+    """Boot with an export whose programs have all changed, or with the frozen set."""
     templates = tmp_path / "templates"
     if version == "frozen":
         templates.mkdir()
         shutil.copy(FROZEN / "etcd_log.py", templates)
     else:
         shutil.copytree(ROOT / "tests/compatibility" / version / "templates", templates)
-    with (templates / "etcd_log.py").open("a") as changed:
-        changed.write("# changed\n")
+    for path in (*templates.glob("*.py"), *templates.glob("*.sh.j2")):
+        append(path, "# changed\n")
 
     with built_by(ROOT, tmp_path, releases, f"--templates={templates}") as cluster:
         change_renew_and_upgrade(cluster, tmp_path, releases, f"--templates={templates}")
