@@ -29,7 +29,8 @@ def shorten_global_names(source: str) -> str:
     constants = [use.id for use in uses if use.id.isupper() and not use.col_offset]
     names = [name for name in (*constants, *(node.name for node in defined)) if name not in fixed]
     pairs = map("".join, product(ascii_uppercase, ascii_lowercase))
-    unused = (pair for pair in pairs if not re.search(rf"\b{pair}\b", source))
+    words = set(re.findall(r"\w+", source))
+    unused = (pair for pair in pairs if pair not in words)
     new_names = dict(zip(names, unused, strict=False))
     lines = source.encode().splitlines(keepends=True)
     _rename(lines, tree, new_names)
