@@ -47,10 +47,14 @@ def find_imports(source: str) -> Iterator[str]:
                 yield name if name in SOURCES else str(node.module)
 
 
-IMPORTS = {
-    name: set(find_imports(path.read_text(encoding="utf-8"))) - {name}
-    for name, path in SOURCES.items()
-}
+@pytest.fixture(scope="module")
+def imports() -> dict[str, set[str]]:
+    return {
+        name: set(find_imports(path.read_text(encoding="utf-8"))) - {name}
+        for name, path in SOURCES.items()
+    }
+
+
 #: All modules except the public API, which imports from every package.
 INTERNAL = sorted(SOURCES.keys() - {PUBLIC_API})
 
@@ -59,38 +63,38 @@ def get_stage(module: str) -> str:
     return module.split(".")[1]
 
 
-def test_modules_do_not_import_from_later_packages():
+def test_modules_do_not_import_from_later_packages(imports):
     """Check also imports within functions and for types."""
     violations = [
         f"{module} imports {imported}"
         for module in INTERNAL
-        for imported in sorted(IMPORTS[module] - {PUBLIC_API})
+        for imported in sorted(imports[module] - {PUBLIC_API})
         if STAGES.index(get_stage(imported)) > STAGES.index(get_stage(module))
     ]
     assert not violations
 
 
-def test_modules_do_not_import_the_public_api():
-    assert not [module for module in INTERNAL if PUBLIC_API in IMPORTS[module]]
+def test_modules_do_not_import_the_public_api(imports):
+    assert not [module for module in INTERNAL if PUBLIC_API in imports[module]]
 
 
-def test_packages_do_not_import_their_modules():
+def test_packages_do_not_import_their_modules(imports):
     """Check this because importing one module would otherwise load all others of its package."""
     for name, path in SOURCES.items():
         if path.name == "__init__.py" and name != PUBLIC_API:
-            assert not IMPORTS[name], name
+            assert not imports[name], name
 
 
-def test_there_are_no_import_cycles():
-    TopologicalSorter({name: IMPORTS[name] - {PUBLIC_API} for name in INTERNAL}).prepare()
+def test_there_are_no_import_cycles(imports):
+    TopologicalSorter({name: imports[name] - {PUBLIC_API} for name in INTERNAL}).prepare()
 
 
-def test_diagram_in_contributing_matches_the_imports():
+def test_diagram_in_contributing_matches_the_imports(imports):
     """Expect an arrow for each import between packages that other arrows do not imply."""
     direct: dict[str, set[str]] = {}
     for module in INTERNAL:
         direct.setdefault(get_stage(module), set()).update(
-            get_stage(imported) for imported in IMPORTS[module] - {PUBLIC_API}
+            get_stage(imported) for imported in imports[module] - {PUBLIC_API}
         )
     reachable: dict[str, set[str]] = {}
     arrows = set()

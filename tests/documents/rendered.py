@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 
-import yaml
-
+from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.render import render_node
@@ -39,7 +38,7 @@ def files_of(node: NodeDocuments) -> dict[str, dict]:
 
 def files_in(user_data: str) -> dict[str, dict]:
     """Return the entries of ``write_files`` by their paths, with decoded content."""
-    files = yaml.safe_load(user_data)["write_files"]
+    files = load_trusted_yaml(user_data)["write_files"]
     return {file["path"]: {**file, "content": get_file_text(file)} for file in files}
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 import pytest
-import yaml
 
+from imagegen.base.yaml import load_trusted_yaml
 from imagegen.documents import guest
 from imagegen.documents.cloud_init_marks import MARKS
 from imagegen.documents.render import render_node
@@ -51,7 +51,7 @@ def create_machine(folder, spec: str, files: dict[str, str]) -> GuestRoot:
 
 def boot(root: GuestRoot, spec: str) -> bool:
     """Run a seed's bootcmd. Return whether cloud-init would then write its files."""
-    root.run_commands(yaml.safe_load(render(spec))["bootcmd"])
+    root.run_commands(load_trusted_yaml(render(spec))["bootcmd"])
     return not root.locate(f"{MARKS}/config_write_files").exists()
 
 

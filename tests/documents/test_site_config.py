@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 import pytest
-import yaml
 
+from imagegen.base.yaml import load_trusted_yaml
 from imagegen.documents import guest
 from imagegen.documents.readback import parse_unit
 from imagegen.documents.render import render_node
@@ -23,7 +23,7 @@ def render(base, more=""):
     cluster = make_cluster(f"{SPEC}extra_user_data: {base}\n{more}")
     pki = issue_pki(cluster, stored=None, now=NOW).pki
     text = render_node(cluster, cluster.members[0], pki, Templates()).user_data
-    return yaml.safe_load(text), {path: file["content"] for path, file in files_in(text).items()}
+    return load_trusted_yaml(text), {path: file["content"] for path, file in files_in(text).items()}
 
 
 def test_only_placeholders_are_filled_in():

@@ -17,6 +17,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
 from importlib import import_module
+from itertools import product
 from pathlib import Path
 
 import typer
@@ -24,6 +25,7 @@ import typer
 import imagegen
 from imagegen.cli.command_list import COMMANDS
 from imagegen.cli.groups import Command, Group
+from imagegen.documents import templates
 
 KEY = "PRIVATE KEY-----"
 TIME_LIMIT = 120
@@ -46,6 +48,7 @@ class Run:
         user: int | None = None,
     ) -> None:
         _prepare_forks()
+        _compile_templates()
         with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
             child = os.fork()
             if not child:
@@ -70,7 +73,7 @@ def import_all_modules() -> None:
 
 @cache
 def _prepare_forks() -> None:
-    """Import all modules, and fill the caches of templates with a small build."""
+    """Import all modules, and fill their caches with a small build."""
     import_all_modules()
     _load_option_types()
     # Python imports a codec at its first use, but another user may be unable to read root's Python.
@@ -85,6 +88,12 @@ def _prepare_forks() -> None:
         loaded = imagegen.load_spec(spec, now=now)
         imagegen.build_cluster(loaded, options)
         imagegen.apply_settings(loaded, options)
+
+
+def _compile_templates() -> None:
+    """Compile the shipped templates. A test's own templates can push them out of the cache."""
+    for has_comments, name in product((True, False), templates.NAMES):
+        templates._create_environment((), has_comments).get_template(name)
 
 
 def _load_option_types() -> None:
