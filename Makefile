@@ -184,7 +184,7 @@ PLATFORMS = $(BIN)/python -m tests.machines.platforms --release $(or $(RELEASE),
 boot-platforms: venv  ## boot each kind of target, or TARGETS="ec2 gce"; installs Debian packages; needs root
 	$(PLATFORMS) $(TARGETS)
 
-# Each part takes less than half an hour on two cores without KVM. Parts that install etcd releases
+# Each part takes less than an hour on two cores without KVM. Parts that install etcd releases
 # require the programs of .ci/tools on PATH.
 PARTS := $(foreach part,drills losses scenarios disks payloads install faults upgrade life timers plain golden,boot-$(part)-trixie boot-$(part)-bookworm)
 # With Debian testing, run only the parts that a new distribution release could break.
