@@ -22,7 +22,7 @@ pytestmark = pytest.mark.etcd
 def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
     """Change a setting, renew certificates, upgrade etcd and replace a member.
 
-    None of these leaves a file of imagegen on a member.
+    Of imagegen's own files, a member then has only its stamp and the mark of its first boot.
     """
     served = tmp_path / "served"
     served.mkdir()
@@ -59,8 +59,9 @@ def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
         cluster.wait_until_healthy()
         for member in upgrades.members:
             assert [file.name for file in (member.folder / "etc/imagegen").iterdir()] == ["stamp"]
-            for folder in ("usr/local/lib/imagegen", "var/lib/imagegen"):
-                assert not (member.folder / folder).exists(), member.name
+            [mark] = (member.folder / "var/lib/imagegen").iterdir()
+            assert mark.name.startswith(f"finished-{member.name}-")
+            assert not (member.folder / "usr/local/lib/imagegen").exists(), member.name
 
 
 def test_debians_package_starts_etcd_only_with_its_key(tmp_path: Path) -> None:

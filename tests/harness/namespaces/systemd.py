@@ -247,9 +247,11 @@ class Plain(Booted):
         self._work(*self._config["runcmd"])
 
     def _work(self, *commands: str) -> None:
+        """Run commands with the PATH that systemd gives to services such as cloud-init."""
+        path = f"/usr/local/sbin:/usr/local/bin:{PATH}"
         done = subprocess.run(
             self.inside("sh", "-c", "\n".join(commands)),
-            env={"PATH": PATH, "DEBIAN_FRONTEND": "noninteractive"},
+            env={"PATH": path, "DEBIAN_FRONTEND": "noninteractive"},
             capture_output=True, text=True, timeout=300, check=False,
         )  # fmt: skip
         assert done.returncode == 0, done.stdout + done.stderr
