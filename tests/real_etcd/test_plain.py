@@ -22,7 +22,7 @@ pytestmark = pytest.mark.etcd
 def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
     """Change a setting, renew certificates, upgrade etcd and replace a member.
 
-    Of imagegen's own files, a member then has only its stamp and the mark of its first boot.
+    Afterwards, imagegen's folders on a member have only the stamp and the mark of first boot.
     """
     served = tmp_path / "served"
     served.mkdir()
