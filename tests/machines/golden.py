@@ -87,7 +87,8 @@ def golden_package(testbed: Testbed) -> str:
     """Start one member from an image with etcd's package, built from an unchanged base image."""
     _require_packer()
     image = bake(testbed, _build_base_image(testbed))
-    output = testbed.build("golden-package", example(1, install=PREINSTALLED))
+    spec = example(1, distribution=image.release.distribution, install=PREINSTALLED)
+    output = testbed.build("golden-package", spec)
     with testbed.source.switched_off(), replace(testbed, image=image).cluster(output) as cluster:
         (figures,) = drill.form(cluster, seed=0, stagger=0)
     return f"healthy after {figures.healthy:.0f} s"
@@ -106,7 +107,7 @@ def golden_release(testbed: Testbed) -> str:
     image = bake(
         testbed, _build_base_image(testbed), etcd_tarball=str(tarball), etcd_sha256=digest, **label
     )
-    spec = example(1, install=PREINSTALLED | label)
+    spec = example(1, distribution=image.release.distribution, install=PREINSTALLED | label)
     if "ufw" in testbed.image.release.components:
         spec |= read_recipe("ufw")
     foreign = testbed.work / "foreign.iso"
