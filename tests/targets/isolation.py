@@ -1,11 +1,11 @@
-"""Run the platforms' clients without a network."""
+"""Run the platforms' clients and QEMU without a network."""
 
 import os
 import subprocess
 import sys
 from pathlib import Path
 
-from tests.conftest import ROOT, require_namespace
+from tests.conftest import ROOT, require_namespace, require_program
 
 NAMESPACE = ("--map-root-user", "--net")
 
@@ -19,3 +19,11 @@ def run_isolated(folder: Path, *command: str, **variables: str) -> subprocess.Co
         ("unshare", *NAMESPACE, *command), cwd=folder, env=environment,
         stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=900,
     )  # fmt: skip
+
+
+def isolate_with_route(*command: str | Path) -> tuple[str | Path, ...]:
+    """Wrap a command in a network namespace with a default route, which multicast needs."""
+    require_namespace(*NAMESPACE)
+    require_program("ip")
+    add_route = 'ip link set lo up && ip route add default dev lo && exec "$@"'
+    return ("unshare", *NAMESPACE, "sh", "-c", add_route, "sh", *command)

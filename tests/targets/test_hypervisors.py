@@ -37,10 +37,11 @@ from imagegen.targets.capabilities import check_capabilities
 from imagegen.targets.limits import check_size
 from imagegen.targets.target import Payload, load_target
 from imagegen.targets.vsphere import add_redaction
-from tests.conftest import EXAMPLES, ROOT, make_cluster, require_program
+from tests.conftest import EXAMPLES, ROOT, make_cluster, require_namespace, require_program
 from tests.helpers.cloud_init import VERSIONS, run_in
 from tests.helpers.programs import PYTHON_SHEBANG
 from tests.helpers.quotations import not_prose
+from tests.targets.isolation import isolate_with_route
 from tests.targets.packaging import build_example, documents, package
 
 HYPERVISORS = ("qemu", "libvirt", "proxmox", "vsphere")
@@ -305,8 +306,9 @@ def start_qemu(folder: Path, work: Path, **env: str) -> Iterator[Any]:
     """Start QEMU with run.sh, paused before its first instruction, and yield a query function."""
     control = work / "qmp"
     control.unlink(missing_ok=True)
+    command = (folder / "qemu/run.sh", "-S", "-qmp", f"unix:{control},server=on,wait=off")
     process = subprocess.Popen(
-        [folder / "qemu/run.sh", "-S", "-qmp", f"unix:{control},server=on,wait=off"],
+        isolate_with_route(*command),
         env={**os.environ, "ACCEL": "tcg", "MEMORY": "64", "DISKS": str(work / "disks"), **env},
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
     )  # fmt: skip
@@ -316,7 +318,7 @@ def start_qemu(folder: Path, work: Path, **env: str) -> Iterator[Any]:
             connection.settimeout(60)
             # The socket exists for a moment before QEMU listens.
             while connection.connect_ex(str(control)):
-                assert process.poll() is None, process.communicate()[0]
+                assert process.poll() is None, process.stdout.read()
                 assert time.monotonic() < until
                 time.sleep(0.05)
             stream = connection.makefile("rw")
@@ -451,7 +453,8 @@ def test_each_cluster_has_its_own_network(work, image):
 def libvirt(work) -> Iterator[Any]:
     """Start a separate libvirt as an unprivileged user, with a pool named default.
 
-    Its machines are emulated, because such a user may not have access to KVM.
+    Its machines are emulated, because such a user may not have access to KVM. They share
+    its network namespace, which has no connection to the host.
     """
     require_program("virsh")
     command = [require_program("libvirtd")]
@@ -460,9 +463,13 @@ def libvirt(work) -> Iterator[Any]:
     settings = work / "home/.config/libvirt/qemu.conf"
     settings.parent.mkdir(parents=True)
     settings.write_text('stdio_handler = "file"\n')  # Avoids a second daemon for logs.
-    user: list[str] = []
     if os.geteuid() == 0:
         user = [require_program("setpriv"), "--reuid=65534", "--regid=65534", "--clear-groups"]
+        namespace = ["--net"]
+    else:
+        user = []
+        namespace = ["--map-current-user", "--net"]
+    require_namespace(*namespace)
     env = {
         "PATH": os.environ["PATH"],
         "HOME": str(work / "home"),
@@ -481,7 +488,10 @@ def libvirt(work) -> Iterator[Any]:
     if user:
         change_owner(work)
     daemon = subprocess.Popen(
-        [*user, *command], env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        ["unshare", *namespace, *user, *command],
+        env=env,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
     )
     try:
         until = time.monotonic() + 60
