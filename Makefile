@@ -69,7 +69,7 @@ test-programs: venv  ## compare with cloud-init, netplan and etcd; needs .ci/too
 	$(BIN)/pytest -m programs $(DOUBLE) $(RETRY)
 
 test-programs-core: venv  ## the same without the tests that are marked full
-	$(BIN)/pytest -m 'programs and not full' $(DOUBLE) $(RETRY)
+	$(BIN)/pytest -m 'programs and not full' $(DOUBLE) --dist worksteal $(RETRY)
 
 test-oldest: venv  ## test with the oldest versions of the dependencies in pyproject.toml
 	$(call test_with,$$($(DEPENDENCIES) | sed 's/>=\([0-9.]*\).*/==\1/'))
