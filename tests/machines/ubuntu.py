@@ -157,8 +157,10 @@ def weekly(testbed: Testbed) -> str:
             timeout=3 * FIRST_BOOT,
         )
     require(done.returncode == 0, f"{done.stdout}{done.stderr}")
-    consoles = [path.read_text(errors="replace") for path in folder.glob("consoles/*")]
-    require(len(consoles) == 3 and all(": healthy: " in text for text in consoles), "no consoles")
+    # A console has only the last boot, and after the power cut that is not the first one.
+    consoles = folder.glob("consoles/*")
+    saved = [path.stem for path in consoles if path.stem in path.read_text(errors="replace")]
+    require(len(saved) == 3, f"the script saved only the consoles of {saved}")
     return "three members, two drills, and an update of libc6"
 
 
