@@ -79,8 +79,8 @@ def change_renew_and_upgrade(
 
 @pytest.mark.parametrize(
     "commit",
-    ["457a81a", "ad013b90", "0efb2293", "ae87d2e8", "d4ef3162"],
-    ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"],
+    ["457a81a", "ad013b90", "0efb2293", "ae87d2e8", "d4ef3162", "ef62288c"],
+    ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"],
 )
 def test_the_upgrade_steps_of_the_manual(commit, releases, tmp_path):
     """The user has exported all templates, and has added a variable to one of them."""
@@ -110,14 +110,15 @@ def test_the_upgrade_steps_of_the_manual(commit, releases, tmp_path):
 
 
 @pytest.mark.parametrize(
-    "commit", ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90", "0efb2293", "ae87d2e8", "d4ef3162"]
+    "commit",
+    ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90", "0efb2293", "ae87d2e8", "d4ef3162", "ef62288c"],
 )
 def test_members_of_a_released_version(commit, releases, tmp_path):
     with built_by(export(commit, tmp_path), tmp_path, releases) as cluster:
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
         current = f"#!/usr/bin/python3 -I\n# imagegen {__version__};"
         assert not program.read_text().startswith(current)
-        if commit in ("0efb2293", "ae87d2e8", "d4ef3162"):  # etcd's settings do not change
+        if commit in ("0efb2293", "ae87d2e8", "d4ef3162", "ef62288c"):  # with today's settings
             processes = [member.etcd for member in cluster.members]
             cluster.imagegen("apply", "cluster.yaml")
             cluster.run_scripts("apply")

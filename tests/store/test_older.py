@@ -84,6 +84,9 @@ CHANGED = {
     "0.6.0": {
         "/usr/local/lib/imagegen/firstboot": "it names its version",
     },
+    "0.7.0": {
+        "/usr/local/lib/imagegen/firstboot": "it names its version",
+    },
 }
 #: The same for all versions before 0.4.0.
 CHANGED_IN_0_4 = {
