@@ -266,7 +266,7 @@ lint: venv  ## check format, style and types
 	$(BIN)/mypy
 	$(BIN)/mypy --strict packer/scripts/seed_overrides.py
 	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/boot-red-hat .ci/clients .ci/fetch.sh .ci/packer-plugin .ci/signers \
-	  .ci/run .ci/test-as-nobody .ci/tools examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
+	  .ci/run .ci/test-as-nobody .ci/test-as-root .ci/tools examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
 	  tests/machines/platforms/*.sh; fi
 	if command -v actionlint >/dev/null; then actionlint .github/workflows/*.yml; fi
 

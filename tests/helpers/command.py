@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import hashlib
 import os
 import pkgutil
@@ -16,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
-from importlib import import_module
+from importlib import _bootstrap, import_module
 from itertools import product
 from pathlib import Path
 
@@ -76,9 +75,6 @@ def _prepare_forks() -> None:
     """Import all modules, and fill their caches with a small build."""
     import_all_modules()
     _load_option_types()
-    # Python imports a codec at its first use, but another user may be unable to read root's Python.
-    for encoding in ("ascii", "utf-8-sig"):
-        codecs.lookup(encoding)
     now = datetime.now(UTC)
     with tempfile.TemporaryDirectory() as folder:
         spec = Path(folder, "c.yaml")
@@ -107,6 +103,24 @@ def _load_option_types() -> None:
     typer.main.get_command(app).make_context("test", ["--number=1"])
 
 
+def _become_user(user: int) -> None:
+    """Give up root, except during imports: Python and the checkout may be in a private folder."""
+    find_and_load = _bootstrap._find_and_load
+
+    def import_as_root(*arguments):
+        before = os.geteuid()
+        os.seteuid(0)
+        try:
+            return find_and_load(*arguments)
+        finally:
+            os.seteuid(before)
+
+    _bootstrap._find_and_load = import_as_root
+    os.setgroups([])
+    os.setgid(user)
+    os.setresuid(user, user, 0)
+
+
 def _become_command(
     arguments: list[str], cwd: Path, env: Mapping[str, str], out: int, err: int, user: int | None
 ) -> None:
@@ -122,9 +136,7 @@ def _become_command(
         sys.stderr = open(2, "w", closefd=False, errors="backslashreplace")  # noqa: SIM115
         os.chdir(cwd)
         if user is not None and user != os.geteuid():
-            os.setgroups([])
-            os.setgid(user)
-            os.setuid(user)
+            _become_user(user)
         os.environ.update(env)
         sys.argv = ["imagegen", *arguments]
         from imagegen.cli.entry import main
