@@ -178,9 +178,15 @@ def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
     yield from _list_certificates(cluster)
     yield from _list_keys(cluster)
     yield from _list_crls(cluster)
+    yield MemberFile(
+        path=guest.ETCD_DEFAULTS,
+        description="etcd's settings",
+        render=contents.render_settings,
+        requires=Requires.RESTART,
+    )
+    yield from _list_scripts()
     yield from _list_system_files(cluster)
     yield from _list_image_overrides(cluster)
-    yield from _list_scripts()
     yield from _list_units(cluster)
     yield from _list_backup_files()
     yield from _list_renewal_files()
@@ -265,12 +271,6 @@ def _list_crls(cluster: Cluster) -> Iterator[MemberFile]:
 
 
 def _list_system_files(cluster: Cluster) -> Iterator[MemberFile]:
-    yield MemberFile(
-        path=guest.ETCD_DEFAULTS,
-        description="etcd's settings",
-        render=contents.render_settings,
-        requires=Requires.RESTART,
-    )
     apt = cluster.spec.install.apt
     for index, source in enumerate(apt.sources if apt else ()):
         file = partial(

@@ -71,11 +71,7 @@ def compose_plain_config(
     ]
     if packages or spec.extra_user_data.get("packages"):
         config["packages"] = packages
-    # cloud-init writes deferred files last, wherever they are in the list.
-    config["write_files"] = [
-        drop_file_defaults(file)
-        for file in sorted(write_files, key=lambda file: file.get("defer", False))
-    ]
+    config["write_files"] = [drop_file_defaults(file) for file in write_files]
     config["runcmd"] = [command for step in steps.values() for command in step]
     return config
 

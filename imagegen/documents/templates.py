@@ -26,10 +26,16 @@ from imagegen.base.files import read_small_text
 from imagegen.base.package_files import TEMPLATES, export_files, find_shipped_directory
 from imagegen.base.paths import is_dir
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors, raise_errors
-from imagegen.base.yaml import DUMPER, format_yaml_scalar, format_yaml_word
+from imagegen.base.yaml import format_yaml_scalar, format_yaml_word
 from imagegen.documents.env_file import quote_env
 from imagegen.documents.readback import COMPARE, check_rendered, drop_file_defaults
 from imagegen.documents.released_templates import is_released
+from imagegen.documents.yaml_layout import (
+    format_yaml_block,
+    format_yaml_command,
+    format_yaml_entry,
+    format_yaml_text,
+)
 
 _SHIPPED = find_shipped_directory(TEMPLATES)
 #: All shipped templates; a user's directory may replace any of them.
@@ -39,43 +45,6 @@ _FROZEN = find_shipped_directory("compatibility") / "frozen"
 OLD_PROGRAMS = tuple(
     sorted(path.name for path in _FROZEN.iterdir() if path.suffix in (".j2", ".py"))
 )
-
-
-def format_yaml_text(value: str, indent: int) -> str:
-    """Format text as a readable literal block if possible, otherwise as a quoted scalar."""
-    if not _is_literal(value):
-        return format_yaml_scalar(value)
-    # Blank lines stay empty.
-    return "|" + re.sub(r"\n(?!\n)", "\n" + " " * indent, f"\n{value[:-1]}")
-
-
-def format_yaml_command(command: str) -> str:
-    """Format shell commands as an entry of `bootcmd` or `runcmd`."""
-    if "\n" in command:
-        return format_yaml_text(command, 4)
-    return format_yaml_word(command)
-
-
-def _is_literal(value: str) -> bool:
-    """Tell whether a literal block can represent a text exactly.
-
-    It needs printable lines without trailing blanks, which an editor might remove, without a tab at
-    the beginning, and with exactly one final newline.
-    """
-    return (
-        value.isascii()
-        and value[:1].strip() != ""
-        and value.endswith("\n")
-        and not value.endswith("\n\n")
-        and value.replace("\n", "").replace("\t", "").isprintable()
-        and not any(blank in value for blank in (" \n", "\t\n", "\n\t"))
-    )
-
-
-def format_yaml_block(value: object) -> str:
-    """Format a structure as YAML, with one setting on each line."""
-    text: str = yaml.dump(value, Dumper=DUMPER, sort_keys=False, default_flow_style=False)
-    return text.rstrip("\n")
 
 
 class Templates:
@@ -206,6 +175,7 @@ def _create_environment(
         yaml_word=format_yaml_word,
         yaml_text=format_yaml_text,
         yaml_command=format_yaml_command,
+        yaml_entry=format_yaml_entry if has_comments else format_yaml_scalar,  # that is smaller
         without_defaults=drop_file_defaults,
         yaml_block=format_yaml_block,
         env=quote_env,

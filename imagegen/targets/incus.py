@@ -29,7 +29,7 @@ from imagegen.base.problems import Problem, create_warning
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.hardware import list_mac_addresses, size_machine
 from imagegen.documents.node_documents import NodeDocuments
-from imagegen.documents.templates import format_yaml_block, format_yaml_text
+from imagegen.documents.yaml_layout import format_yaml_block, format_yaml_text
 from imagegen.specification.model import DataDisk, Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.needs import Need, fill_in_size

@@ -36,7 +36,7 @@ from imagegen.cluster.hardware import (
 )
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
-from imagegen.documents.templates import format_yaml_block
+from imagegen.documents.yaml_layout import format_yaml_block
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.needs import Need
 from imagegen.targets.target import KeysDisk, Payload, PayloadOptions, SizeLimit, Target

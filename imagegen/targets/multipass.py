@@ -12,7 +12,7 @@ from dataclasses import replace
 from imagegen.base.problems import Problem, create_warning
 from imagegen.cluster.hardware import assign_mac_addresses
 from imagegen.documents.node_documents import NodeDocuments
-from imagegen.documents.templates import format_yaml_block
+from imagegen.documents.yaml_layout import format_yaml_block
 from imagegen.media.encodings import Encoding
 from imagegen.specification.model import Spec
 from imagegen.targets import generic
