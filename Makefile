@@ -154,8 +154,12 @@ boot-test: venv  ## boot three Debian 13 machines through GRUB, with their seed 
 boot-events: venv  ## run cloud-init again, and other events, on a member in a container; needs root
 	$(BOOT) --cloud-image events
 
-boot-events-full: boot-events-trixie boot-events-bookworm  ## the same for each kind of member, and second attempts
+boot-events-full: boot-events-trixie boot-events-bookworm  ## the same for each kind of member, later seeds and second attempts
 	$(BOOT) --cloud-image all-stopped provisioner
+	$(BOOT) --cloud-image events-0.7 events-0.7-plain later-seeds-0.6 later-seeds-0.7 never-applied
+	$(BOOT) --cloud-image hidden-data hidden-data-plain swapped-seed kept-disk interrupted interrupted-plain
+	$(BOOT) --cloud-image restored-release images-release commands-at-each-boot
+	$(BOOT) --cloud-image release-by-generation release-by-new-cluster release-by-plain-seed
 	$(BOOT) --cloud-image --release bookworm lost-address
 
 boot-existing: venv  ## install, correct, uninstall and purge on other teams' machines, in containers; needs root and .ci/tools
@@ -204,6 +208,7 @@ lab-test: venv  ## run drills, the commands of docs/getting-started.md, and a la
 boot-events-%: venv
 	$(BOOT) --cloud-image --release $* events events-plain events-older events-older-plain
 	$(BOOT) --cloud-image --release $* second-seeds smaller-seed site-errors
+	$(BOOT) --cloud-image --release $* later-seeds later-seeds-plain without-script without-script-plain
 
 boot-drills-%: venv
 	$(BOOT) --release $* form refusals reboot detached minority majority

@@ -1,5 +1,6 @@
 # Use this as cluster.yaml with providers/libvirt.tf or providers/proxmox.tf. These platforms do not
 # assign addresses, so the members get them from the section `network`.
+# They accept more user-data than EC2, so run: imagegen build cluster.yaml --limit 1000000
 cluster: demo
 distribution: debian-13
 members:

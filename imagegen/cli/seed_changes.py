@@ -64,7 +64,7 @@ def select_ignored(changes: Sequence[Change]) -> list[Change]:
     return [
         change
         for change in changes
-        if change.effect in (ChangeEffect.IGNORED, ChangeEffect.REPLACE)
+        if change.effect in (ChangeEffect.IGNORED, ChangeEffect.REPLACE, ChangeEffect.UPGRADE)
         or change.what in (guest.ETCD_DROPIN, guest.ETCD_UNIT)
         # That date only follows from a renewal.
         if change.member not in booting and change.what != "first boot's not_before"

@@ -397,6 +397,7 @@ def build_upgrade_config(
     # Members with etcd from a package also get the unit for a release: they may change to one.
     sources = MachineSources(cluster=cluster, member=member, templates=templates)
     units = {
+        guest.OWN_UNIT: "",
         guest.ETCD_DROPIN: render_etcd_dropin(sources, of_release=True),
         guest.ETCD_UNIT: render_etcd_unit(sources),
     }

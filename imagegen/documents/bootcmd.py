@@ -1,61 +1,87 @@
-"""Render the command that decides at each boot whether cloud-init may write the seed's files.
+"""Render the commands that decide whether a machine takes a seed.
 
-A seed gives only the first state. Once its member has run, cloud-init must not write the files
-again, even after `cloud-init clean` or with a new instance-id from the platform. Any other seed,
-such as one with a new `generation`, is applied. On a machine without data, it first removes what an
-earlier seed has left.
+The first seed leaves seed.sh, and the `bootcmd` of each seed asks that script. A machine with data
+takes only a newer seed of its own member. A machine without data drops the earlier seed's files.
 
-cloud-init does not sync its files or check them again. A power cut within half a minute can leave
-empty files, and marks that say they are complete. First boot has a result only after all files are
-on the disk. Until then, the command removes the marks at each boot. A reboot that the site has
-planned leaves a mark of its own.
+cloud-init does not sync. A power cut can leave empty files, and marks that say they are complete.
+So `bootcmd` removes these marks at each boot, until `runcmd` has recorded the seed as taken.
 """
 
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Sequence
-from types import SimpleNamespace
+from collections.abc import Iterable, Sequence
 
+from cryptography import x509
+
+from imagegen.cluster.cluster import Member
 from imagegen.documents import guest
-from imagegen.documents.cloud_init_marks import MARK_SYNCED, MARKS, SKIP_MODULES, SYNCED
-from imagegen.documents.contents import MachineSources
-from imagegen.documents.member_files import list_member_paths
-from imagegen.documents.node_documents import Safeguards
-from imagegen.documents.removal import render_removal
-from imagegen.documents.site_config import EARLY_REBOOTS, has_late_steps
-
-_PATHS = SimpleNamespace(
-    console=guest.CONSOLE,
-    dropin=guest.ETCD_DROPIN,
-    dropins=posixpath.dirname(guest.ETCD_DROPIN),
-    any_finished=guest.get_finished_path("*"),
-    gate=guest.GATE,
-    result=guest.RESULT,
-    settings=guest.ETCD_DEFAULTS,
-)
+from imagegen.documents.contents import Sources
+from imagegen.documents.program import join_program
+from imagegen.documents.removal import SHARED, STATE
+from imagegen.documents.site_config import EARLY_REBOOTS
 
 
-def render_bootcmd(sources: MachineSources, private: Sequence[str] = ()) -> str:
-    """Return the command. It creates the ``private`` files, empty and with mode 0600."""
+def render_bootcmd(sources: Sources, private: Sequence[str] = ()) -> str:
+    """Return the command. It creates the ``private`` files, whose mode cloud-init sets too late."""
     spec, member = sources.cluster.spec, sources.member
-    reboots_early = not spec.is_plain and any(map(spec.extra_user_data.get, EARLY_REBOOTS))
-    removal = ""
-    if sources.safeguards is Safeguards.ALL:
-        removal = render_removal(sources, list_member_paths(sources.cluster))
+    offer = [f"{member.name} {sources.cluster.token}"]
+    if member.plan.generation > 1:
+        crls = filter(None, (sources.pki.crl_pem, sources.pki.peer_crl_pem))
+        offer.append(str(sum(len(x509.load_pem_x509_crl(crl.encode())) for crl in crls)))
     return sources.seed_templates.render(
         "bootcmd.sh.j2",
         member=member,
+        paths=guest.TEMPLATE_PATHS,
+        offer=offer,
         is_plain=spec.is_plain,
-        guest=_PATHS,
-        finished=guest.get_finished_path(member.instance_id),
-        marks=MARKS,
-        keeps_member=sources.safeguards is not Safeguards.NONE,
-        skip_modules=SKIP_MODULES,
-        removal=removal,
         private=private,
-        may_reboot=reboots_early or has_late_steps(spec),
-        reboots_early=reboots_early,
-        synced=SYNCED,
-        mark_synced=MARK_SYNCED,
+        writes_unit=bool(spec.install.release_version) and sources.has_seed_script,
+        reboots_early=any(map(spec.extra_user_data.get, EARLY_REBOOTS)),
+        mark_taken=render_mark_taken(member),
     )
+
+
+def render_mark_taken(member: Member) -> str:
+    """Return the command that records that a seed is completely on the disk."""
+    folder = posixpath.dirname(guest.TAKEN)
+    return f"mkdir -p {folder}; sync; echo {member.instance_id} >{guest.TAKEN}; sync"
+
+
+def render_seed_script(sources: Sources, member_paths: Iterable[str]) -> str:
+    """Return seed.sh, for a member to which imagegen has written these files."""
+    cluster = sources.cluster
+    kept = (*SHARED, guest.PURGE_GUARD, guest.SEED_SCRIPT)
+    files = [path for path in member_paths if path not in kept]
+    units = [name for name in map(posixpath.basename, files) if guest.get_unit_path(name) in files]
+    return sources.seed_templates.render(
+        "seed.sh.j2",
+        paths=guest.TEMPLATE_PATHS,
+        crls=[cluster.crl_path, cluster.peer_crl_path],
+        units=[*units, "etcd.service"],
+        files=[*files, *STATE, guest.SEED_SCRIPT],  # last, in case the removal is interrupted
+        is_plain=cluster.spec.is_plain,
+    )
+
+
+def render_seed_dropin(sources: Sources) -> str | None:
+    """Return the settings through which seed.sh learns that etcd has run."""
+    if not sources.has_seed_script:
+        return None
+    call = f"+/bin/sh {guest.SEED_SCRIPT}"
+    text = f"[Service]\nExecStartPre=-{call} note_start\nExecStartPost=-{call} note_ready\n"
+    if sources.cluster.spec.is_plain:
+        text += f"ExecCondition={call} may_start\n"
+    return text
+
+
+def render_old_seed_program(sources: Sources) -> str | None:
+    """Return the program for a running member, whose seed may not call seed.sh."""
+    return join_program("old_seed") if sources.is_running else None
+
+
+def render_seed_guard(sources: Sources) -> str | None:
+    """Return the drop-in with which cloud-init starts that program."""
+    if not sources.is_running:
+        return None
+    return f"[Service]\nExecStartPost=-/usr/bin/python3 -I {guest.OLD_SEED_PROGRAM}\n"

@@ -14,9 +14,7 @@ from imagegen.base.problems import Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
-from imagegen.documents.cloud_init_marks import render_cloud_init_dropin
 from imagegen.documents.env_file import parse_env
-from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.program import join_program
 from imagegen.documents.readback import parse_hosts, parse_unit
 from imagegen.documents.site_config import (
@@ -54,7 +52,9 @@ class MachineSources:
     separates_programs: bool = False
     #: Whether user-data must be small: without comments, and with shortened programs.
     is_compact: bool = False
-    safeguards: Safeguards = Safeguards.ALL
+    #: Whether the programs are compressed with zopfli, which is slow.
+    uses_zopfli: bool = False
+    has_seed_script: bool = True
     #: Whether the files are for install.sh, on a machine that may run other services.
     is_existing: bool = False
 
@@ -209,25 +209,22 @@ def render_needrestart(sources: Sources) -> str | None:
 
     On Ubuntu, needrestart would otherwise restart all members within the same hour.
     """
-    if not sources.cluster.spec.family.has_apt or sources.safeguards is Safeguards.NONE:
+    if not sources.cluster.spec.family.has_apt:
         return None
     return "$nrconf{override_rc}{qr(^etcd\\.service$)} = 0;\n"
 
 
-def render_seed_guard(sources: Sources) -> str | None:
-    """Return the drop-in for cloud-init. Seeds do not need it, because they have `bootcmd`."""
-    return render_cloud_init_dropin() if sources.is_running else None
-
-
 def render_purge_guard(sources: MachineSources) -> str:
     """Return the settings for dpkg that make a purge of etcd's idle package harmless."""
-    return sources.templates.render("purge-guard.cfg.j2", guest=guest)
+    return sources.seed_templates.render("purge-guard.cfg.j2", paths=guest.TEMPLATE_PATHS)
 
 
 def render_purge_guard_if_needed(sources: Sources) -> str | None:
-    """Return those settings, except for a seed. A new machine has the package or a release."""
+    """Return those settings for a release. An image or an earlier seed may have the package."""
     spec = sources.cluster.spec
-    is_needed = sources.is_running or (sources.is_existing and spec.install.release_version)
+    # A seed without room for seed.sh gets both files from `imagegen apply`.
+    has_room = sources.has_seed_script or sources.is_existing
+    is_needed = sources.is_running or (spec.install.release_version and has_room)
     return render_purge_guard(sources) if is_needed and spec.family.has_apt else None
 
 

@@ -12,9 +12,9 @@ from typing import Any
 
 from imagegen.base.timestamps import format_timestamp
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.cluster.identity import compute_instance_id
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources
-from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.old_programs import render_old_firstboot
 from imagegen.documents.program import OPTIONAL, join_program
 from imagegen.documents.site_config import has_late_steps, list_data_mounts, list_private_files
@@ -50,12 +50,14 @@ def render_program(sources: Sources) -> str | None:
 
 
 def render_config(sources: Sources) -> str | None:
-    """Return member.json, including the digests that first boot uses to detect damaged files."""
+    """Return member.json. For install.sh it lists the files, to recognise and remove an attempt."""
     if sources.cluster.spec.is_plain:
         return None
     config = _compose_config(sources)
-    if sources.safeguards is not Safeguards.NONE:
+    if sources.is_existing:
         config["files"] = {path: _hash_file(data) for path, data in sources.written.items()}
+    elif not sources.cluster.joined(sources.member):
+        config["data_marks"] = _list_data_marks(sources.cluster, sources.member)
     if sources.programs:
         config["programs"] = [
             {
@@ -70,6 +72,20 @@ def render_config(sources: Sources) -> str | None:
     return _format_json(config)
 
 
+def _list_data_marks(cluster: Cluster, member: Member) -> list[str]:
+    """Return the marks that keep a founding member from forming its cluster a second time.
+
+    A machine without seed.sh has only the marks of its first boots. A generation can be a large
+    number, so only the first and the last few are listed.
+    """
+    earlier = range(1, member.plan.generation)
+    instance_ids = (
+        compute_instance_id(cluster.identity.store_id, cluster.name, member.name, generation)
+        for generation in sorted({*earlier[:1], *earlier[-3:]})
+    )
+    return [guest.get_served_path(cluster.token), *map(guest.get_finished_path, instance_ids)]
+
+
 def _compose_config(sources: Sources) -> FirstBootConfig:
     credentials = sources.pki.members[sources.member.name]
     texts = {credentials.server.certificate_pem, credentials.peer.certificate_pem}
@@ -77,7 +93,7 @@ def _compose_config(sources: Sources) -> FirstBootConfig:
     config = compose_firstboot_config(
         sources.cluster, sources.member, not_before, sources.secrets, sources.keys_label
     )
-    if sources.cluster.spec.extra_user_data and sources.safeguards is Safeguards.ALL:
+    if sources.cluster.spec.extra_user_data:
         config["site_seconds"], config["site_log"] = SITE_SECONDS, "/var/log/cloud-init.log"
     return config
 
@@ -87,7 +103,9 @@ def _format_json(config: Mapping[str, Any]) -> str:
     entries = []
     for key, value in config.items():
         text = json.dumps(value)
-        if len(text) > _LONGEST_VALUE:
+        if len(text) > _LONGEST_VALUE and isinstance(value, list):
+            text = "[\n " + ",\n ".join(map(json.dumps, value)) + "\n]"
+        elif len(text) > _LONGEST_VALUE:
             text = json.dumps(value, indent=1)
         entries.append(indent(f"{json.dumps(key)}: {text}", " "))
     return "{\n" + ",\n".join(entries) + "\n}\n"
@@ -96,7 +114,7 @@ def _format_json(config: Mapping[str, Any]) -> str:
 def _hash_file(data: bytes) -> str:
     """Return the first digits of a file's SHA-256 digest.
 
-    They are enough to detect a damaged file, and too few to reveal anything about a private key.
+    They are enough to detect a changed file, and too few to reveal anything about a private key.
     """
     return hashlib.sha256(data).hexdigest()[:4]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable
+from types import SimpleNamespace
 
 PROGRAM = "/usr/local/lib/imagegen/firstboot"
 INSTALL_SCRIPT = "/usr/local/lib/imagegen/install-etcd.sh"
@@ -43,7 +44,19 @@ KEPT_DEFAULTS = f"{ETCD_DEFAULTS}.kept"
 ETCD_UNIT = "/etc/systemd/system/etcd.service"
 ETCD_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen.conf"
 MOUNTS_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen-mounts.conf"
+#: The script that answers later seeds, and the drop-in through which it learns that etcd has run.
+SEED_SCRIPT = "/usr/local/lib/imagegen/seed.sh"
+SEED_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen-seed.conf"
+#: The program that calls that script for seeds that do not, and the drop-in that starts it.
+OLD_SEED_PROGRAM = "/usr/local/lib/imagegen/old-seed"
 SEED_GUARD = "/etc/systemd/system/cloud-init-local.service.d/imagegen.conf"
+SEED_FILES = (SEED_SCRIPT, SEED_DROPIN, OLD_SEED_PROGRAM, SEED_GUARD)
+#: The instance-id of the seed whose files are completely on the disk.
+TAKEN = "/etc/imagegen/seed"
+#: Exists if imagegen has created ETCD_UNIT, which can also belong to the image.
+OWN_UNIT = "/etc/imagegen/own-unit"
+#: cloud-init skips each module that has an entry in this directory.
+MARKS = "/var/lib/cloud/instance/sem"
 KEYS_UNIT = "/etc/systemd/system/imagegen-keys.path"
 FIRSTBOOT_UNIT = "/etc/systemd/system/imagegen-firstboot.service"
 ETCD_USER = "etcd"
@@ -51,6 +64,8 @@ ETCD_USER = "etcd"
 ETCD = "/usr/local/bin/etcd"
 #: Contains a directory for each release, and the link `current` to one of them.
 RELEASES = "/opt/etcd"
+#: The versions that imagegen has put there, one on each line.
+OWN_RELEASES = f"{RELEASES}/.imagegen-releases"
 #: The programs of a release: links like ETCD.
 PROGRAMS = (ETCD, "/usr/local/bin/etcdctl", "/usr/local/bin/etcdutl")
 #: In this file, first boot sets cloud-init's datasources for boots without the seed. The last
@@ -85,6 +100,38 @@ SEPARATE_PROGRAMS = {
 }
 #: The directory in which node exporter looks for metrics files (Debian's and Ubuntu's default).
 METRICS = "/var/lib/prometheus/node-exporter"
+#: The value `paths` in the templates of scripts. Its names are public.
+TEMPLATE_PATHS = SimpleNamespace(
+    config=CONFIG,
+    console=CONSOLE,
+    etcd_unit=ETCD_UNIT,
+    existing=EXISTING,
+    firstboot_unit=FIRSTBOOT_UNIT,
+    gate=GATE,
+    keys_unit=KEYS_UNIT,
+    links=ETCD.rpartition("/")[0],
+    login_notice=LOGIN_NOTICE,
+    marks=MARKS,
+    new_directories=NEW_DIRECTORIES,
+    own_releases=OWN_RELEASES,
+    own_unit=OWN_UNIT,
+    owners_holds=OWNERS_HOLDS,
+    owners_settings=OWNERS_DEFAULTS,
+    package_info=PACKAGE_INFO,
+    purge_guard=PURGE_GUARD,
+    releases=RELEASES,
+    removed=REMOVED,
+    seed_script=SEED_SCRIPT,
+    settings=ETCD_DEFAULTS,
+    state=STATE_DIRECTORY,
+    taken=TAKEN,
+    uninstall_script=UNINSTALL_SCRIPT,
+)
+
+
+def get_served_path(token: str) -> str:
+    """Return the path of the file by which seed.sh notes that a cluster has run on its machine."""
+    return f"{STATE_DIRECTORY}/served-{token.replace('/', '_')}"
 
 
 def get_finished_path(instance_id: str) -> str:

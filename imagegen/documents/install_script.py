@@ -32,7 +32,7 @@ _WRITTEN_FIRST = (guest.EXISTING, guest.UNINSTALL_SCRIPT, guest.CONFIG)
 def render_install_script(sources: Sources) -> str:
     """Return install.sh for one member."""
     cluster = replace(sources.cluster, spec=_drop_machine_settings(sources.cluster.spec))
-    sources = replace(sources, cluster=cluster, is_existing=True)
+    sources = replace(sources, cluster=cluster, is_existing=True, has_seed_script=False)
     files = render_member_files(
         sources, lambda file: file.path not in (guest.HOSTS, guest.HOSTNAME)
     )
@@ -46,7 +46,7 @@ def render_install_script(sources: Sources) -> str:
         secrets=sources.secrets,
         installed=INSTALLED,
         outdated=_OUTDATED,
-        guest=guest,
+        paths=guest.TEMPLATE_PATHS,
         removal=render_removal(sources, list_member_paths(cluster)),
         unit=posixpath.basename(guest.FIRSTBOOT_UNIT),
         timers=guest.list_timers(item.path for item in files),

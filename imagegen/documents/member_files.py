@@ -17,6 +17,7 @@ from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents import (
     backup_files,
+    bootcmd,
     contents,
     etcd_commands,
     firstboot_config,
@@ -117,6 +118,7 @@ class RenderedFile:
 
     file: MemberFile
     data: bytes = field(repr=False)
+    uses_zopfli: bool = False
 
     @property
     def path(self) -> str:
@@ -127,7 +129,7 @@ class RenderedFile:
     def encoded(self) -> str:
         """Return the content as it is encoded in user-data or in a script."""
         if self.file.is_program:
-            return _compress(self.data)
+            return _compress(self.data, self.uses_zopfli)
         return (base64.b64encode(self.data) if self.file.encoding else self.data).decode()
 
     def to_write_files_entry(self, *, is_plain: bool) -> dict[str, Any]:
@@ -145,9 +147,9 @@ class RenderedFile:
 
 
 @cache
-def _compress(program: bytes) -> str:
+def _compress(program: bytes, uses_zopfli: bool) -> str:
     """Compress a program only once for all members."""
-    return encode_program(program).decode()
+    return encode_program(program, uses_zopfli=uses_zopfli).decode()
 
 
 def render_member_files(
@@ -158,11 +160,11 @@ def render_member_files(
     for file in list_member_files(sources.cluster):
         if not file.is_used(sources.cluster) or not select(file):
             continue
-        if file.path == guest.CONFIG:  # it is the last file, and has digests of the others
+        if file.path == guest.CONFIG:  # this file and seed.sh describe those before them
             sources = _add_contents(sources, rendered)
         if (content := file.render(sources)) is not None:
             data = content.encode() if isinstance(content, str) else content
-            rendered.append(RenderedFile(file=file, data=data))
+            rendered.append(RenderedFile(file=file, data=data, uses_zopfli=sources.uses_zopfli))
     return rendered
 
 
@@ -205,6 +207,7 @@ def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
         render=firstboot_config.render_config,
         requires=Requires.NEW_MACHINE,
     )
+    yield from _list_seed_files()
 
 
 def list_member_paths(cluster: Cluster) -> list[str]:
@@ -383,11 +386,6 @@ def _list_units(cluster: Cluster) -> Iterator[MemberFile]:
         description="the unit that waits for private keys",
         render=contents.render_keys_unit,
     )
-    yield for_first_boot(
-        path=guest.SEED_GUARD,
-        description="the drop-in that keeps cloud-init from writing the seed's files again",
-        render=contents.render_seed_guard,
-    )
     if cluster.spec.install.release_version:
         yield for_etcd(
             path=guest.ETCD_UNIT, description="etcd's unit", render=contents.render_etcd_unit
@@ -482,4 +480,43 @@ def _list_loader_files() -> Iterator[MemberFile]:
         description="the drop-in that starts the loader",
         render=contents.render_loader_dropin,
         requires=Requires.NEW_MACHINE,
+    )
+
+
+def _list_seed_files() -> Iterator[MemberFile]:
+    file = partial(MemberFile, requires=Requires.NEW_MACHINE)  # `apply` has its own versions
+    yield file(
+        path=guest.SEED_SCRIPT,
+        description="the script that answers later seeds",
+        render=_render_seed_script,
+    )
+    yield file(
+        path=guest.SEED_DROPIN,
+        description="the drop-in that notes that etcd has run here",
+        render=bootcmd.render_seed_dropin,
+    )
+    yield file(
+        path=guest.OLD_SEED_PROGRAM,
+        description="the program that keeps an old seed from writing its files again",
+        render=bootcmd.render_old_seed_program,
+    )
+    yield file(
+        path=guest.SEED_GUARD,
+        description="the drop-in for cloud-init's unit",
+        render=bootcmd.render_seed_guard,
+    )
+
+
+def _render_seed_script(sources: Sources) -> str | None:
+    if not sources.has_seed_script:
+        return None
+    known = {*sources.written, *sources.programs, guest.CONFIG, guest.SEED_DROPIN}
+
+    def may_be_written(file: MemberFile) -> bool:
+        arrives_later = file.is_secret or file.kind is FileKind.CRL
+        return sources.is_running or file.path in known or arrives_later
+
+    files = (file for file in list_member_files(sources.cluster) if file.is_used(sources.cluster))
+    return bootcmd.render_seed_script(
+        sources, [file.path for file in files if may_be_written(file)]
     )

@@ -4,23 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import field
-from enum import Enum, auto
 
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.compatibility.release_0_7 import Safeguards
 from imagegen.documents.output_names import get_member_folder
+from imagegen.media.encodings import Encoding, encode_document
 from imagegen.media.nocloud import LABELS, build_seed
-
-
-class Safeguards(Enum):
-    """The optional precautions in user-data. It gets fewer only to fit into a platform's limit."""
-
-    ALL = auto()
-    #: It neither removes an earlier attempt nor reads cloud-init's log.
-    ESSENTIAL = auto()
-    #: It also lacks the digests of its files. Only `imagegen apply` protects the member against a
-    #: second run of cloud-init, and against needrestart.
-    NONE = auto()
 
 
 @frozen
@@ -42,7 +32,8 @@ class NodeDocuments:
     network_config: str
     bundle: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     programs: Mapping[str, str] = field(default_factory=dict, repr=False)
-    safeguards: Safeguards = Safeguards.ALL
+    has_seed_script: bool = True
+    uses_zopfli: bool = False
     #: Returns the same files as a script, which only target `existing` needs.
     render_install_script: Callable[[], str] = field(default=str, repr=False, compare=False)
 
@@ -50,6 +41,15 @@ class NodeDocuments:
     def folder(self) -> str:
         """Return the member's folder, relative to the cluster's output directory."""
         return get_member_folder(self.member.name)
+
+    @property
+    def safeguards(self) -> Safeguards:
+        """Return `has_seed_script` as imagegen 0.7.0 named it."""
+        return Safeguards.ALL if self.has_seed_script else Safeguards.NONE
+
+    def encode_user_data(self, encoding: Encoding) -> bytes:
+        """Return user-data in an encoding."""
+        return encode_document(self.user_data.encode(), encoding, uses_zopfli=self.uses_zopfli)
 
     def seed(self) -> bytes:
         """Return a NoCloud seed ISO that has been read back and compared."""

@@ -8,11 +8,10 @@ from typing import Any
 
 from imagegen.base.problems import ImagegenError
 from imagegen.documents import guest
-from imagegen.documents.bootcmd import render_bootcmd
+from imagegen.documents.bootcmd import render_bootcmd, render_mark_taken
 from imagegen.documents.cloud_config import compose_system_settings
-from imagegen.documents.contents import MachineSources
+from imagegen.documents.contents import MachineSources, Sources
 from imagegen.documents.etcd_commands import INSTALL, START, render_commands
-from imagegen.documents.node_documents import Safeguards
 from imagegen.documents.readback import drop_file_defaults
 from imagegen.documents.site_config import list_private_files
 from imagegen.specification.first_boot import GUARDED_HINT, NEEDS_PROGRAM
@@ -42,14 +41,14 @@ def check_plain_support(spec: Spec, feature: str) -> None:
 
 
 def compose_plain_config(
-    sources: MachineSources,
+    sources: Sources,
     write_files: Sequence[Mapping[str, Any]],
     steps: Mapping[str, list[str]],
 ) -> dict[str, Any]:
     """Return the member's cloud-config, as cloud-init will load it."""
     spec = sources.cluster.spec
     config = compose_system_settings(spec, sources.member)
-    if sources.safeguards is not Safeguards.NONE:
+    if _has_bootcmd(sources):
         config["bootcmd"] = [render_bootcmd(sources)]
     if spec.install.release_version:
         # For a release, cloud-init creates user etcd before it writes the private keys. Packages
@@ -94,12 +93,19 @@ def compose_steps(sources: MachineSources) -> dict[str, list[str]]:
     if private := list(list_private_files(spec, sources.member)):
         steps["private"] = [shlex.join(["chown", f"{user}:", *private])]
     steps["start"] = [render_commands(START, sources)]
-    if sources.safeguards is not Safeguards.NONE:
+    if _has_bootcmd(sources):
         finished = guest.get_finished_path(sources.member.instance_id)
-        steps["start"].append(f"command -v etcd &&\n  install -Dm644 /dev/null {finished}\n")
+        # A site or an image can make cloud-init run these commands at each boot.
+        steps["check"][:0] = [f"if test ! -e {finished}; then", render_mark_taken(sources.member)]
+        steps["start"] += [f"command -v etcd && install -Dm644 /dev/null {finished}", "fi"]
     if is_release and spec.extra_user_data.get("runcmd"):
         steps["uncheck"] = ["set +e"]
     return steps
+
+
+def _has_bootcmd(sources: MachineSources) -> bool:
+    """Tell whether the seed calls seed.sh. A member's later seed would be skipped otherwise."""
+    return sources.has_seed_script or not sources.member.instance_id.endswith("-g1")
 
 
 def _list_missing_directories(spec: Spec) -> list[str]:

@@ -15,6 +15,7 @@ from imagegen._version import __version__
 from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.compatibility.release_0_7 import Safeguards
 from imagegen.documents import guest
 from imagegen.documents.cloud_config import (
     compose_cloud_config,
@@ -23,7 +24,7 @@ from imagegen.documents.contents import Sources
 from imagegen.documents.install_script import render_install_script
 from imagegen.documents.member_files import RenderedFile, render_member_files
 from imagegen.documents.network_config import compose_member_network
-from imagegen.documents.node_documents import NodeDocuments, Safeguards
+from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.path_conflicts import find_path_conflicts, list_user_data_paths
 from imagegen.documents.plain_config import (
     check_plain_support,
@@ -53,7 +54,6 @@ def render_node(
     With ``separate_programs``, user-data has only the digests of imagegen's programs. With
     ``compact``, it is as small as possible: it lacks comments, and its programs are shortened.
     """
-    check_plain_support(cluster.spec, f"secrets: {secrets}")
     sources = Sources(
         cluster=cluster,
         member=member,
@@ -62,8 +62,15 @@ def render_node(
         secrets=secrets,
         separates_programs=separate_programs and not cluster.spec.is_plain,
         is_compact=compact,
-        safeguards=safeguards,
+        has_seed_script=safeguards is not Safeguards.NONE,
     )
+    return render_documents(sources)
+
+
+def render_documents(sources: Sources) -> NodeDocuments:
+    """Render the documents of one member, in the form that ``sources`` describes."""
+    cluster, member, templates = sources.cluster, sources.member, sources.templates
+    check_plain_support(cluster.spec, f"secrets: {sources.secrets}")
     files = render_member_files(sources)
     if len({item.path for item in files}) < len(files):
         raise_errors(find_path_conflicts(list_user_data_paths(cluster)))
@@ -71,8 +78,9 @@ def render_node(
     return NodeDocuments(
         cluster=cluster,
         member=member,
-        secrets=secrets,
-        safeguards=safeguards,
+        secrets=sources.secrets,
+        has_seed_script=sources.has_seed_script,
+        uses_zopfli=sources.uses_zopfli,
         keys={PurePosixPath(key.path).name: key.encoded for key in beside if key.file.is_secret},
         programs={
             guest.SEPARATE_PROGRAMS[item.path]: item.data.decode()

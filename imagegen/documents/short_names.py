@@ -12,8 +12,10 @@ import re
 import symtable
 from collections.abc import Container, Iterator, Mapping
 from itertools import product
-from string import ascii_letters, ascii_lowercase, ascii_uppercase
+from keyword import kwlist
 
+#: The most frequent letters come first, because gzip has the shortest codes for them.
+_LETTERS = "etarnsoildcpfumhgbywvkxjqzETARNSOILDCPFUMHGBYWVKXJQZ"
 _DEFINED_NAME = re.compile(r"(?m)(?:(?<=^def )|(?<=^class ))\w+")
 #: A field of an f-string, and the texts and variables in it.
 _FIELD = re.compile(rb"\{[^{}]*\}")
@@ -28,8 +30,8 @@ def shorten_global_names(source: str) -> str:
     fixed.update(node.arg for node in ast.walk(tree) if isinstance(node, ast.arg))
     constants = [use.id for use in uses if use.id.isupper() and not use.col_offset]
     names = [name for name in (*constants, *(node.name for node in defined)) if name not in fixed]
-    pairs = map("".join, product(ascii_uppercase, ascii_lowercase))
-    words = set(re.findall(r"\w+", source))
+    pairs = map("".join, product(_LETTERS, _LETTERS[:16]))
+    words = {*re.findall(r"\w+", source), *kwlist}
     unused = (pair for pair in pairs if pair not in words)
     new_names = dict(zip(names, unused, strict=False))
     lines = source.encode().splitlines(keepends=True)
@@ -100,7 +102,7 @@ def _choose_names(function: ast.FunctionDef, keywords: Container[str | None]) ->
         *(parameter.arg for parameter in function.args.kwonlyargs),
     }
     names = dict.fromkeys(name for name in (*parameters, *assigned, *caught) if name not in fixed)
-    letters = (letter for letter in ascii_letters if letter not in fixed)
+    letters = (letter for letter in _LETTERS if letter not in fixed)
     return dict(zip(names, letters, strict=False))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from copy import copy
 from functools import cache, lru_cache
 from pathlib import Path
@@ -27,6 +27,8 @@ from imagegen.base.package_files import TEMPLATES, export_files, find_shipped_di
 from imagegen.base.paths import is_dir
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors, raise_errors
 from imagegen.base.yaml import format_yaml_scalar, format_yaml_word
+from imagegen.compatibility.release_0_7 import add_old_values
+from imagegen.documents import guest
 from imagegen.documents.env_file import quote_env
 from imagegen.documents.readback import COMPARE, check_rendered, drop_file_defaults
 from imagegen.documents.released_templates import is_released
@@ -103,6 +105,8 @@ class Templates:
 
     def render(self, name: str, **values: object) -> str:
         """Render a template."""
+        if name in self._replacements:
+            values = add_old_values(name, self._replacements[name], values, guest)
         try:
             environment = _create_environment(tuple(self._replacements.items()), self._has_comments)
             return environment.get_template(name).render(**values)
@@ -183,9 +187,21 @@ def _create_environment(
         unit_words=lambda words: " ".join(map(_escape_unit_word, words)),
         shell=shlex.quote,
         shell_words=shlex.join,
+        shell_lines=_format_shell_lines if has_comments else lambda words, _: shlex.join(words),
         here_document=_check_here_document,
     )
     return environment
+
+
+def _format_shell_lines(words: Iterable[str], indent: int) -> str:
+    """Return shell words on continued lines."""
+    lines: list[str] = []
+    for word in map(shlex.quote, words):
+        if lines and len(lines[-1]) + len(word) < 96:
+            lines[-1] += f" {word}"
+        else:
+            lines.append(word)
+    return (" \\\n" + " " * indent).join(lines)
 
 
 def _escape_unit_word(value: str) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field, replace
 from datetime import datetime
+from functools import cached_property
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -175,17 +176,25 @@ class MemberDocuments:
                     kind=DEADLINE_PASSED,
                 )
 
+    @cached_property
+    def _listed_paths(self) -> set[str]:
+        """Return the paths that seed.sh would remove. Older seeds list theirs in member.json."""
+        texts = (self.files.get(path, "") for path in (guest.SEED_SCRIPT, guest.CONFIG))
+        return set(re.findall(r"/[^\s\"']+", " ".join(texts))) - {"/etc/fstab"}
+
+    def _is_own_file(self, path: str) -> bool:
+        fixed = (guest.HOSTS, guest.ETCD_DEFAULTS, guest.ETCD_DROPIN, guest.PROGRAM, guest.CONFIG)
+        return path in fixed or path in self._listed_paths
+
     def _find_path_problems(self) -> Iterator[Problem]:
         """Find paths that are used twice, and files that a mount would hide."""
         config = self.config
         disk, install = config.get("data_disk"), config.get("install")
         data, wal = (_get_path(config, name) for name in ("data_dir", "wal_dir"))
         written = list(path_conflicts.list_written_paths(self.document))
-        own_files = config.get("files")
-        if isinstance(own_files, dict):
-            # The operator may write a file twice, but must not replace one of imagegen's.
-            others = {entry.path: entry for entry in written if entry.path not in own_files}
-            written = [entry for entry in written if entry.path in own_files] + [*others.values()]
+        # The operator may write a file twice, but must not replace one of imagegen's.
+        others = {entry.path: entry for entry in written if not self._is_own_file(entry.path)}
+        written = [entry for entry in written if entry.path not in others] + [*others.values()]
         paths = (
             *written,
             *path_conflicts.list_firstboot_paths(
@@ -215,7 +224,7 @@ class MemberDocuments:
             required_lines[guest.LOADER] = ("#!",)
             required_lines[guest.LOADER_DROPIN] = (f"ExecStart={guest.LOADER} ",)
         for script in (guest.INSTALL_SCRIPT, guest.START_SCRIPT):
-            if script in self.files.get(guest.CONFIG, ""):  # older seeds do not have scripts
+            if script in self._listed_paths:  # older seeds do not have scripts
                 required_lines[script] = ()
         if self.is_plain:
             gate = self.config["tls"]["peer_key"]

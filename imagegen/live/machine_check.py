@@ -28,6 +28,9 @@ folder=$(dirname "$1")
 stat --file-system --format='imagegen-space %a %S' "$2" 2>/dev/null || :
 sed 's/^/imagegen-setting /' "$3" 2>/dev/null || :
 sed 's/^/imagegen-boot /' "$4" 2>/dev/null || :
+for point in $(sed -n 's/^AssertPathIsMountPoint=//p' "$5" 2>/dev/null); do
+  grep -qF " $(readlink -m "$point") " /proc/mounts || echo "imagegen-unmounted $point"
+done
 """
 
 
@@ -93,26 +96,35 @@ class MachineFacts:
     #: The variables in /etc/default/etcd; none if the user may not read it.
     settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     first_boots: Mapping[str, FirstBootResult] = field(default_factory=dict)
+    #: The mount points without which etcd does not start.
+    missing_mounts: Mapping[str, list[str]] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, outputs: Mapping[str, str]) -> MachineFacts:
         """Read what :func:`compose_machine_check` has printed on each machine."""
-        stamps, free_space, settings, first_boots = {}, {}, {}, {}
+        stamps, free_space, settings, first_boots, missing_mounts = {}, {}, {}, {}, {}
         for name, output in outputs.items():
             stamps[name] = MemberStamp.parse("".join(re.findall(r"imagegen-stamp (.*\n)", output)))
             if space := re.search(r"imagegen-space (\d+) (\d+)", output):
                 free_space[name] = int(space[1]) * int(space[2])
             lines = re.findall(r"imagegen-setting (.*)", output)
             settings[name] = parse_environment("\n".join(lines))
+            missing_mounts[name] = re.findall(r"imagegen-unmounted (.*)", output)
             if result := FirstBootResult.parse("".join(re.findall(r"imagegen-boot (.*)", output))):
                 first_boots[name] = result
-        return cls(stamps=stamps, free_space=free_space, settings=settings, first_boots=first_boots)
+        return cls(
+            stamps=stamps,
+            free_space=free_space,
+            settings=settings,
+            first_boots=first_boots,
+            missing_mounts=missing_mounts,
+        )
 
 
 def compose_machine_check(cluster: Cluster) -> tuple[str, ...]:
     """Return the command to run on each member."""
     paths = (guest.STAMP, cluster.data_directory, guest.ETCD_DEFAULTS, guest.RESULT)
-    return ("sh", "-c", _PROGRAM, "sh", *paths)
+    return ("sh", "-c", _PROGRAM, "sh", *paths, guest.MOUNTS_DROPIN)
 
 
 def check_machines(cluster: Cluster, view: ClusterState, caller: Caller) -> MachineFacts:

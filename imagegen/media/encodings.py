@@ -12,6 +12,8 @@ from enum import StrEnum
 from io import BytesIO
 from typing import Any
 
+import zopfli.gzip
+
 #: The first bytes of gzip data.
 GZIP = b"\x1f\x8b"
 #: Maximum size of all documents of a seed together, encoded and decoded, in bytes.
@@ -46,25 +48,32 @@ ENDINGS = {
 }
 
 
-def encode_document(data: bytes, encoding: Encoding) -> bytes:
-    """Encode a document; the result is reproducible."""
+def encode_document(data: bytes, encoding: Encoding, *, uses_zopfli: bool = False) -> bytes:
+    """Encode a document; the result is reproducible. zopfli writes smaller gzip, slowly."""
     if encoding in (Encoding.GZIP, Encoding.GZIP_BASE64):
         # Z_FILTERED saves about 100 bytes if user-data has RSA keys of 4,096 bits. A cluster of
         # five needs that to fit into the 32,000 bytes of OCI and Nutanix.
-        data = _compress_best(data, zlib.Z_DEFAULT_STRATEGY, zlib.Z_FILTERED)
+        data = _compress_best(
+            data, zlib.Z_DEFAULT_STRATEGY, zlib.Z_FILTERED, uses_zopfli=uses_zopfli
+        )
     if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):
         data = base64.b64encode(data)
     return data
 
 
-def encode_program(source: bytes) -> bytes:
+def encode_program(source: bytes, *, uses_zopfli: bool = False) -> bytes:
     """Encode source code with gzip and base64. Only the default strategy is worth its time."""
-    return base64.b64encode(_compress_best(source, zlib.Z_DEFAULT_STRATEGY))
+    return base64.b64encode(
+        _compress_best(source, zlib.Z_DEFAULT_STRATEGY, uses_zopfli=uses_zopfli)
+    )
 
 
-def _compress_best(data: bytes, *strategies: int) -> bytes:
+def _compress_best(data: bytes, *strategies: int, uses_zopfli: bool) -> bytes:
     # The memory level sets the length of blocks. Text needs short ones, and base64 long ones.
-    return min((_compress(data, each, level) for each in strategies for level in (6, 9)), key=len)
+    results = [_compress(data, each, level) for each in strategies for level in (6, 9)]
+    if uses_zopfli:
+        results.append(zopfli.gzip.compress(data))
+    return min(results, key=len)
 
 
 def _compress(data: bytes, strategy: int, memory_level: int) -> bytes:

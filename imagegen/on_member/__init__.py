@@ -4,6 +4,7 @@ Each command has one module as its entry point:
 
     firstboot/firstboot   in every seed: first boot, and the check before each start of etcd
     firstboot/loader      in seeds whose programs do not fit: installs them before first boot
+    firstboot/old_seed    from `imagegen apply`: protects a member whose seed does not call seed.sh
     firstboot/suitability in install.sh: checks a machine that exists, before anything is written
     timers/backup         in seeds with `backup`
     timers/renewal        in seeds with `renewal`

@@ -46,6 +46,7 @@ class ChangeEffect(StrEnum):
     )
     HANDSHAKE = "replace each file atomically, with `mv`; etcd reads it at the next TLS handshake"
     APPLY = "applied without restarting etcd when you run imagegen apply SPEC"
+    UPGRADE = "running members get another etcd when you run imagegen upgrade SPEC"
     CALLER = "no effect on members; copy the new files in client/ to your etcd clients"
     LET_IN = (
         "members still accept this client until you revoke its certificate: imagegen certs revoke"
@@ -88,6 +89,11 @@ SETTING_EFFECTS = {
     **dict.fromkeys(FIRST_START, ChangeEffect.FIRST_START),
     **dict.fromkeys(IDENTITY, ChangeEffect.REPLACE),
 }
+#: What changes with the source of etcd.
+_INSTALLATION = (
+    *(guest.INSTALL_SCRIPT, guest.ETCD_UNIT, guest.ETCD_DROPIN, guest.PURGE_GUARD),
+    *("first boot's install", "user-data bootcmd"),
+)
 
 
 def note_other_version(last: LastBuild) -> Iterator[Problem]:
@@ -107,11 +113,24 @@ def compare_member(
     """Compare a member's documents in a new build with those of the last one."""
     if old := last.get_seed(name):
         changes = _compare_seeds(cluster, old, new)
+        if _identify_release(old) != _identify_release(new):
+            changes = map(_assign_to_upgrade, changes)
     elif last.members and name not in last.members:
         changes = iter([_create_change("member", "", "new", ChangeEffect.FIRST_BOOT)])
     else:
         changes = iter([_create_change("seed", "not known", "new", ChangeEffect.UNKNOWN)])
     return (replace(change, member=name) for change in changes)
+
+
+def _identify_release(seed: SeedSummary) -> tuple[bool, str | None]:
+    """Return whether a seed installs a release, and its version unless the seed is plain."""
+    install = _parse_json(seed.files.get(guest.CONFIG, "")).get("install")
+    version = install.get("version") if isinstance(install, dict) else None
+    return guest.ETCD_UNIT in seed.files, version
+
+
+def _assign_to_upgrade(change: Change) -> Change:
+    return replace(change, effect=ChangeEffect.UPGRADE) if change.what in _INSTALLATION else change
 
 
 def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iterator[Change]:
@@ -120,8 +139,8 @@ def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iter
     if load_trusted_yaml(old.network_config) != load_trusted_yaml(new.network_config):
         yield from _compare_texts("network-config", old.network_config, new.network_config, ignored)
     yield from _compare_values("user-data ", old.user_data, new.user_data, ignored)
-    # The stamp only follows from the other changes.
-    for path in sorted((old.files.keys() | new.files.keys()) - {guest.STAMP}):
+    # These two files only follow from the other changes.
+    for path in sorted((old.files.keys() | new.files.keys()) - {guest.STAMP, guest.SEED_SCRIPT}):
         before, after = old.files.get(path, ""), new.files.get(path, "")
         if not _has_same_content(path, before, after):
             yield from _compare_file(cluster, path, before, after)
@@ -197,8 +216,10 @@ def _compare_file(cluster: Cluster, path: str, before: str, after: str) -> Itera
     if path == guest.ETCD_DEFAULTS and before and after:
         yield from compare_settings("", parse_env(before), parse_env(after))
     elif path == guest.CONFIG and before and after:
-        # Leave out the digests of the other files, which are compared themselves.
-        old, new = (_parse_json(text) | {"files": None} for text in (before, after))
+        # Leave out what follows from the other files and from the instance-id.
+        old, new = (
+            _parse_json(text) | {"files": None, "data_marks": None} for text in (before, after)
+        )
         yield from _compare_values("first boot's ", old, new, ChangeEffect.IGNORED)
     else:
         file = next((file for file in list_member_files(cluster) if file.path == path), None)
@@ -207,6 +228,8 @@ def _compare_file(cluster: Cluster, path: str, before: str, after: str) -> Itera
 
 def _describe_effect(file: MemberFile | None) -> ChangeEffect:
     """Return how a changed file reaches running members. None stands for the operator's own."""
+    if file and file.path in (guest.SEED_DROPIN, guest.PURGE_GUARD):
+        return ChangeEffect.APPLY
     if file is None or file.requires is Requires.NEW_MACHINE:
         return ChangeEffect.IGNORED
     if file.requires is Requires.RESTART:

@@ -4,41 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import field, replace
-from functools import partial
+from dataclasses import replace
 
 from imagegen.base.problems import ImagegenError, Problem, Severity
-from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member
-from imagegen.documents.node_documents import NodeDocuments, Safeguards
-from imagegen.documents.render import render_node
+from imagegen.documents.contents import Sources
+from imagegen.documents.node_documents import NodeDocuments
+from imagegen.documents.render import render_documents
 from imagegen.documents.templates import Templates
 from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
+from imagegen.output.forms import TargetPackage, choose_form
 from imagegen.output.prepare import PreparedCluster, prepare_with_store
 from imagegen.output.session import Session
 from imagegen.pki.issue import issue_pki
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.limits import check_size, fits, has_room, needs_separate_programs
-from imagegen.targets.target import Payload, Target, choose_secrets_by_target, load_target
-
-
-@frozen
-class TargetPackage:
-    """A member's payload for one target, and the documents in it."""
-
-    target: Target
-    documents: NodeDocuments = field(repr=False)
-    payload: Payload = field(repr=False)
-
-    @property
-    def fits(self) -> bool:
-        """Tell whether the platform accepts a payload of this size."""
-        return fits(self.target, self.documents, self.payload)
+from imagegen.targets.limits import check_size
+from imagegen.targets.target import Target, choose_secrets_by_target, load_target
 
 
 class MemberPackager:
-    """The documents of one member, each form of which is rendered only once."""
+    """The documents of one member, whose readable form is rendered only once."""
 
     def __init__(
         self,
@@ -50,68 +36,43 @@ class MemberPackager:
     ) -> None:
         self._prepared, self._member = prepared, member
         self._options, self._templates, self._bundle = options, templates, bundle
-        self._rendered: dict[tuple[str, bool, bool, Safeguards], NodeDocuments] = {}
+        self._readable: dict[str, NodeDocuments] = {}
         spec = prepared.cluster.spec
         self._chosen_secrets = resolve_secrets(spec, options)
         self.secrets_by_target = choose_secrets_by_target(
             resolve_targets(spec, options), self._chosen_secrets
         )
 
-    def render(
-        self,
-        secrets: str,
-        *,
-        compact: bool = False,
-        separate_programs: bool = False,
-        safeguards: Safeguards = Safeguards.ALL,
-    ) -> NodeDocuments:
-        """Return the documents for one way of the private keys."""
-        form = secrets, compact, separate_programs, safeguards
-        if form not in self._rendered:
-            documents = render_node(
-                self._prepared.cluster,
-                self._member,
-                self._prepared.pki,
-                self._templates,
-                secrets=secrets,
-                separate_programs=separate_programs,
-                compact=compact,
-                safeguards=safeguards,
-            )
-            self._rendered[form] = replace(documents, bundle=self._bundle)
-        return self._rendered[form]
+    def render(self, secrets: str) -> NodeDocuments:
+        """Return the readable documents for one way of the private keys."""
+        if secrets not in self._readable:
+            documents = render_documents(self._get_sources(secrets))
+            self._readable[secrets] = replace(documents, bundle=self._bundle)
+        return self._readable[secrets]
 
     def package(self, target: Target, secrets: Secrets) -> TargetPackage:
-        """Return the payload in the first form that fits: readable, compact, or without programs.
+        """Return the payload. An operator who asks for embedded keys wants one document."""
+        return choose_form(
+            self._get_sources(secrets),
+            target,
+            self._options.payload,
+            may_separate=self._chosen_secrets != Secrets.EMBED,
+            render=self._render_form,
+        )
 
-        An operator who asks for embedded keys wants one document, and gets it or an error.
-        """
-        if not target.has_unknown_limit:
-            readable = self._pack(target, self.render(secrets))
-            if has_room(target, readable.payload):
-                return readable
-        whole = self._shrink(target, secrets, Safeguards.ESSENTIAL)
-        if whole.fits:
-            return whole
-        may_separate = self._chosen_secrets != Secrets.EMBED
-        separate = may_separate and needs_separate_programs(target, whole.documents, whole.payload)
-        smaller = Safeguards.ESSENTIAL, Safeguards.NONE
-        return self._shrink(target, secrets, *smaller, separate_programs=separate)
+    def _render_form(self, form: Sources) -> NodeDocuments:
+        if not form.is_compact:
+            return self.render(form.secrets)
+        return replace(render_documents(form), bundle=self._bundle)
 
-    def _shrink(
-        self, target: Target, secrets: Secrets, *fewer: Safeguards, separate_programs: bool = False
-    ) -> TargetPackage:
-        """Return the compact payload. It has ``fewer`` safeguards only if that makes it fit."""
-        render = partial(self.render, secrets, compact=True, separate_programs=separate_programs)
-        complete = self._pack(target, render())
-        if complete.fits:
-            return complete
-        smaller = (self._pack(target, render(safeguards=safeguards)) for safeguards in fewer)
-        return next((package for package in smaller if package.fits), complete)
-
-    def _pack(self, target: Target, documents: NodeDocuments) -> TargetPackage:
-        payload = target.package(documents, self._options.payload)
-        return TargetPackage(target=target, documents=documents, payload=payload)
+    def _get_sources(self, secrets: str) -> Sources:
+        return Sources(
+            cluster=self._prepared.cluster,
+            member=self._member,
+            pki=self._prepared.pki,
+            templates=self._templates,
+            secrets=secrets,
+        )
 
     def check_size(self, package: TargetPackage, *, measure: bool = False) -> list[Problem]:
         """Return the problems with the platform's limit; with ``measure``, also ways out."""

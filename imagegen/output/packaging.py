@@ -38,6 +38,7 @@ from imagegen.output.client_files import (
     render_client_files,
 )
 from imagegen.output.existing_machines import check_existing_machines
+from imagegen.output.forms import TargetPackage, warn_of_missing_script
 from imagegen.output.manifest import (
     build_manifest,
     describe_files,
@@ -46,7 +47,7 @@ from imagegen.output.manifest import (
     list_client_files,
     list_files,
 )
-from imagegen.output.member_packager import MemberPackager, TargetPackage
+from imagegen.output.member_packager import MemberPackager
 from imagegen.output.monitoring import FILES, render_monitoring
 from imagegen.output.prepare import PreparedCluster
 from imagegen.output.seed_summary import summarize_client_files, summarize_seed
@@ -115,6 +116,7 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
         built=built,
         warnings=[
             *problems,
+            *warn_of_missing_script(packages),
             *_note_separate_programs(without_programs),
             *check_existing_machines(session, built),
             *check_capabilities(cluster.spec, payloads),

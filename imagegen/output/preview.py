@@ -9,8 +9,8 @@ from dataclasses import replace
 from imagegen.base.problems import Problem, create_note
 from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
-from imagegen.documents.render import render_node
-from imagegen.inputs.options import resolve_document_secrets
+from imagegen.documents.contents import Sources
+from imagegen.documents.node_documents import NodeDocuments
 from imagegen.output.kept_networks import keep_networks
 from imagegen.output.session import Session
 from imagegen.output.site_secrets import PLACEHOLDER, URL_LOGIN, hide_secrets, list_private_files
@@ -20,19 +20,18 @@ from imagegen.specification.model import Spec
 #: Each pattern matches what precedes a secret, and then the secret.
 _PEM = r"(-----BEGIN [A-Z ]*{}-----\s*)[\w+/=\\][\w+/=\s\\:,-]*?(?=\s*-----END )"
 _PRIVATE_KEY = re.compile(_PEM.format("PRIVATE KEY"))
-#: These are hidden unless the site has written them. The last one is a digest in member.json.
+#: These are hidden unless the site has written them.
 _OWN_TEXTS = (
     re.compile(_PEM.format("(?:CERTIFICATE|PUBLIC KEY)")),
     URL_LOGIN,
-    re.compile(r'(\.(?:pem|crt|key)": ?")[0-9a-f]{4}(?=")'),
 )
 _KEY_WARNING = re.compile(r"^# Contains private keys.*\n", re.MULTILINE)
 _HEADER = "#cloud-config\n"
 _PREVIEW_HEADER = f"{_HEADER}# A preview with placeholders: it cannot be booted.\n"
 
 
-def render_preview(session: Session, name: str, *, compact: bool) -> dict[str, bytes]:
-    """Return the documents of a first build by their names. They cannot be booted."""
+def prepare_preview(session: Session, name: str) -> Sources:
+    """Return the inputs of a first build, with placeholders and temporary keys."""
     spec, now = session.spec, session.options.now
     site_config = hide_secrets(spec.extra_user_data)
     cluster = Cluster(
@@ -48,18 +47,14 @@ def render_preview(session: Session, name: str, *, compact: bool) -> dict[str, b
     if session.existing:
         cluster = keep_networks(cluster, session.existing.record, session.last_build)
     [member] = (member for member in cluster.members if member.name == name)
-    documents = render_node(
-        cluster,
-        member,
-        issue_pki(cluster, stored=None, now=now).pki,  # these keys never leave this function
-        session.templates,
-        secrets=resolve_document_secrets(spec, session.choose_options(name)),
-        compact=compact,
-    )
-    return {
-        file: _mark_as_preview(_hide_own_secrets(data.decode(), str(site_config))).encode()
-        for file, data in documents.files().items()
-    }
+    pki = issue_pki(cluster, stored=None, now=now).pki
+    return Sources(cluster=cluster, member=member, pki=pki, templates=session.templates)
+
+
+def format_preview(documents: NodeDocuments, name: str) -> bytes:
+    """Return one of the documents from those inputs, without its keys. It cannot be booted."""
+    text, site_config = documents.files()[name].decode(), documents.cluster.spec.extra_user_data
+    return _mark_as_preview(_hide_own_secrets(text, str(site_config))).encode()
 
 
 def note_site_config(spec: Spec) -> Iterator[Problem]:

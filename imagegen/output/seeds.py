@@ -12,7 +12,7 @@ from imagegen.base.values import frozen
 from imagegen.inputs.load import load_specs
 from imagegen.inputs.options import DEFAULT_TARGETS, Options, resolve_secrets, resolve_targets
 from imagegen.output.build import open_for_build, plan_build
-from imagegen.output.member_packager import TargetPackage
+from imagegen.output.forms import TargetPackage
 from imagegen.output.session import Session
 from imagegen.output.store_guard import has_build
 from imagegen.specification.secrets import Secrets

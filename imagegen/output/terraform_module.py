@@ -49,7 +49,7 @@ def check_module(
         if artifact.path.parent.as_posix() == MODULE
     }
     if files:
-        yield from check_sizes(files)
+        yield from check_sizes(files, session.choose_options(min(files)).payload.limit)
         yield from check_network(cluster.spec)
     yield from _check_documents(session, cluster, built, files)
     yield from _check_members(session, cluster, built.keys(), files.keys())

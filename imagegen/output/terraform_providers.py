@@ -50,10 +50,16 @@ RESOURCES = (
 )
 
 
-def check_sizes(files: Mapping[str, bytes]) -> Iterator[Problem]:
-    """Report the resources for which a field is too large, given the module's files by member."""
+def check_sizes(files: Mapping[str, bytes], limit: int | None = None) -> Iterator[Problem]:
+    """Report the resources for which a field is too large, given the module's files by member.
+
+    An operator who states a ``limit`` does not use the platforms that accept less.
+    """
     user_data = {name: _read_user_data(data) for name, data in files.items()}
     for resource in RESOURCES:
+        accepted = load_target(resource.target).limit
+        if limit and accepted and accepted.bytes < limit:
+            continue
         smallest, *others = resource.fields
         if excess := _describe_excess(resource, smallest, user_data):
             yield create_warning(_WHERE, excess, _suggest_reduction(resource))

@@ -87,6 +87,7 @@ CHECKS: tuple[Callable[[Draft], Iterator[SettingProblem]], ...] = (
     user_data.check_host_name_keys,
     user_data.check_shared_sections,
     user_data.check_module_lists,
+    user_data.check_module_frequencies,
     user_data.check_extra_commands,
     user_data.check_placeholders,
     user_data.check_pasted_headers,

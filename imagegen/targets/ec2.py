@@ -31,7 +31,7 @@ from typing import Any
 
 from imagegen.cluster.hardware import size_machine
 from imagegen.documents.node_documents import NodeDocuments
-from imagegen.media.encodings import Encoding, encode_document
+from imagegen.media.encodings import Encoding
 from imagegen.specification.model import Spec
 from imagegen.specification.nics import list_addresses_by_nic
 from imagegen.specification.secrets import Secrets
@@ -58,7 +58,7 @@ LIMIT = SizeLimit(
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
     """Return compressed user-data, the other parameters, and the script that sends both."""
-    user_data = encode_document(documents.user_data.encode(), Encoding.GZIP)
+    user_data = documents.encode_user_data(Encoding.GZIP)
     too_large = len(user_data) > LIMIT.bytes and bool(LIMIT.get_alternative(documents.secrets))
     folder = f"{documents.folder}/ec2"
     return Payload(

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TypeAlias
 
 from imagegen.documents.node_documents import NodeDocuments
-from imagegen.media.encodings import ENDINGS, Encoding, encode_document
+from imagegen.media.encodings import ENDINGS, Encoding
 from imagegen.targets.target import (
     Addressing,
     Exposure,
@@ -31,7 +31,7 @@ def package(
     files: Files = None,
 ) -> Payload:
     """Return user-data in this encoding, as one file or in the platform's ``files``."""
-    data = encode_document(documents.user_data.encode(), encoding)
+    data = documents.encode_user_data(encoding)
     contents = files(documents, data) if files else {f"user-data{ENDINGS[encoding]}": data}
     folder = f"{documents.folder}/{name}"
     paths = {f"{folder}/{file}": content for file, content in contents.items()}

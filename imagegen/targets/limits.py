@@ -8,8 +8,8 @@ from typing import TypeAlias
 
 from imagegen.base.problems import Problem, Severity, create_note, create_warning
 from imagegen.base.yaml import load_trusted_yaml
-from imagegen.documents.node_documents import NodeDocuments, Safeguards
-from imagegen.media.encodings import Encoding, encode_document
+from imagegen.documents.node_documents import NodeDocuments
+from imagegen.media.encodings import Encoding
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import Payload, Target, list_targets
@@ -17,7 +17,7 @@ from imagegen.targets.target import Payload, Target, list_targets
 #: Warn if less than this share of a limit is free.
 SIZE_WARNING_MARGIN = 0.10
 #: The bytes of compressed user-data that EC2 accepts.
-_SMALLEST_LIMIT = 16 * 1024
+EC2_BYTES = 16 * 1024
 
 
 #: The algorithm with the smallest certificates that all clients support.
@@ -34,13 +34,6 @@ def has_room(target: Target, payload: Payload) -> bool:
     return limit is None or payload.counted_size <= limit.bytes * (1 - SIZE_WARNING_MARGIN)
 
 
-def fits(target: Target, documents: NodeDocuments, payload: Payload) -> bool:
-    """Tell whether a payload is within the platform's limit. An unknown platform may be EC2."""
-    if limit := payload.limit or target.limit:
-        return payload.counted_size <= limit.bytes
-    return len(encode_document(documents.user_data.encode(), Encoding.GZIP)) <= _SMALLEST_LIMIT
-
-
 def needs_separate_programs(target: Target, documents: NodeDocuments, payload: Payload) -> bool:
     """Tell whether a payload exceeds the limit, and has programs that it could do without."""
     limit = payload.limit or target.limit
@@ -48,6 +41,17 @@ def needs_separate_programs(target: Target, documents: NodeDocuments, payload: P
         return False
     # These members have always got such a payload whole, and operators may copy only their keys.
     return not (limit.alternative and documents.secrets == Secrets.EXTERNAL)
+
+
+def check_size_for_ec2(documents: NodeDocuments, encoding: Encoding) -> Iterator[Problem]:
+    """Report user-data that EC2 would refuse in this encoding. It counts bytes before base64."""
+    is_compressed = encoding in (Encoding.GZIP, Encoding.GZIP_BASE64)
+    size = len(documents.encode_user_data(Encoding.GZIP if is_compressed else Encoding.PLAIN))
+    message = f"{size:,} bytes are too large for EC2, which accepts {EC2_BYTES:,}"
+    if size > EC2_BYTES and is_compressed:
+        yield create_warning("user-data", message, "For EC2, build with --target ec2")
+    elif size > EC2_BYTES:
+        yield create_note("user-data", message, "For EC2, use --encoding gzip+base64")
 
 
 def check_size(
@@ -62,12 +66,6 @@ def check_size(
     With ``measure``, the hint lists alternatives with their measured sizes.
     """
     limit, where = payload.limit or target.limit, f"{documents.member.name}: target {target.name}"
-    if documents.safeguards is Safeguards.NONE and fits(target, documents, payload):
-        yield create_warning(
-            where,
-            "to keep user-data small, it lacks the protection against a second run of cloud-init",
-            "once the member is healthy, add that protection: imagegen apply SPEC --ssh",
-        )
     if limit is None or has_room(target, payload):
         return
     is_too_large = payload.counted_size > limit.bytes

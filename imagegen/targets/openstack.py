@@ -18,7 +18,7 @@ from shlex import quote
 
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
-from imagegen.media.encodings import Encoding, encode_document
+from imagegen.media.encodings import Encoding
 from imagegen.specification.nics import list_addresses_by_nic
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import (
@@ -36,7 +36,7 @@ from imagegen.targets.target import (
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
     """Return compressed user-data, and the script that creates a server with it."""
-    user_data = encode_document(documents.user_data.encode(), Encoding.GZIP)
+    user_data = documents.encode_user_data(Encoding.GZIP)
     folder = f"{documents.folder}/openstack"
     return Payload(
         files={

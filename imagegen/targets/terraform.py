@@ -36,7 +36,7 @@ from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.hardware import list_mac_addresses, size_machine
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import KEYS_DISC, TERRAFORM
-from imagegen.media.encodings import Encoding, encode_document
+from imagegen.media.encodings import Encoding
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.target import (
     Addressing,
@@ -79,7 +79,7 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:
     """Return the module's file for this member. Only the operator knows the provider's limit."""
     member, name = documents.member, documents.member.name
     network = documents.network_config
-    encoded = encode_document(documents.user_data.encode(), Encoding.GZIP_BASE64)
+    encoded = documents.encode_user_data(Encoding.GZIP_BASE64)
     macs = list_mac_addresses(documents.cluster, member)
     texts = {
         "name": name,
@@ -134,6 +134,7 @@ add module "etcd" {{ source = "OUT/CLUSTER/terraform" }}, and create the machine
          of a proxmox_virtual_environment_file (bpg)
        cores, memory_mib, disk_gib: as the machine's size
        address, mac: to the machine's NIC[[. Also give each machine a blank data disk]]
+     For libvirt or Proxmox VE, build with --limit 1000000, or user-data is reduced to fit EC2.
      Add these lines. Without them, Terraform replaces all machines after a later build, and
      etcd's data is lost:
 {indent(LIFECYCLE_LINES, " " * 7)}

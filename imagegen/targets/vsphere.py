@@ -134,7 +134,7 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
         metadata["network"] = network
     values = {
         "metadata": encode_document(json.dumps(metadata, indent=1).encode(), Encoding.BASE64),
-        "userdata": encode_document(documents.user_data.encode(), Encoding.GZIP_BASE64),
+        "userdata": documents.encode_user_data(Encoding.GZIP_BASE64),
     }
     member = documents.member
     cloud_init = get_cloud_init_version(documents.cluster.spec.distribution)

@@ -59,7 +59,7 @@ rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin
 rm -f /var/cache/apt/archives/*.deb /var/cache/apt/archives/partial/*
 
 rm -rf /var/lib/etcd/* /var/lib/etcd/.[!.]*
-rm -rf /var/lib/imagegen /etc/etcd /etc/imagegen
+rm -rf /var/lib/imagegen /etc/etcd /etc/imagegen /usr/local/lib/imagegen/seed.sh
 rm -f /root/.*_history /root/.ssh/authorized_keys
 
 empty_logs

@@ -83,12 +83,12 @@ def test_every_obstacle_is_shown(new, monkeypatch):
     assert "a: one\nhint: first\nerror: a: two\nhint: second" in output
 
 
-def test_only_such_a_machine_gets_the_script_that_its_removal_names(simulated):
+def test_each_member_gets_the_uninstall_script_that_a_removal_names(simulated):
     simulated.imagegen("build", "--force", "--member", "c", "--target", "existing")
     simulated["c"].write(guest.EXISTING, b"")
     simulated.imagegen("apply", "--ssh", "--yes")
     scripts = [simulated[name].server.locate(guest.UNINSTALL_SCRIPT) for name in "bc"]
-    assert [script.exists() for script in scripts] == [False, True]
+    assert [script.exists() for script in scripts] == [True, True]
     assert "--wait-for" in simulated.imagegen("reboot", "--ssh", "--dry-run")
     output = simulated.imagegen("member", "remove", "cluster.yaml", "c")
     assert (guest.UNINSTALL_SCRIPT in output, "delete its machine" in output) == (True, False)

@@ -12,12 +12,13 @@ from pathlib import Path
 from imagegen.specification.reference import format_spec_reference
 from tests.conftest import ROOT
 from tests.docs.cli_reference import write_cli_reference
-from tests.docs.user_data import insert_user_data
+from tests.docs.user_data import insert_bootcmd, insert_user_data
 
 #: Pages that `make docs` writes.
 GENERATED: Mapping[str, Callable[[], str]] = {
     "docs/cli.md": write_cli_reference,
     "docs/spec.md": format_spec_reference,
+    "docs/seeds.md": partial(insert_bootcmd, ROOT / "docs/seeds.md"),
     "docs/concepts.md": partial(insert_user_data, ROOT / "docs/concepts.md"),
 }
 #: Folders of the repository; a path that begins with one of them must exist.

@@ -1,111 +1,215 @@
-"""A seed gives only the first state. tests/machines/events.py shows that with real cloud-init."""
+"""Which seeds a machine takes. tests/machines/later_seeds.py shows that with real cloud-init."""
 
 from __future__ import annotations
 
 import json
+from dataclasses import replace
+from functools import cache
 
 import pytest
 
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.documents import guest
-from imagegen.documents.cloud_init_marks import MARKS
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
+from imagegen.inspection.seed.write_files import decode_content
 from imagegen.pki.issue import issue_pki
-from tests.conftest import NOW, make_cluster
-from tests.documents.rendered import files_in
+from imagegen.pki.model import Role
+from imagegen.pki.sign import update_crls
+from tests.conftest import NOW, ROOT, make_cluster, require_program
+from tests.helpers.command import tree
 from tests.helpers.guest_root import GuestRoot
+from tests.helpers.releases import install_section
 
 SPEC = "cluster: c\nmembers: [{name: a, address: 10.0.0.1, generation: 1}]\n"
-PLAIN = f"{SPEC}first_boot: plain\n"
-#: With these settings, bootcmd may run before etcd's data is mounted.
-LATE_DISKS = (
-    "data_disk: {device: /dev/vdb}\n",
-    "extra_user_data: {mounts: [[/dev/vdb, /var/lib/etcd, ext4, nofail]]}\n",
-)
-KEY, DATA = "/etc/etcd/peer-key.pem", "/var/lib/etcd/member/wal/0.wal"
-MEMBER = make_cluster(SPEC).members[0]
-FINISHED = guest.get_finished_path(MEMBER.instance_id)
+NEXT, OTHER = SPEC.replace("generation: 1", "generation: 2"), SPEC.replace("name: a", "name: b")
+PLAIN, RELEASE = "first_boot: plain\n", install_section("3.6.17")
+KEY, DATA = "/etc/etcd/peer-key.pem", "/var/lib/etcd/member"
+both_kinds = pytest.mark.parametrize("kind", ["", PLAIN], ids=["guarded", "plain"])
 
 
-def render(spec: str) -> str:
+@cache
+def render(spec, *, revoked=0, token="a/b", templates=None):
     cluster = make_cluster(spec)
+    cluster = replace(cluster, identity=replace(cluster.identity, token=token, store_id=token))
     pki = issue_pki(cluster, stored=None, now=NOW).pki
-    return render_node(cluster, cluster.members[0], pki, Templates()).user_data
+    if revoked:
+        serials = dict.fromkeys(range(1, revoked + 1), NOW)
+        pki = update_crls(pki, {Role.SERVER: serials}, cluster="c", now=NOW)
+    node = render_node(cluster, cluster.members[0], pki, templates or Templates())
+    return load_trusted_yaml(node.user_data)
 
 
-def format_result(state: str) -> str:
-    ids = {"instance_id": MEMBER.instance_id, "member_id": f"{MEMBER.member_id:x}"}
-    return json.dumps(ids | {"state": state}, indent=2)
+class Machine(GuestRoot):
+    def offer(self, seed) -> bool:
+        """Run bootcmd with a new instance-id. Return whether cloud-init would write the files."""
+        self.run_commands([f"rm -rf {guest.MARKS}; mkdir -p {guest.MARKS}"])
+        self.run_commands(["\n".join(seed["bootcmd"])])
+        return "write_files" not in self.skipped
+
+    def take(self, seed) -> None:
+        assert self.offer(seed)
+        for file in seed["write_files"]:
+            content = self.relocate(decode_content(file).decode("latin-1"))
+            self.write(file["path"], "").write_text(content, encoding="latin-1")
+        self.run_commands([command for command in seed["runcmd"] if guest.TAKEN in command])
+
+    def serve(self, seed) -> None:
+        self.take(seed)
+        assert self.call("note_start") == self.call("note_ready") == 0
+        self.locate(DATA).mkdir(parents=True)
+        self.write(KEY, "renewed")
+
+    def call(self, function: str) -> int:
+        return self.run(
+            f"set -a; . /etc/default/etcd; sh {guest.SEED_SCRIPT} {function}"
+        ).returncode
+
+    @property
+    def skipped(self) -> set[str]:
+        marks = self.locate(guest.MARKS).glob("*")
+        return {mark.name.removeprefix("config_") for mark in marks}
 
 
-def create_machine(folder, spec: str, files: dict[str, str]) -> GuestRoot:
-    """Return a machine that has booted from a seed, and whose cloud-init has forgotten that."""
-    root = GuestRoot(folder)
-    root.add_program("systemctl", 'echo "$*" >>/dev/calls')
-    written = {path: file["content"] for path, file in files_in(render(spec)).items()}
-    for path, text in (written | files).items():
-        root.write(path, root.relocate(text))
-    return root
+@pytest.fixture
+def machine(tmp_path):
+    machine = Machine(tmp_path)
+    machine.add_program("systemctl", 'echo "$*" >>/dev/calls')
+    for name, script in {"findmnt": "echo /", "mount": "exit 1", "sync": ""}.items():
+        machine.add_program(name, script)
+    machine.write("/sys/class/net/eth0/address", "52:54:00:00:00:01\n")
+    machine.write("/usr/lib/python3/dist-packages/cloudinit/config/cc_timezone.py", "")
+    return machine
 
 
-def boot(root: GuestRoot, spec: str) -> bool:
-    """Run a seed's bootcmd. Return whether cloud-init would then write its files."""
-    root.run_commands(load_trusted_yaml(render(spec))["bootcmd"])
-    return not root.locate(f"{MARKS}/config_write_files").exists()
+@both_kinds
+def test_a_member_that_has_run_keeps_its_files_but_gets_lost_mounts_back(machine, kind):
+    machine.serve(seed := render(SPEC + kind))
+    assert not machine.offer(seed)
+    assert machine.locate(KEY).read_text() == "renewed"
+    assert not {"mounts", "timezone"} & machine.skipped
+    # Azure's datasource unlinks some marks.
+    assert all(mark.is_file() for mark in machine.locate(guest.MARKS).iterdir())
+    machine.write("/etc/fstab", "a /b ext4 comment=cloudconfig")
+    machine.offer(seed)
+    assert "mounts" in machine.skipped
 
 
-@pytest.mark.parametrize(
-    ("spec", "files"),
-    [
-        (SPEC, {FINISHED: ""}),  # its data disk is not mounted yet
-        (SPEC, {guest.RESULT: format_result("starting"), DATA: ""}),
-        (SPEC, {guest.RESULT: format_result("refused")}),
-        (PLAIN, {FINISHED: ""}),
-        (PLAIN, {DATA: ""}),
-    ],
-)
-def test_a_member_that_has_run_keeps_its_files(spec, files, tmp_path):
-    root = create_machine(tmp_path, spec, files | {KEY: "renewed"})
-    assert [boot(root, spec), boot(root, spec)] == [False, False]
-    assert root.locate(KEY).read_text() == "renewed"
+@both_kinds
+def test_only_a_higher_generation_is_applied(machine, kind):
+    machine.serve(render(NEXT + kind))
+    assert not machine.offer(render(SPEC + kind))
+    assert machine.offer(render(NEXT.replace("generation: 2", "generation: 10") + kind))
+    assert machine.locate(guest.ETCD_DEFAULTS).exists()
 
 
-@pytest.mark.parametrize(
-    ("spec", "files"),
-    [(SPEC + LATE_DISKS[0], {guest.RESULT: format_result("healthy")}), (PLAIN, {DATA: ""})],
-)
-def test_a_new_generation_is_applied_and_removes_nothing(spec, files, tmp_path):
-    root = create_machine(tmp_path, spec, files | {FINISHED: ""})
-    assert not boot(root, spec)
-    assert boot(root, spec.replace("generation: 1", "generation: 2"))
-    assert root.locate(guest.ETCD_DEFAULTS).exists()
+def test_a_higher_generation_does_not_undo_a_revocation(machine):
+    require_program("openssl")
+    machine.serve(render(SPEC, revoked=2))
+    assert [machine.offer(render(NEXT, revoked=n)) for n in range(3)] == [False, False, True]
 
 
-@pytest.mark.parametrize("spec", [SPEC, PLAIN])
-def test_a_machine_without_data_starts_clean(spec, tmp_path):
-    first = SPEC + (
-        "renewal: {}\npki: {directory: /etc/first}\n"
-        "data_disk: {device: /dev/vdb, mount_point: /srv/my-disk}\n"
-    )
-    state = {guest.GATE: "", guest.RESULT: format_result("waiting"), "/etc/motd": "of the site"}
-    root = create_machine(tmp_path, first, state)
-    assert boot(root, spec)
-    files = [path for path in tmp_path.glob("[euv]*/**/*") if path.is_file()]
-    assert [path.name for path in files if path.read_text()] == ["motd"]
-    assert not root.locate(guest.GATE).exists()
-    stopped = root.locate("/dev/calls").read_text().split()
-    assert {"etcd.service", "imagegen-renewal.timer", r"srv-my\x2ddisk.mount"} <= set(stopped)
+@both_kinds
+def test_a_wrong_seed_changes_nothing(machine, kind):
+    machine.serve(render(SPEC + kind))
+    before, site = tree(machine.locate("/etc")), "extra_user_data: {bootcmd: [touch /etc/site]}"
+    for seed in (render(OTHER + kind + site), render(NEXT + kind + site, token="other")):
+        assert not machine.offer(seed)
+        assert "timezone" in machine.skipped
+    assert tree(machine.locate("/etc")) == before
 
 
-def test_a_foreign_seed_removes_nothing_from_a_machine_with_data(tmp_path):
-    root = create_machine(tmp_path, f"{SPEC}renewal: {{}}\n", {DATA: ""})
-    boot(root, SPEC.replace("name: a", "name: b"))
-    assert root.locate(guest.RENEWAL_TIMER).exists()
+@pytest.mark.parametrize(("program", "script"), [("systemctl", "exit 1"), ("findmnt", "echo /new")])
+def test_data_may_be_on_a_missing_mount_or_below_a_new_one(machine, program, script):
+    machine.serve(render(SPEC))
+    machine.locate(DATA).rmdir()
+    machine.add_program(program, script)
+    assert not machine.offer(render(OTHER))
 
 
-@pytest.mark.parametrize("disk", LATE_DISKS)
-def test_a_foreign_seed_removes_nothing_before_the_data_is_mounted(disk, tmp_path):
-    root = create_machine(tmp_path, SPEC + disk, {FINISHED: ""})
-    boot(root, SPEC.replace("name: a", "name: b"))
-    assert root.locate(guest.ETCD_DEFAULTS).exists()
+@both_kinds
+def test_a_machine_without_data_loses_only_what_its_seed_has_written(machine, kind):
+    first = "renewal: {}\npki: {directory: /etc/first}\n"
+    first += "data_disk: {device: /dev/vdb, mount_point: /srv/my-disk}\n"
+    machine.take(render(SPEC + RELEASE + first))
+    others = {"/etc/imagegen/notes", f"{guest.ETCD_UNIT}.d/20-after-imagegen.conf"}
+    others.add("/opt/etcd/3.6.17/etcd")
+    for path in (*others, guest.GATE, guest.RESULT):
+        machine.write(path, "text")
+    machine.add_program("apt-mark", "echo apt-mark >>/dev/calls")
+    assert machine.offer(render(OTHER + kind))
+    root = machine.locate("/")
+    files = (path for path in root.glob("[eouv]*/**/*") if path.is_file() and path.read_text())
+    left = {f"/{path.relative_to(root)}" for path in files}
+    assert left == {*others, guest.HOSTS, guest.HOSTNAME, guest.PURGE_GUARD}
+    calls = machine.locate("/dev/calls").read_text().split()
+    assert {"etcd.service", "imagegen-renewal.timer", r"srv-my\x2ddisk.mount"} <= set(calls)
+    assert "apt-mark" not in calls
+
+
+@pytest.mark.parametrize("first", ["", RELEASE], ids=["package", "release"])
+def test_the_unit_of_an_image_stays(machine, first):
+    unit = machine.write(guest.ETCD_UNIT, "of the image")
+    machine.take(render(SPEC + first))
+    assert machine.offer(render(OTHER))
+    assert unit.exists()
+
+
+def test_the_start_check_of_a_later_generation_knows_that_the_cluster_has_run(machine):
+    machine.serve(render(SPEC))
+    first = json.loads(machine.locate(guest.CONFIG).read_text())
+    machine.locate(DATA).rmdir()
+    machine.take(render(NEXT))
+    [served] = machine.locate(guest.STATE_DIRECTORY).glob("served-*")
+    marks = json.loads(machine.locate(guest.CONFIG).read_text())["data_marks"]
+    assert marks == [str(served), first["finished"]]
+
+
+def test_a_plain_member_does_not_form_its_cluster_again(machine):
+    machine.serve(render(SPEC + PLAIN))
+    assert machine.call("may_start") == 0
+    machine.locate(DATA).rmdir()
+    machine.take(render(NEXT + PLAIN))
+    assert machine.call("may_start") == 1
+    assert "may_start" in machine.locate(guest.SEED_DROPIN).read_text()
+    machine.take(render(SPEC + PLAIN, token="other"))
+    assert machine.call("may_start") == 0
+
+
+def test_a_plain_member_repeats_only_the_commands_of_the_site(machine):
+    commands = render(f"{SPEC}{PLAIN}extra_user_data: {{runcmd: [echo site >>/dev/calls]}}")[
+        "runcmd"
+    ]
+    machine.add_program("etcd", "")
+    machine.run_commands(["\n".join(commands)] * 2)
+    calls = machine.locate("/dev/calls").read_text()
+    assert (calls.count("restart"), calls.count("site")) == (1, 2)
+
+
+@both_kinds
+@pytest.mark.parametrize("script", ["", "offer() {", "\0\0"])
+def test_a_seed_is_repeated_until_it_is_on_the_disk(machine, kind, script):
+    machine.take(seed := render(SPEC + kind))
+    mark = machine.write(f"{guest.MARKS}/config_write_files", "")
+    machine.run_commands(seed["bootcmd"])
+    assert mark.exists()
+    machine.write(guest.TAKEN, "")
+    machine.write(guest.SEED_SCRIPT, script)
+    machine.run_commands(seed["bootcmd"])
+    assert not mark.exists()
+
+
+def test_a_changed_bootcmd_of_0_7_0_still_removes_an_attempt_and_keeps_a_member(machine):
+    text = (ROOT / "tests/compatibility/0.7.0/templates/bootcmd.sh.j2").read_text()
+    templates = Templates.from_texts({"bootcmd.sh.j2": f"{text}# changed\n"})
+    machine.take(render(OTHER + "renewal: {}", templates=templates))
+    machine.serve(seed := render(SPEC + PLAIN, templates=templates))
+    assert not machine.locate(guest.RENEWAL_TIMER).exists()
+    assert not machine.offer(seed)
+
+
+@pytest.mark.parametrize("kind", [PLAIN, "authentication: true\n"])
+def test_bootcmd_is_short(kind):
+    site = "extra_user_data: {package_reboot_if_required: true}"
+    [command] = render(NEXT + kind + RELEASE + site)["bootcmd"]
+    assert len(command.splitlines()) <= 13  # YAML adds two

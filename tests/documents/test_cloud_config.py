@@ -195,13 +195,13 @@ INSTANCE = documents("icc-etcd").member.instance_id
     ("kept", "again"),
     [
         ({}, True),
-        ({guest.RESULT: '{"instance_id": "of-an-earlier-life"}'}, True),
-        ({guest.RESULT: f'{{"instance_id": "{INSTANCE}"}}'}, False),
+        ({guest.TAKEN: "of-an-earlier-life"}, True),
+        ({guest.TAKEN: INSTANCE}, False),
         ({guest.get_finished_path(INSTANCE): "healthy"}, False),
     ],
 )
 def test_cloud_init_repeats_its_work_after_a_power_cut(tmp_path, version, kept, again):
-    """Remove cloud-init's marks until first boot has a result, because they outlive lost files."""
+    """Remove cloud-init's marks until the seed is on the disk, because they outlive lost files."""
     bootcmd = yaml.safe_load(documents("icc-etcd").user_data)["bootcmd"]
     root = GuestRoot(tmp_path)
     marks = root.locate("/var/lib/cloud/instance/sem")
@@ -216,7 +216,7 @@ def test_cloud_init_repeats_its_work_after_a_power_cut(tmp_path, version, kept, 
     assert len(list(marks.iterdir())) == 3
     for path, text in kept.items():
         root.write(path, text)
-    assert ("icc-etcd-1: interrupted by a power cut" in boots()) is again
+    assert ("cloud-init starts again" in boots()) is again
     assert marks.exists() is not again
 
 
@@ -227,4 +227,4 @@ def test_timers_start_without_a_reboot() -> None:
 
 def test_first_boot_continues_after_a_reboot() -> None:
     commands = yaml.safe_load(documents("smallest").user_data)["runcmd"]
-    assert "systemctl enable --no-reload imagegen-firstboot.service" in commands
+    assert "systemctl enable imagegen-firstboot.service" in commands

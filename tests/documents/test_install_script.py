@@ -17,7 +17,7 @@ from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.on_member.firstboot import system_obstacles
 from imagegen.pki.issue import issue_pki
-from tests.conftest import NOW, make_cluster, require_program
+from tests.conftest import NOW, ROOT, make_cluster, require_program
 from tests.documents.rendered import files_in
 from tests.helpers.command import tree
 from tests.helpers.guest_root import GuestRoot
@@ -29,7 +29,7 @@ SPEC = f"cluster: c\ndistribution: debian-13\nmembers: [{{name: a, address: {ADD
 WAL = "/var/lib/etcd/member/wal/0.wal"
 PROGRAMS = (
     *("base64", "cat", "chmod", "cp", "find", "grep", "mkdir", "mv", "rm", "rmdir"),
-    *("sh", "sha256sum", "sort", "true"),
+    *("readlink", "sh", "sha256sum", "sort", "true"),
 )
 RELEASE, DISK = install_section("3.6.17"), "data_disk: {device: /dev/sdb}\n"
 
@@ -101,7 +101,7 @@ def test_it_writes_the_files_of_user_data_except_those_of_the_owner(machine, nod
     assert machine.install(node).returncode == 0
     for path, file in files_in(node.user_data).items():
         written = machine.locate(path)
-        if path in (guest.HOSTS, guest.HOSTNAME):
+        if path in (guest.HOSTS, guest.HOSTNAME, *guest.SEED_FILES):
             assert not written.exists()
             continue
         assert written.stat().st_mode & 0o777 == int(file.get("permissions", "644"), 8)
@@ -347,3 +347,24 @@ def test_the_removal_keeps_the_owners_releases_and_hold(machine, node):
     machine.add_program("apt-mark", 'echo etcd-server; echo "$1" >>/run/calls')
     assert (machine.install(node).stderr, machine.uninstall().stderr) == ("", "")
     assert (program.exists(), "unhold" in machine.calls) == (True, False)
+
+
+def test_the_removal_deletes_only_by_name(machine, node):
+    machine.install(node)
+    owners = ["/opt/etcd/3.4.9/etcdctl", "/opt/etcd/3.4-last.db", "/opt/etcd/3.6.17/notes"]
+    owners += ["/etc/imagegen/notes", f"{guest.ETCD_UNIT}.d/20-after-imagegen.conf"]
+    from_upgrade = [guest.ETCD_UNIT, guest.OWN_UNIT, guest.OWN_RELEASES, "/opt/etcd/3.6.17/etcd"]
+    paths = [*owners, *from_upgrade, f"{guest.ETCD_DEFAULTS}.dpkg-dist"]
+    for path in paths:
+        machine.write(path, "3.6.17\n")
+    assert machine.uninstall().stderr == ""
+    assert [path for path in paths if machine.locate(path).exists()] == owners
+
+
+def test_changed_templates_of_0_7_0_install_and_uninstall(machine, node):
+    exported = (ROOT / "tests/compatibility/0.7.0/templates").glob("*.j2")
+    templates = Templates.from_texts({p.name: p.read_text() + "{# changed #}" for p in exported})
+    pki, before = issue_pki(node.cluster, stored=None, now=NOW).pki, machine.files
+    assert machine.install(render_node(node.cluster, node.member, pki, templates)).stderr == ""
+    assert machine.uninstall().stderr == ""
+    assert machine.files["etc"] == before["etc"]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 import yaml
 
@@ -58,7 +56,7 @@ def test_a_seed_has_the_files_of_the_spec():
     user_data = render(SPEC + RENEWAL).user_data
     files = files_in(user_data)
     assert files[TIMER]["content"] == "[Timer]\nUnit=a.service\n"
-    assert TIMER in json.loads(files[guest.CONFIG]["content"])["files"]
+    assert TIMER in files[guest.SEED_SCRIPT]["content"]
     command = yaml.safe_load(user_data)["runcmd"][-1].split()
     assert (command[:2], command[-1]) == (["systemctl", "enable"], "imagegen-example.timer")
     assert TIMER not in files_in(render(SPEC).user_data)
@@ -71,11 +69,11 @@ def test_running_members_lose_timers_that_the_spec_no_longer_has(section):
     files = update.render_files()
     obsolete = set(update.list_obsolete_paths(files))
     assert [file.path for file in files] == [
-        guest.NEEDRESTART,
         guest.UNINSTALL_SCRIPT,
-        guest.SEED_GUARD,
+        guest.NEEDRESTART,
         *([TIMER] if section else []),
         guest.PROGRAM,
+        *guest.SEED_FILES,
     ]
     assert obsolete & {TIMER, METRICS} == (set() if section else {TIMER, METRICS})
 

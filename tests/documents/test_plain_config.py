@@ -9,14 +9,14 @@ import pytest
 import yaml
 
 from imagegen.base.problems import ImagegenError
-from imagegen.documents.node_documents import Safeguards
+from imagegen.documents import guest
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.pki.issue import issue_pki
 from tests.conftest import NOW, make_cluster, require_program
-from tests.docs.user_data import show_user_data
 from tests.documents.rendered import documents, files_in
 from tests.helpers.cloud_init import RELEASES
+from tests.helpers.command import Run
 
 THREE = """
 cluster: c
@@ -55,17 +55,14 @@ def render(text: str, secrets: str = "embed") -> str:
     return render_node(cluster, cluster.members[0], pki, Templates(), secrets=secrets).user_data
 
 
-def test_user_data_is_short():
-    """Use few lines for the example, and few bytes for three members."""
-    assert len(show_user_data().splitlines()) <= 115
-    cluster = make_cluster(THREE)
-    pki = issue_pki(cluster, stored=None, now=NOW).pki
-    form = {"compact": True, "safeguards": Safeguards.ESSENTIAL}  # as for a platform with a limit
-    user_data = render_node(
-        cluster, cluster.members[0], pki, Templates(), **form
-    ).user_data.encode()
-    assert len(user_data) <= 8_000
-    assert len(gzip.compress(user_data)) <= 4_000
+def test_user_data_is_short(tmp_path):
+    """Measure the whole file that a build writes. A third of it is the script for later seeds."""
+    (tmp_path / "cluster.yaml").write_text(THREE)
+    assert Run("build", cwd=tmp_path).status == 0
+    user_data = next(tmp_path.glob("out/*/members/*/user-data")).read_bytes()
+    assert len(user_data.splitlines()) <= 320
+    assert len(user_data) <= 15_000
+    assert len(gzip.compress(user_data)) <= 6_000
 
 
 @pytest.mark.programs
@@ -88,16 +85,16 @@ def test_cloud_inits_own_schema(version, text, tmp_path):
 def test_etcd_starts_only_with_its_private_key():
     """Write the key that etcd waits for after all other files, as user etcd."""
     files = files_in(documents("icc-etcd-plain").user_data)
-    *_, (key, last) = files.items()
+    *_, (key, last) = sorted(files.items(), key=lambda item: "defer" in item[1])
     assert (last["defer"], last["owner"], last["permissions"]) == (True, "etcd:etcd", "0400")
     dropin = files["/etc/systemd/system/etcd.service.d/10-imagegen.conf"]["content"]
     assert f"ConditionPathExists={key}\n" in dropin
 
 
 def test_members_do_not_get_anything_of_the_program():
-    """Their files mention imagegen only in the names of two configuration files."""
     for text in (THREE, THREE + RELEASE):
-        assert str(yaml.safe_load(render(text))["write_files"]).count("imagegen") == 2
+        own = {path for path in files_in(render(text)) if "/imagegen/" in path}
+        assert (own, "firstboot" in render(text)) == ({guest.SEED_SCRIPT}, False)
 
 
 def test_own_cloud_config_is_merged():

@@ -55,13 +55,13 @@ def test_a_program_has_the_same_instructions(entry):
 
 def test_only_local_variables_get_other_names():
     source = 'def f(path):\n\ttext="ä";size=len(text);path=g(size=size)\n\treturn a(path.size)\n'
-    short = 'def f(b):\n\tc="ä";d=len(c);b=g(size=d)\n\treturn a(b.size)\n'
+    short = 'def f(e):\n\tt="ä";r=len(t);e=g(size=r)\n\treturn a(e.size)\n'
     assert shorten_local_names(source) == short
 
 
 def test_a_variable_has_its_new_name_in_texts_and_handlers():
     source = """def f(r):\n\ttry:pass\n\texcept E as x:return f"x {r['x']:x} {x.r!r}"\n"""
-    short = """def f(a):\n\ttry:pass\n\texcept E as b:return f"x {a['x']:x} {b.r!r}"\n"""
+    short = """def f(e):\n\ttry:pass\n\texcept E as t:return f"x {e['x']:x} {t.r!r}"\n"""
     assert shorten_local_names(source) == short
 
 

@@ -66,7 +66,7 @@ def test_first_boot_does_not_wait_for_a_command_that_waits_for_it(commands, posi
     expected = list(commands)
     if position is not None:
         expected.insert(position, f"touch {guest.SITE_READY}")
-    assert config["runcmd"][4:] == expected
+    assert config["runcmd"][3:] == expected
     assert json.loads(files[guest.CONFIG])["site_seconds"] == 900
 
 

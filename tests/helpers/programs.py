@@ -18,7 +18,7 @@ OWN_SUITES = ("clients", "crashes", "etcd", "kubernetes")
 #: Programs whose versions do not differ in what the tests use.
 _STABLE = {
     *("awk", "base64", "bash", "cat", "chmod", "cp", "dash", "grep", "gzip", "ln", "mkdir", "mv"),
-    *("find", "printf", "rm", "rmdir", "sed", "sh", "sha256sum", "sort"),
+    *("find", "printf", "readlink", "rm", "rmdir", "sed", "sh", "sha256sum", "sort"),
     *("tar", "true", "uname", "unshare"),
     *(
         "git",

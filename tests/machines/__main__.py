@@ -31,6 +31,8 @@ from .attempts import ATTEMPTS
 from .borrowed import BORROWED
 from .drill import DRILLS as INCIDENTS
 from .events import EVENT_SCENARIOS
+from .kept_programs import KEPT_PROGRAMS
+from .later_seeds import LATER_SEEDS
 from .life import LIFE, restored
 from .red_hat import RED_HAT
 from .report import Report, Trial
@@ -40,7 +42,9 @@ from .ubuntu import UBUNTU
 
 DRILLS = INCIDENTS | LIFE
 #: These need the guest that the Makefile selects for them.
-WITH_OWN_GUEST = UBUNTU | RED_HAT | EVENT_SCENARIOS | ATTEMPTS | BORROWED
+WITH_OWN_GUEST = (
+    UBUNTU | RED_HAT | EVENT_SCENARIOS | LATER_SEEDS | KEPT_PROGRAMS | ATTEMPTS | BORROWED
+)
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 
 

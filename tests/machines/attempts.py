@@ -62,10 +62,13 @@ def smaller_seed(testbed: Testbed) -> str:
         cluster.wait_until_healthy()
         cluster.imagegen("diff --ssh --exit-code")
         left = machine.sh(
-            "find /etc/first /opt /usr/local/bin -mindepth 1; find /etc -name '*imagegen-renewal*'"
+            "find /etc/first /usr/local/bin -mindepth 1; find /etc -name '*imagegen-renewal*'"
         )
         require(not left, f"left from the first attempt: {left}")
-    return "nothing of the first attempt is left"
+        machine.sh(
+            "ls /opt/etcd/3.*/etcd; test $(readlink /proc/$(pidof etcd)/exe) = /usr/bin/etcd"
+        )
+    return "only the unused release is left of the first attempt"
 
 
 def provisioner(testbed: Testbed) -> str:

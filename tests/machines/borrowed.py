@@ -18,7 +18,7 @@ from .events import RELEASE_0_6, check_unchanged
 from .install import pin_files, serve_folder
 
 _INSTALL = "member install --ssh --yes --wait 5m"
-_APT = "DEBIAN_FRONTEND=noninteractive apt-get -qq --allow-change-held-packages"
+APT = "DEBIAN_FRONTEND=noninteractive apt-get -qq --allow-change-held-packages"
 _DESCRIBE = (
     "find /etc /usr/local /opt -type f -exec md5sum {} + -o -printf '%l %p\\n';"
     " systemctl list-unit-files --state=enabled --no-legend | cut -d' ' -f1; apt-mark showhold"
@@ -32,7 +32,7 @@ _ADD_VOLUME = (
 
 
 @contextmanager
-def _serve_release(testbed: Testbed, cluster: ContainerCluster) -> Iterator[dict]:
+def serve_release(testbed: Testbed, cluster: ContainerCluster) -> Iterator[dict]:
     """Yield the spec's section for the release to which the package can be upgraded."""
     with serve_folder(testbed, cluster.folder.name) as (served, url):
         yield pin_files(real_archive(served, upstream("3.5"))[0], url=url)
@@ -66,7 +66,7 @@ def handed_back(testbed: Testbed, *, has_release: bool = False, is_older: bool =
     backup = {"repository": "/srv/backups", "password_file": "word"}
     with (
         ContainerCluster(testbed, 1, backup=backup, renewal={}) as cluster,
-        _serve_release(testbed, cluster) as release,
+        serve_release(testbed, cluster) as release,
     ):
         (cluster.folder / "word").write_text("a password")
         cluster.boot_existing()
@@ -101,7 +101,7 @@ def handed_back(testbed: Testbed, *, has_release: bool = False, is_older: bool =
 def corrected(testbed: Testbed) -> str:
     """Meet the obstacles of an untidy machine, and fail with a release that it cannot reach."""
     with ContainerCluster(testbed, 1, data_disk={"device": "/dev/sdb"}) as cluster:
-        with _serve_release(testbed, cluster) as release:
+        with serve_release(testbed, cluster) as release:
             cluster.spec["install"] = release
         cluster.boot_existing()
         [machine], [member] = cluster.machines, cluster.spec["members"]
@@ -186,7 +186,7 @@ def reused(testbed: Testbed) -> str:
     backup = {"repository": "/srv/backups", "password_file": "word"}
     with (
         ContainerCluster(testbed, 1, backup=backup) as cluster,
-        _serve_release(testbed, cluster) as release,
+        serve_release(testbed, cluster) as release,
     ):
         (cluster.folder / "word").write_text("a password")
         cluster.spec["install"] = release
@@ -210,24 +210,24 @@ def reused(testbed: Testbed) -> str:
 
 def purged_leftover(testbed: Testbed) -> str:
     """Install a release where the package once was. Let the package come back, and purge it."""
-    with ContainerCluster(testbed, 1) as cluster, _serve_release(testbed, cluster) as release:
+    with ContainerCluster(testbed, 1) as cluster, serve_release(testbed, cluster) as release:
         cluster.boot_existing()
         [machine] = cluster.machines
-        add = f"{_APT} -o Dpkg::Options::=--force-confold install etcd-server"
-        machine.sh(f"{_APT} update; {add}; {_APT} remove etcd-server")
+        add = f"{APT} -o Dpkg::Options::=--force-confold install etcd-server"
+        machine.sh(f"{APT} update; {add}; {APT} remove etcd-server")
         machine.sh("rm -r /var/lib/etcd/* /etc/default/etcd")
         cluster.spec["install"] = release
         _fail(cluster, "apt-get purge etcd-server")
-        machine.sh(f"{_APT} purge etcd-server")
+        machine.sh(f"{APT} purge etcd-server")
         _install(cluster)
-        machine.sh(f"{add}; {_APT} remove etcd-server; {_APT} purge '~c'")
+        machine.sh(f"{add}; {APT} remove etcd-server; {APT} purge '~c'")
         _reboot_and_check(cluster)
     return "the data survived"
 
 
 def purged(testbed: Testbed, *, has_seed: bool = False, is_older: bool = False) -> str:
     """Change from the package to a release, and purge the package."""
-    with ContainerCluster(testbed, 1) as cluster, _serve_release(testbed, cluster) as release:
+    with ContainerCluster(testbed, 1) as cluster, serve_release(testbed, cluster) as release:
         if is_older:
             cluster.source = export(RELEASE_0_6, cluster.folder)
         if has_seed:
@@ -244,8 +244,8 @@ def purged(testbed: Testbed, *, has_seed: bool = False, is_older: bool = False) 
             require("purge" in cluster.imagegen("diff --ssh"), "the risk is not named")
             cluster.imagegen("apply --ssh --yes")
         if not is_older:  # this brings back the package's scripts
-            cluster.machines[0].sh(f"{_APT} install --reinstall etcd-server")
-        cluster.machines[0].sh(f"{_APT} purge etcd-server; systemctl is-active etcd")
+            cluster.machines[0].sh(f"{APT} install --reinstall etcd-server")
+        cluster.machines[0].sh(f"{APT} purge etcd-server; systemctl is-active etcd")
         _reboot_and_check(cluster)
     return "etcd kept running, and the data survived"
 

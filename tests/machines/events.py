@@ -13,10 +13,13 @@ from tests.helpers.git import export
 
 from .drill import require
 
-RELEASE_0_6 = "d4ef3162"
+RELEASE_0_6, RELEASE_0_7 = "d4ef3162", "ef62288c"
 #: Each event is followed by a reboot, and happens to the machine that has had all earlier ones.
 EVENTS = {
     "cloud-init clean": "cloud-init clean --logs",
+    # cloud-init 22.4 lacks this option. Since 25.2, it also removes these lines.
+    "cloud-init clean --configs all": "if cloud-init clean --logs --configs all;"
+    " then sed -i /comment=cloudconfig/d /etc/fstab; fi",
     "a new instance-id": f"sed -i 's/^instance-id:.*/instance-id: restored/' {SEED}/meta-data",
     "packages are installed again": "apt-get -qq update; DEBIAN_FRONTEND=noninteractive apt-get -qq"
     " install --reinstall --allow-change-held-packages etcd-server libc6 systemd",
@@ -24,7 +27,7 @@ EVENTS = {
     "cloud-init is disabled": f"mv /root/seed {SEED}; touch /etc/cloud/cloud-init.disabled",
 }
 #: A bind mount stands for etcd's disk. The other mount has the default options.
-_SITE = {
+SITE = {
     "bootcmd": ["mkdir -p /srv/volume"],
     "mounts": [["/srv/volume", "/var/lib/etcd", "none", "bind"], ["tmpfs", "/srv/tmp", "tmpfs"]],
     "runcmd": ["echo command >>/root/runs"],
@@ -62,20 +65,21 @@ def run_events(cluster: ContainerCluster, check: str = "true") -> str:
     return f"healthy and unchanged after {len(EVENTS)} events"
 
 
-def events(testbed: Testbed, *, first_boot: str, is_older: bool = False) -> str:
-    """Run all events. A member of imagegen 0.6.0 first gets the steps of the upgrade page."""
-    settings = {"first_boot": first_boot, "extra_user_data": _SITE, "clients": CLIENTS}
+def events(testbed: Testbed, *, first_boot: str, release: str = "") -> str:
+    """Run all events. A member of an older release first gets the steps of the upgrade page."""
+    settings = {"first_boot": first_boot, "extra_user_data": SITE, "clients": CLIENTS}
     with ContainerCluster(testbed, 1, **settings) as cluster:
-        if is_older:
-            cluster.source = export(RELEASE_0_6, cluster.folder)
+        if release:
+            cluster.source = export(release, cluster.folder)
         cluster.build_and_boot()
         change_members(cluster)
-        if is_older:
+        if release:
             cluster.source = ROOT
             cluster.imagegen("apply --ssh --yes")
-            _repair_mounts(cluster)
         else:  # the seed must protect a member that has never had `apply`
             cluster.machines[0].sh(f"rm {guest.SEED_GUARD}")
+        if release == RELEASE_0_6:
+            _repair_mounts(cluster)
         return run_events(cluster, 'mountpoint /srv/tmp; test "$(wc -l </root/runs)" = 2')
 
 
@@ -99,7 +103,7 @@ def _repair_mounts(cluster: ContainerCluster) -> None:
 
 def lost_address(testbed: Testbed) -> str:
     """Let a member of 0.6.0 on Debian 12 lose its address, and follow the upgrade page."""
-    with ContainerCluster(testbed, 1, extra_user_data=_SITE, clients=CLIENTS) as cluster:
+    with ContainerCluster(testbed, 1, extra_user_data=SITE, clients=CLIENTS) as cluster:
         cluster.source = export(RELEASE_0_6, cluster.folder)
         cluster.build_and_boot()
         change_members(cluster)
@@ -142,8 +146,10 @@ def all_stopped(testbed: Testbed) -> str:
 EVENT_SCENARIOS: dict[str, Callable[[Testbed], str]] = {
     "events": partial(events, first_boot="guarded"),
     "events-plain": partial(events, first_boot="plain"),
-    "events-older": partial(events, first_boot="guarded", is_older=True),
-    "events-older-plain": partial(events, first_boot="plain", is_older=True),
+    "events-older": partial(events, first_boot="guarded", release=RELEASE_0_6),
+    "events-older-plain": partial(events, first_boot="plain", release=RELEASE_0_6),
+    "events-0.7": partial(events, first_boot="guarded", release=RELEASE_0_7),
+    "events-0.7-plain": partial(events, first_boot="plain", release=RELEASE_0_7),
     "events-existing": events_existing,
     "lost-address": lost_address,
     "all-stopped": all_stopped,

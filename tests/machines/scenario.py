@@ -297,7 +297,7 @@ def power_cuts(testbed: Testbed) -> str:
         for moment in moments:
             member.machine.power_on()
             member.machine.wait_for_line(moment, FIRST_BOOT)
-            began_again += bool(member.machine.console.find("interrupted by a power cut"))
+            began_again += bool(member.machine.console.find("cloud-init starts again"))
             member.machine.power_off()
         member.machine.power_on()
         cluster.wait_for_state("healthy")

@@ -15,6 +15,7 @@ from imagegen.store.record import ObservedStatus
 from imagegen.store.store import Store
 from tests.conftest import EXAMPLES, NOW
 from tests.helpers.command import KEY, Run, edit, tree
+from tests.helpers.releases import install_section
 
 SPEC = "icc-etcd.yaml"
 
@@ -355,3 +356,10 @@ def test_the_exit_code_option(built):
     assert diff_files(built)["changed"] == ["members/icc-etcd-1/seed.iso"]
     append(built, "nonsense: 1\n")
     assert Run("diff", SPEC, "--exit-code", cwd=built).status == 1
+
+
+def test_a_change_to_a_release_needs_an_upgrade_and_not_a_new_generation(built):
+    append(built, install_section("3.6.17"))
+    effects = diff_effects(built)
+    assert effects["icc-etcd-1", guest.INSTALL_SCRIPT] == "upgrade"
+    assert "ignored" not in effects.values()

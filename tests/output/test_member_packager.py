@@ -6,13 +6,9 @@ import base64
 import gzip
 import hashlib
 import json
-import random
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from imagegen.documents import guest
 from imagegen.inspection.member_documents import MemberDocuments
@@ -21,40 +17,9 @@ from imagegen.targets.target import list_targets
 from tests.conftest import EXAMPLES
 from tests.documents.rendered import RENDERED
 from tests.helpers.command import Run
+from tests.output.sized_specs import BACKUP, LARGE, SMALL, build, make_noise
 
-
-def make_noise(size: int) -> str:
-    return base64.b64encode(random.Random(1).randbytes(size)).decode()
-
-
-def make_spec(members: int, ssh_key: str) -> str:
-    entries = (f"{{name: demo-{n}, address: 10.240.0.1{n}}}" for n in range(1, members + 1))
-    return (
-        f"cluster: demo\ndistribution: debian-13\nmembers: [{', '.join(entries)}]\n"
-        f"ssh_authorized_keys: [{ssh_key} ops@example]\n"
-    )
-
-
-def make_ssh_key(key) -> str:
-    return key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
-
-
-SMALL = make_spec(3, make_ssh_key(ed25519.Ed25519PrivateKey.generate()))
-BACKUP = "backup: {repository: 's3:https://s3.example.org/etcd', password_file: password}\n"
-LARGE = (
-    make_spec(5, make_ssh_key(rsa.generate_private_key(65537, 3072)))
-    + BACKUP
-    + "renewal: {url: 'https://certs.example.org/demo/'}\n"
-    + "data_disk: {device: /dev/disk/by-id/virtio-etcd-data}\n"
-)
 LIMITED = [name for name, target in list_targets().items() if target.limit]
-
-
-def build(folder: Path, spec: str, *flags: str) -> Run:
-    (folder / "password").write_text("correct horse\n")
-    (folder / "password").chmod(0o600)
-    (folder / "c.yaml").write_text(spec)
-    return Run("build", "c.yaml", *flags, cwd=folder)
 
 
 @pytest.mark.slow
@@ -138,17 +103,3 @@ def test_every_example_builds_for_every_platform(example, tmp_path):
     ]
     run = Run("build", EXAMPLES / f"{example}.yaml", *targets, "--dry-run", cwd=tmp_path)
     assert run.status == 0, run.err
-
-
-@pytest.mark.sampled(2)
-@pytest.mark.parametrize("target", ["ec2", "generic"])
-@pytest.mark.parametrize(("noise", "is_protected"), [(800, True), (1400, False)])
-def test_safeguards_give_way_to_the_limit_of_ec2(target, noise, is_protected, tmp_path):
-    spec = f"{SMALL}extra_user_data: {{final_message: {make_noise(noise)}}}\n"
-    flags = ("--target", target, "--secrets", "embed", "--allow-secrets-over-network")
-    run = build(tmp_path, spec, *flags, "--encoding", "gzip")
-    assert run.status == 0, run.err
-    payload = (tmp_path / f"out/demo/members/demo-1/{target}/user-data.gz").read_bytes()
-    assert len(payload) <= 16_384
-    assert (b"write_files_deferred" in gzip.decompress(payload)) is is_protected
-    assert ("a second run of cloud-init" in run.err) is not is_protected

@@ -102,8 +102,12 @@ CHANGED_IN_0_5 = {
     "user-data bootcmd": "it has several lines",
     "user-data runcmd": "it has shell commands instead of lists",
 }
-#: The same for all versions before 0.7.0.
-CHANGED_IN_0_7 = {"user-data bootcmd": "a member keeps its files if cloud-init runs again"}
+#: The same for all versions before 0.8.0.
+CHANGED_IN_0_8 = {
+    "user-data bootcmd": "it asks seed.sh",
+    "user-data runcmd": "it records that the seed is on the disk",
+    "/etc/systemd/system/etcd.service.d/10-imagegen-seed.conf": "seed.sh notes that etcd has run",
+}
 #: Files that have other comments, which `imagegen diff` ignores.
 REWORDED = dict.fromkeys(
     ("0.1.0", "0.2.0"), frozenset({"etcdctl.env", "meta-data", "network-config"})
@@ -232,7 +236,7 @@ def test_check_and_compare_the_original_output(tmp_path):
         assert diff.status == 0, diff.err
         changes = json.loads(diff.out)["changes"]
         changed = {change["what"].removeprefix("client/") for change in changes}
-        expected = {*CHANGED[version], *CHANGED_IN_0_7}
+        expected = {*CHANGED[version], *CHANGED_IN_0_8}
         if version not in VERSIONS_WITH_STAMPS:
             expected.update(CHANGED_IN_0_5)
         if version in VERSIONS_WITHOUT_RECORDS:

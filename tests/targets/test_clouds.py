@@ -23,7 +23,7 @@ import yaml
 
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.documents import guest
-from imagegen.documents.node_documents import NodeDocuments, Safeguards
+from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.inputs.load import load_spec
@@ -72,8 +72,7 @@ def render_rsa(secrets: str, layout: str = "lab", algorithm: str = "rsa-4096") -
         text.replace(text[text.index("  - name: icc-etcd-2") : text.index("\nnetwork")], "")
     )
     pki = issue_pki(single_member, stored=None, now=NOW).pki
-    form = {"compact": True, "safeguards": Safeguards.ESSENTIAL}  # as a build does near a limit
-    return render_node(cluster, cluster.members[0], pki, Templates(), secrets=secrets, **form)
+    return render_node(cluster, cluster.members[0], pki, Templates(), secrets=secrets, compact=True)
 
 
 def package(target: str, documents: NodeDocuments, **options: Any) -> Payload:

@@ -304,7 +304,10 @@ def _suggest_cleanup(plan: MembershipPlan, session: Session) -> str:
     subject, spec = plan.subject, session.loaded.path
     if not subject.is_adopted:
         condition = " once its data is saved" if plan.warnings else ""
-        lines = [f"You can delete its machine{condition}."]
+        lines = [
+            f"You can delete its machine{condition}. To keep the machine instead, see"
+            " `imagegen docs existing uninstall`."
+        ]
         if EXISTING in session.get_choices(subject.name).targets:
             lines = [
                 "Its machine may run other services. To remove imagegen's keys and units there,"

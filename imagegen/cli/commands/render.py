@@ -2,6 +2,7 @@
 
 import re
 import sys
+from dataclasses import replace
 from typing import Annotated, Literal
 
 import typer
@@ -10,12 +11,17 @@ from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.display.output import print_notes, print_problems
 from imagegen.cli.inputs import PKI, load_spec_and_options
-from imagegen.documents.render import render_node
+from imagegen.documents.contents import Sources
+from imagegen.documents.node_documents import NodeDocuments
+from imagegen.documents.render import render_documents
 from imagegen.inputs.options import resolve_document_secrets
 from imagegen.media.encodings import Encoding, encode_document
+from imagegen.output.forms import choose_form, warn_of_missing_script
 from imagegen.output.prepare import read_for_members
-from imagegen.output.preview import note_site_config, render_preview
+from imagegen.output.preview import format_preview, note_site_config, prepare_preview
 from imagegen.output.session import Session
+from imagegen.targets.limits import check_size_for_ec2
+from imagegen.targets.target import PayloadOptions, load_target
 
 #: Matches a private key, even if the whole text is on one line.
 _KEY = re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----\s*).*?(\s*-----END )", re.DOTALL)
@@ -49,7 +55,7 @@ def render(
         Encoding | None,
         typer.Option(
             metavar="|".join(Encoding),
-            help="Encode the output, and use the compact form of user-data.",
+            help="Encode the output, in the form that target generic would get.",
         ),
     ] = None,
     secrets: parameters.KeyDelivery = None,
@@ -80,14 +86,22 @@ def render(
     )
     raise_errors(loaded.seed_errors)
     session = Session(loaded, options)
-    render_documents = _render_saved
+    prepare = _read_sources
     if preview:
         print_problems(loaded.problems)
-        render_documents = render_preview
+        prepare = prepare_preview
     if preview and document == "user-data":
         print_problems(note_site_config(loaded.spec))
     name = member or loaded.spec.members[0].name
-    data = render_documents(session, name, compact=encoding is not None)[document]
+    choices = session.choose_options(name)
+    sources = replace(
+        prepare(session, name), secrets=resolve_document_secrets(loaded.spec, choices)
+    )
+    if encoding and document == "user-data":
+        documents = _render_for_api(sources, replace(choices.payload, encoding=encoding))
+    else:
+        documents = render_documents(sources)
+    data = format_preview(documents, document) if preview else documents.files()[document]
     encoding = encoding or Encoding.PLAIN
     holds_keys = b"PRIVATE KEY-----" in data and not preview
     if sys.stdout.isatty() and holds_keys and not show_secrets:
@@ -98,24 +112,26 @@ def render(
         data = _KEY.sub(r"\1(not shown; pass --show-secrets to see it)\2", data.decode()).encode()
     if sys.stdout.isatty() and encoding is Encoding.PLAIN and not show_secrets:
         data = _PROGRAM.sub(r"\1... (shortened on a terminal)", data.decode()).encode()
-    sys.stdout.buffer.write(encode_document(data, encoding))
+    sys.stdout.buffer.write(encode_document(data, encoding, uses_zopfli=documents.uses_zopfli))
     if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):
         sys.stdout.buffer.write(b"\n")
     sys.stdout.buffer.flush()
 
 
-def _render_saved(session: Session, name: str, *, compact: bool) -> dict[str, bytes]:
+def _read_sources(session: Session, name: str) -> Sources:
     if session.store.is_empty:
         print_notes(["before the first build, only `imagegen render SPEC --preview` works"])
     prepared = read_for_members(session)
     print_problems(prepared.problems)
     chosen = next(m for m in prepared.cluster.members if m.name == name)
-    documents = render_node(
-        prepared.cluster,
-        chosen,
-        prepared.pki,
-        session.templates,
-        secrets=resolve_document_secrets(session.spec, session.choose_options(name)),
-        compact=compact,
+    return Sources(
+        cluster=prepared.cluster, member=chosen, pki=prepared.pki, templates=session.templates
     )
-    return documents.files()
+
+
+def _render_for_api(sources: Sources, options: PayloadOptions) -> NodeDocuments:
+    """Return user-data as one document, and report if EC2 would refuse it."""
+    package = choose_form(sources, load_target("generic"), options)
+    print_problems(warn_of_missing_script([package]))
+    print_problems(check_size_for_ec2(package.documents, options.encoding))
+    return package.documents

@@ -153,6 +153,15 @@ def compare_member(pair: MemberPair, fetched: Container[str] = ()) -> Iterator[D
         yield from _check_permissions(pair, item)
     yield from _find_unwanted_files(pair, files)
     yield from _check_purge_guard(pair)
+    yield from _check_seed_script(pair)
+
+
+def _check_seed_script(pair: MemberPair) -> Iterator[Difference]:
+    present = pair.state.report["files"]
+    missing = [path for path in (guest.SEED_SCRIPT, guest.SEED_DROPIN) if path not in present]
+    if missing and guest.EXISTING not in present and not pair.sources.templates.has_old_programs:
+        what = "is missing, so a seed could replace the member's files"
+        yield pair.differ(DifferenceKind.FILE, missing[0], what, APPLY)
 
 
 def _check_purge_guard(pair: MemberPair) -> Iterator[Difference]:

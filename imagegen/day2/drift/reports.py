@@ -164,11 +164,13 @@ def _render_script(cluster: Cluster, member: Member) -> ScriptFolder:
         *(guest.BACKUP_CERTIFICATE, guest.STAMP),
     ]
     paths = [file.path for file in files]
+    marks = (guest.STAMP, guest.PENDING, guest.EXISTING)
+    guards = (guest.PURGE_GUARD, guest.SEED_SCRIPT, guest.SEED_DROPIN)
     config: ReportConfig = {
         **compose_script_config(cluster, member),
         "data_dir": cluster.data_directory,
         "wal_dir": cluster.spec.etcd.wal_directory,
-        "paths": [*paths, guest.STAMP, guest.PENDING, guest.PURGE_GUARD, *IDLE_PACKAGE],
+        "paths": [*paths, *marks, *guards, *IDLE_PACKAGE],
         "public_paths": public_paths,
         "timers": guest.list_timers(paths),
     }

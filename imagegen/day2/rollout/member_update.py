@@ -66,7 +66,7 @@ class MemberUpdate:
 
     def _includes(self, file: MemberFile) -> bool:
         # The scripts of imagegen 0.2.0 cannot install these files.
-        additions = [guest.NEEDRESTART, guest.SEED_GUARD, guest.UNINSTALL_SCRIPT]
+        additions = [guest.NEEDRESTART, *guest.SEED_FILES, guest.UNINSTALL_SCRIPT]
         if self.sources.cluster.spec.install.release_version:
             additions.append(guest.PURGE_GUARD)
         if file.path in additions:

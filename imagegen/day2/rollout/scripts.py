@@ -125,6 +125,7 @@ def _compose_config(
         ],
         "timers": guest.list_timers(paths),
         "needs_restic": guest.BACKUP_PROGRAM in paths,
+        "has_release": guest.PURGE_GUARD in paths,
         "lines": update.format_lines(),
         "environment": [f"{name}={value}" for name, value in update.settings.items()],
         "programs": update.program_version,
@@ -173,8 +174,7 @@ def _describe_file(update: MemberUpdate, item: RenderedFile) -> FileEntry:
         "urls": update.list_served_urls(file.path),
         # Members with `first_boot: plain` do not get the program.
         "only_replace": file.path == guest.PROGRAM,
-        "only_from_seed": file.path == guest.SEED_GUARD,
-        "only_existing": file.path == guest.UNINSTALL_SCRIPT,
+        "only_from_seed": file.path in guest.SEED_FILES,
     }
     if file.is_secret:
         return {**entry, "beside": update.name_beside(file)}

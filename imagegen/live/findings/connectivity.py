@@ -84,6 +84,11 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
                 "The member's database may be the only copy of the data, so save it first:"
                 f" `{RESCUE.format(name=name)}`. {hint}"
             )
+        elif "used to contain data" in probe.peer.refusal_reason:
+            mount = (
+                "A mount may be missing, or hide the data: see `imagegen docs seeds hidden-data`."
+            )
+            hint = f"{mount} If the data is lost: {hint}"
         yield error("refused-start", name, message, hint)
     elif probe.peer.waiting:
         hint = f"{ASK_FIRST_BOOT}The reason is on the member's console, and in {guest.RESULT}."

@@ -13,6 +13,7 @@ from imagegen.live.machine_check import FirstBootResult, MachineFacts
 
 ASK_FIRST_BOOT = "`imagegen status SPEC --ssh` shows what first boot reports. "
 _COMPARE_FILES = "`imagegen diff SPEC --ssh` shows damaged files, and how to repair them. "
+_MOUNT = "On the member, check the disk and /etc/fstab. Then run `mount -a; systemctl start etcd`."
 _READ_LOG = "On the member, read /var/log/cloud-init-output.log."
 
 
@@ -34,6 +35,9 @@ def explain_by_first_boot(
     for finding in findings:
         if finding.kind in ("unreachable", "first-boot") and finding.where in unfinished:
             yield _report_result(view, finding.where, unfinished[finding.where])
+        elif finding.kind == "unreachable" and machines.missing_mounts.get(finding.where):
+            points = ", ".join(machines.missing_mounts[finding.where])
+            yield replace(finding, what=f"etcd needs a mount at {points}", hint=_MOUNT)
         elif finding.kind == "unreachable" and finding.where in machines.stamps:
             yield replace(finding, hint=finding.hint.replace(ASK_FIRST_BOOT, _COMPARE_FILES))
         elif finding.where in machines.stamps:  # SSH has already been used
@@ -48,7 +52,7 @@ def _report_result(view: ClusterState, name: str, result: FirstBootResult) -> Fi
         hint = f"First boot waits at most 15 minutes for your commands. {_READ_LOG}"
     if result.cluster_id != format_id(view.cluster_id):
         hint = f"This machine has the seed of another cluster ({result.cluster_id})."
-        hint += " If that is a mistake, raise the member's `generation`, and boot its new seed."
+        hint += " If that is a mistake, see `imagegen docs seeds a-wrong-seed`."
     kind = "refused-start" if result.state == "refused" else "first-boot"
     return error(kind, name, f"first boot: {result.state}: {result.reason}", hint)
 

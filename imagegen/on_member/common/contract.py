@@ -123,6 +123,8 @@ class OptionalSettings(TypedDict, total=False):
 
     #: The IDs that a member had before it was replaced, to recognise its old data.
     earlier_ids: list[str]
+    #: Further files, any of which shows that this cluster has run on this machine.
+    data_marks: list[str]
     programs: list[SeparateProgram]
     #: How long to wait for the site's commands.
     site_seconds: int
@@ -146,7 +148,7 @@ class FirstBootConfig(EtcdConfig, OptionalSettings):
     snapshot: SnapshotSource | Unused
     data_disk: dict[str, str] | Unused
     after_boot: str
-    #: The beginning of the digest of each file in the seed.
+    #: The beginning of the digest of each file that install.sh writes.
     files: dict[str, str]
 
 
@@ -232,8 +234,6 @@ class FileEntry(TypedDict):
     only_replace: bool
     #: Whether a machine that has not booted from a seed must not get the file.
     only_from_seed: bool
-    #: Whether only a machine that install.sh has made a member gets the file.
-    only_existing: bool
     beside: NotRequired[str]
     encoding: NotRequired[str]
     content: NotRequired[str]
@@ -248,6 +248,7 @@ class ApplyConfig(SettingsConfig):
     permissions: list[dict[str, str]]
     timers: Sequence[str]
     needs_restic: bool
+    has_release: bool
     programs: str
     #: NAME=VALUE for each of the lines, as the running etcd must have it.
     environment: list[str]

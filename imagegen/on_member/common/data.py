@@ -67,7 +67,7 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
             f"{path.parent} belongs to {names.get(owner[0], 'an unknown member')} "
             f"(member {owner[0]:x} of cluster {owner[1]:x}), not to {config['member']} "
             f"(member {expected[0]:x} of cluster {expected[1]:x})",
-            "attach this member's own disk, or the data owner's seed with a new generation. Do not"
+            "attach this member's own disk, or move this disk to its member. Do not"
             " wipe this disk: it may hold the only copy",
         )
     if progress.read().get("state") == "refused":

@@ -32,7 +32,3 @@ class LaterError(Exception):
 
 class NotYetError(Exception):
     """The reason why an expected condition is not met yet."""
-
-
-class LostError(FailedError):
-    """A power cut damaged files from cloud-init, which writes them again at the next boot."""

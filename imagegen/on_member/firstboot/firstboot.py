@@ -24,7 +24,6 @@ from imagegen.on_member.common.errors import (
     FAILED,
     REFUSED,
     FailedError,
-    LostError,
     RefusedError,
     StrangeDataError,
 )
@@ -49,7 +48,7 @@ def main() -> int:
     try:
         config = json.loads(arguments.config.read_text())
     except (OSError, ValueError) as problem:
-        # A power cut can damage this file: see check_files.
+        # A power cut can damage this file.
         hint = "reboot with the seed attached so cloud-init can rewrite it"
         tell(f"cannot read {arguments.config}: {problem} ({hint})")
         return FAILED
@@ -81,8 +80,7 @@ def main() -> int:
         progress.report("refused", str(refusal), refusal.hint)
         return REFUSED
     except FailedError as failure:
-        report = progress.say if isinstance(failure, LostError) else progress.report
-        report("failed", str(failure), failure.hint)
+        progress.report("failed", str(failure), failure.hint)
         return FAILED
     except Exception as bug:
         traceback.print_exc()

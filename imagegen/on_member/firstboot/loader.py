@@ -21,7 +21,7 @@ from imagegen.on_member.common.files import CONFIG, exists, locate, write_file
 from imagegen.on_member.common.mounts import mount
 from imagegen.on_member.common.progress import ASK_EVERY, Progress, tell
 from imagegen.on_member.common.system import run_program
-from imagegen.on_member.firstboot.machine import check_files, wait_for_addresses
+from imagegen.on_member.firstboot.machine import wait_for_addresses
 
 
 def load(config: FirstBootConfig) -> None:
@@ -30,8 +30,6 @@ def load(config: FirstBootConfig) -> None:
     if "programs" not in config or exists(loaded):
         return
     progress = Progress(config, "address")
-    if not progress.read():
-        check_files(config, progress)
     progress.report("waiting", "first boot has started")
     wait_for_addresses(config, progress)
     progress.enter("keys")

@@ -1,41 +1,13 @@
-"""Check the machine before first boot changes it: its files, its addresses and its clock."""
+"""Check the machine before first boot changes it: its addresses and its clock."""
 
 from __future__ import annotations
 
-import hashlib
-import os
 import socket
 import time
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.errors import LostError
-from imagegen.on_member.common.files import exists, locate
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import parse_time, run_program
-
-
-def check_files(config: FirstBootConfig, progress: Progress) -> None:
-    """Flush cloud-init's files to the disk and compare them with the seed.
-
-    cloud-init does not sync. For half a minute a power cut leaves empty files, and marks that
-    say they are complete. Until first boot has a result, the ``bootcmd`` of user-data removes
-    these marks at each boot.
-
-    Raises:
-        LostError: a file is empty, or ends at a page boundary of the disk cache.
-    """
-    os.sync()
-    for path, digest in config.get("files", {}).items():
-        file = locate(config, path.lstrip("/"))
-        data = file.read_bytes() if exists(file) else b""
-        if hashlib.sha256(data).hexdigest().startswith(digest):
-            continue
-        if len(data) % 4096 == 0 or b"\0" in data:
-            raise LostError(
-                f"{path} is incomplete ({len(data)} bytes) after a power cut",
-                "reboot with the seed attached so cloud-init can rewrite it",
-            )
-        progress.say("waiting", f"{path} differs from the seed; continuing")
 
 
 def wait_for_addresses(config: FirstBootConfig, progress: Progress) -> None:

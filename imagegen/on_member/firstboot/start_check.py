@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import check_owner, has_data, has_lost_wal
 from imagegen.on_member.common.errors import FailedError, RefusedError, StrangeDataError
 from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.progress import Progress
+from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.snapshot import restore
 from imagegen.on_member.common.system import restart_program
 from imagegen.on_member.firstboot.alone import bootstrap_alone
@@ -25,13 +26,7 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
     if disk and not Path(disk["mount_point"]).is_mount():
         raise FailedError(f"the data disk is not mounted at {disk['mount_point']}", "attach it")
     if has_data(config):
-        if twin := find_twin(config):
-            # Fail instead of waiting: an older copy of the data could otherwise replace a newer
-            # copy.
-            raise StrangeDataError(
-                f"another machine uses {twin}",
-                f"stop that clone and run: systemctl start {config['service']}",
-            )
+        wait_for_own_address(config, progress)
         check_owner(config, progress)
         # etcd may be restarting because it cannot listen, or because its disk is full.
         if warning := describe_missing_addresses(config) or describe_small_disk(config):
@@ -49,11 +44,12 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
             f"{config['data_dir']} contains a database without its WAL",
             f"run imagegen snapshot rescue. Then restore the WAL, or {replace}",
         )
-    if exists(progress.finished):
-        raise RefusedError(
-            f"{config['data_dir']} is empty, but used to contain data",
-            f"a mount may be missing, or hide the data; if not, {replace}",
-        )
+    for mark in (config["finished"], *config.get("data_marks", ())):
+        if exists(Path(mark)):
+            raise RefusedError(
+                f"{config['data_dir']} is empty, but used to contain data",
+                f"see {mark}: a mount may be missing, or hide the data; if not, {replace}",
+            )
     consent = (ask_others if config["others"] else bootstrap_alone)(config, progress)
     if twin := find_twin(config):
         hint = "two machines have the same seed: stop one of them"
@@ -67,6 +63,23 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
         restore(config, progress)
     progress.enter("start")
     progress.report("starting", f"etcd may start: {consent}", final=True)
+
+
+def wait_for_own_address(config: FirstBootConfig, progress: Progress) -> None:
+    """Wait until no other machine uses this member's address, as one with a wrong seed does.
+
+    Refuse instead if this machine may be a copy of the other: it would start with older data as
+    soon as the original reboots. seed.sh notes the MAC addresses with which the data was last used.
+    """
+    last_start = Path(config["state_dir"], "ran")
+    while twin := find_twin(config):
+        reason, mac = f"another machine uses {twin}", twin.split()[-1].strip(")")
+        if not exists(last_start) or mac in last_start.read_text():
+            raise StrangeDataError(
+                reason, f"stop that clone and run: systemctl start {config['service']}"
+            )
+        progress.report("refused", reason, "retrying")
+        time.sleep(ASK_EVERY)
 
 
 def is_refused(config: FirstBootConfig, progress: Progress) -> bool:

@@ -27,7 +27,6 @@ from imagegen.on_member.firstboot.disk_space import describe_small_disk
 from imagegen.on_member.firstboot.install import install, run_seed_script
 from imagegen.on_member.firstboot.keys import take_keys
 from imagegen.on_member.firstboot.machine import (
-    check_files,
     wait_for_addresses,
     wait_for_clock,
 )
@@ -44,8 +43,6 @@ def run(config: FirstBootConfig, progress: Progress) -> None:
         return
     if is_refused(config, progress):
         answer_until_data_returns(config, progress)
-    if not progress.read():
-        check_files(config, progress)
     progress.report("waiting", "first boot has started")
     ignore_missing_seed(config)
     steps = {

@@ -31,6 +31,7 @@ from imagegen.on_member.scripts.new_files import (
     check_new_files,
     stage_credentials,
 )
+from imagegen.on_member.scripts.packages import hold_idle_package
 from imagegen.on_member.scripts.questions import (
     check_health,
     check_served_certificate,
@@ -39,6 +40,7 @@ from imagegen.on_member.scripts.questions import (
 )
 from imagegen.on_member.scripts.restart import Restart
 from imagegen.on_member.scripts.script import announce, run_script
+from imagegen.on_member.scripts.seed_notes import prepare_seed_script
 from imagegen.on_member.scripts.settings import (
     change_settings,
     check_named_files,
@@ -97,6 +99,8 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         message = f"warning: etcd does not use the new {', '.join(inactive)}"
         announce(config, f"{message}; to see why, run: systemctl cat etcd", kind="inactive-setting")
     update_timers(config)
+    if config["has_release"]:
+        hold_idle_package(config)
     leave_stamp(config, is_done=True)
     announce(config, "done")
     paths = (*(str(file.path) for file in files), *config["obsolete"])
@@ -139,12 +143,14 @@ def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
         if not key and not file.is_new:
             announce(config, f"{file.path} is already in place", kind="unchanged")
             continue
+        if file.path.name == "seed.sh" and not exists(file.path):
+            prepare_seed_script(config, file.content.decode())
         if file.kind == "certificate":
             new_key = key.content if key and key.content else b""
             install_certificate(file.path, file.content, Path(file.entry["key"]), new_key)
         else:
             write_file(file.path, file.content, file.mode, find_owner(config, file))
-        if file.requires == "restart" and file.kind == "other":  # a part of etcd's unit
+        if "/etcd.service" in str(file.path):
             run_systemctl("daemon-reload")
         for replaced in filter(None, (key, file)):
             announce(config, f"replaced {replaced.path}")
@@ -154,8 +160,6 @@ def is_unused(config: ApplyConfig, file: NewFile) -> bool:
     """Tell whether this kind of member does not get a file."""
     if file.entry.get("only_from_seed"):
         return exists(locate(config, EXISTING))
-    if file.entry.get("only_existing"):
-        return not exists(locate(config, EXISTING))
     return bool(file.entry.get("only_replace")) and not exists(file.path)
 
 

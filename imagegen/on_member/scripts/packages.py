@@ -6,7 +6,10 @@ import shutil
 import sys
 
 from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
+from imagegen.on_member.common.contract import ScriptConfig
+from imagegen.on_member.common.files import exists, locate
 from imagegen.on_member.common.system import run_program
+from imagegen.on_member.scripts.script import announce
 
 APT_GET = (
     *("apt-get", "--assume-yes", "--no-install-recommends"),
@@ -21,6 +24,15 @@ APT_GET = (
 def has_apt() -> bool:
     """Tell whether this machine has apt and dpkg, unlike those of the Red Hat family."""
     return shutil.which("apt-get") is not None
+
+
+def hold_idle_package(config: ScriptConfig) -> None:
+    """Put etcd's package on hold beside a release, because its update would restart etcd."""
+    if exists(locate(config, "var/lib/dpkg/info/etcd-server.prerm")):
+        status, output = run_program("apt-mark", "hold", "etcd-server")
+        if status:
+            problem = describe_apt_error(status, output)
+            announce(config, f"warning: cannot put etcd-server on hold: {problem}")
 
 
 def try_install(packages: list[str], held: str = "") -> str:

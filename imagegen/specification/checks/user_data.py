@@ -169,6 +169,15 @@ def check_module_lists(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem(path, message, f"add {missing}, or remove this list", severity)
 
 
+def check_module_frequencies(draft: Draft) -> Iterator[SettingProblem]:
+    """Check that cloud-init does not write the seed's files at each boot."""
+    for key in ("cloud_init_modules", "cloud_config_modules", "cloud_final_modules"):
+        for path, entry in draft.iterate(object, "extra_user_data", key, int):
+            if re.search(r"write.files", str(entry)) and "always" in str(entry):
+                message = "would bring back the seed's keys and settings at each boot"
+                yield create_warning(path, message, "remove `always`, and use `bootcmd` instead")
+
+
 def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
     """Check that cloud-init can write all commands to one script, together with imagegen's."""
     for key in ("bootcmd", "runcmd"):

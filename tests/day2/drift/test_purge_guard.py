@@ -30,3 +30,16 @@ def test_a_release_also_replaces_a_package_of_the_same_version(simulated):
     assert "still runs from the package" in simulated.imagegen(*DIFF, status=2)
     simulated.imagegen("upgrade", *SSH)
     assert simulated["b"].server.locate(guest.ETCD_UNIT).exists()
+
+
+def test_an_upgrade_records_its_releases_and_apply_holds_the_idle_package(simulated):
+    server = simulated["b"].server
+    packaged = server.version
+    append(simulated.path, install_section("3.6.17"))
+    simulated.imagegen("upgrade", *SSH)
+    assert packaged in server.locate(guest.OWN_RELEASES).read_text().split()
+    assert server.locate(guest.OWN_UNIT).exists()
+    simulated["b"].write(f"{guest.PACKAGE_INFO}.prerm", b"")
+    server.commands.clear()
+    simulated.imagegen(*APPLY, *SSH)
+    assert ("apt-mark", "hold", "etcd-server") in server.commands

@@ -121,6 +121,8 @@ class Server:
     starts: int = 0
     #: The flags with which etcdutl has last restored a snapshot there.
     restore_flags: dict[str, str] = field(default_factory=dict)
+    #: The programs that scripts have run on its machine.
+    commands: list[tuple[str, ...]] = field(default_factory=list)
     #: The releases and settings with which its etcd does not start, and programs that fail.
     fails_with: frozenset[str] = frozenset()
     #: Programs that its machine does not have.

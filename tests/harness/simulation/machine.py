@@ -22,8 +22,8 @@ from tests.harness.simulation.wal import encode_wal
 PACKAGED_ETCD = "/usr/bin/etcd"
 #: The etcd in the package source.
 PACKAGED_VERSION = "3.5.36"
-#: These programs succeed, and change nothing that matters here.
-_HARMLESS = ("apt-mark", "useradd")
+#: These programs succeed, and change nothing that matters here. env writes the notes of seed.sh.
+_HARMLESS = ("apt-mark", "env", "useradd")
 
 
 class SimulatedMachine:
@@ -125,6 +125,7 @@ class SimulatedMachine:
 
     def run(self, program: str, *arguments: str) -> tuple[int, str]:
         """Run a program; return its exit status and its output."""
+        self.server.commands.append((program, *arguments))
         if program in self.server.lacks:
             raise FileNotFoundError(program)
         match Path(program).name, *arguments:

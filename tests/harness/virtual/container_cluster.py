@@ -82,6 +82,14 @@ class ContainerCluster:
         # A new run of cloud-init creates new host keys.
         (self.folder / "known-hosts").unlink(missing_ok=True)
 
+    def reboot_with(self, seed: Path | None, index: int = 0) -> None:
+        """Reboot one machine, optionally with any other seed, and wait for its login prompt."""
+        machine = self.machines[index]
+        boot = machine.boots
+        machine.reboot(seed)
+        machine.wait_for_success("true", boot=boot + 1)
+        (self.folder / "known-hosts").unlink(missing_ok=True)
+
     def wait_until_healthy(self) -> None:
         """Wait for etcd, and for the rest of each machine's boot."""
         self.imagegen("status --wait 5m")

@@ -27,3 +27,9 @@ def test_a_finished_first_boot_shows_only_the_errors_of_the_site(simulated):
     assert "no-such-package" in simulated.imagegen("status", "--ssh")
     simulated.stop("b")
     assert "unreachable" in list_kinds(simulated.imagegen("status", "--ssh", status=1))
+
+
+def test_a_missing_mount_is_named(simulated):
+    simulated["b"].write(guest.MOUNTS_DROPIN, b"AssertPathIsMountPoint=/no/such/volume\n")
+    simulated.stop("b")
+    assert "needs a mount at /no/such/volume" in simulated.imagegen("status", "--ssh", status=1)

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from imagegen.on_member.common.errors import FailedError, LostError, RefusedError, StrangeDataError
+from imagegen.on_member.common.errors import FailedError, RefusedError, StrangeDataError
 from imagegen.on_member.firstboot import firstboot
 from tests.on_member.firstboot.surroundings import read_result, write
 
@@ -31,7 +31,6 @@ def run(config, clock, monkeypatch):
         (RefusedError("ran before"), 1, "refused"),
         (StrangeDataError("wrong disk"), 1, "refused"),
         (FailedError("not mounted"), 255, "failed"),
-        (LostError("incomplete"), 255, None),
         (KeyError("a bug"), 255, "failed"),
     ],
 )

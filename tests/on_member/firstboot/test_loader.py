@@ -82,14 +82,11 @@ def test_first_boot_starts_when_its_program_has_arrived(config, run, monkeypatch
     assert (tmp_path / "firstboot").stat().st_mode & 0o777 == 0o755
 
 
-@pytest.mark.parametrize("damaged", ["member.json", "/etc/hosts"])
-def test_a_file_that_a_power_cut_has_emptied_is_named(config, run, capsys, damaged):
-    write(config, "etcd/program-firstboot", PROGRAM)
-    write(config, "member.json", json.dumps(config | {"files": {"/etc/hosts": "abcd"}}))
-    write(config, damaged.lstrip("/"))
+def test_a_configuration_that_a_power_cut_has_emptied_is_named(config, run, capsys):
+    write(config, "member.json")
     with pytest.raises(SystemExit, match="255"):
         run()
-    assert damaged in capsys.readouterr().out
+    assert "member.json" in capsys.readouterr().out
 
 
 def test_the_second_program_may_arrive_after_the_first(config, tmp_path):

@@ -160,3 +160,23 @@ def test_the_database_counts_as_room_for_the_default_quota(config, monkeypatch, 
     write_data(config, "snap/db", bytes(used))
     write_file(locate(config, "etc/default/etcd"), "")
     assert bool(start_check.describe_small_disk(config)) is is_small
+
+
+def test_a_later_generation_does_not_form_the_cluster_again(config, tmp_path):
+    config["data_marks"] = [str(tmp_path / "served-a")]
+    check(config)
+    (tmp_path / "served-a").touch()
+    with pytest.raises(RefusedError, match="used to contain data"):
+        check(config)
+
+
+def test_a_member_outlasts_an_address_conflict_unless_it_is_a_clone(config, clock, monkeypatch):
+    write_data(config, "wal/0.wal", encode_wal(OWN, CLUSTER))
+    write_file(Path(config["state_dir"], "ran"), "/ /data a token\n52:54:00:00:00:01\n")
+    twin = "192.0.2.11 (MAC address 52:54:00:00:00:0{})"
+    searches = [twin.format(2), "", twin.format(1)]
+    monkeypatch.setattr(start_check, "find_twin", lambda _: searches.pop(0))
+    check(config)
+    assert read_result(config)["state"] == "starting"
+    with pytest.raises(StrangeDataError):
+        check(config)

@@ -131,7 +131,7 @@ def test_default_module_lists_of_cloud_init_are_accepted(version):
         "install: {apt: {proxy: 'http://p.test'}}\nntp: {pools: [a.test]}\n"
     )
     with_frequency = {
-        key: [[name.replace("-", "_"), "always"] for name in lists[key]] for key in lists
+        key: [[name.replace("-", "_"), "once"] for name in lists[key]] for key in lists
     }
     assert len(lists) == 3
     for extra in (lists, with_frequency):
@@ -235,3 +235,9 @@ USER_NAMES = {
 def test_user_name_is_accepted_if_useradd_accepts_it(name):
     text = f'{PLAIN}users: [{{name: "{name}", ssh_authorized_keys: [{SSH_KEY}]}}]\n'
     assert (find_problems(text) == []) is USER_NAMES[name]
+
+
+def test_files_that_are_written_at_each_boot_cause_a_warning():
+    modules = "[[write-files-deferred, always], [scripts-user, always]]"
+    [warning] = find_problems(f"{PLAIN}extra_user_data: {{cloud_final_modules: {modules}}}")
+    assert "cloud_final_modules[0]" in warning

@@ -1,0 +1,1 @@
+"""What programs and changed templates of earlier releases need, and imagegen itself does not."""

@@ -1,0 +1,45 @@
+"""Give seed.sh what it would have noted if the member had had it from the beginning."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from imagegen.on_member.common.certificates import read_file
+from imagegen.on_member.common.contract import ApplyConfig
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import CONFIG, exists, list_matching, locate, write_file
+from imagegen.on_member.common.system import get_last_line, run_program
+from imagegen.on_member.scripts.settings import read_variables
+
+
+def prepare_seed_script(config: ApplyConfig, script: str) -> None:
+    """Write the notes. They must precede the script, which deletes files if it has none."""
+    taken = locate(config, "etc/imagegen/seed")
+    if not exists(taken):
+        write_file(taken, f"{find_seed_id(config)}\n")
+    if config["has_release"] and not exists(locate(config, "etc/imagegen-image.json")):
+        write_file(locate(config, "etc/imagegen/own-unit"), "")
+    settings = read_variables(Path(config["settings"]))
+    if exists(Path(settings.get("ETCD_DATA_DIR", ""), "member")):
+        names = settings.keys() & {"ETCD_NAME", "ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER_TOKEN"}
+        shell = ("env", *(f"{name}={settings[name]}" for name in names), "sh", "-c", script, "sh")
+        for function in ("note_start", "note_ready"):
+            status, output = run_program(*shell, function)
+            if status:
+                raise FailedError(f"seed.sh {function}: {get_last_line(output)}")
+    # imagegen 0.7.0 left directories as marks, on which Azure's datasource fails.
+    for mark in list_matching(locate(config, "var/lib/cloud/instance/sem"), "config_*"):
+        if mark.is_dir():
+            mark.rmdir()
+            mark.touch()
+
+
+def find_seed_id(config: ApplyConfig) -> str:
+    """Return the instance-id in the member's seed. A platform may have given cloud-init another."""
+    for path in (Path(CONFIG), locate(config, "var/lib/cloud/data/instance-id")):
+        if match := re.search(rb"[\w.-]+-[0-9a-f]{16}-g[0-9r]+", read_file(path)):
+            return match[0].decode()
+    finished = list_matching(locate(config, "var/lib/imagegen"), "finished-*")
+    finished.sort(key=lambda path: path.stat().st_mtime)
+    return finished[-1].name.removeprefix("finished-") if finished else "unknown-g1"

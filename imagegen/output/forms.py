@@ -1,0 +1,101 @@
+"""Choose the form of a member's user-data that fits into a platform's limit."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import field, replace
+from functools import cached_property
+
+from imagegen.base.problems import Problem, create_warning
+from imagegen.base.values import frozen
+from imagegen.documents.contents import Sources
+from imagegen.documents.node_documents import NodeDocuments
+from imagegen.documents.render import render_documents
+from imagegen.media.encodings import Encoding
+from imagegen.targets.limits import EC2_BYTES, has_room, needs_separate_programs
+from imagegen.targets.target import Payload, PayloadOptions, SizeLimit, Target
+
+#: zopfli is slow, so it is not tried on a payload that is this many times too large.
+_HOPELESS = 2
+
+
+@frozen
+class TargetPackage:
+    """A member's payload for one target, and the documents in it."""
+
+    target: Target
+    documents: NodeDocuments = field(repr=False)
+    payload: Payload = field(repr=False)
+
+    @property
+    def limit(self) -> SizeLimit | None:
+        """Return the limit that the operator or the target states."""
+        return self.payload.limit or self.target.limit
+
+    @cached_property
+    def share(self) -> float:
+        """Return the share of the limit that the payload uses. An unknown platform may be EC2."""
+        if self.limit:
+            return self.payload.counted_size / self.limit.bytes
+        return len(self.documents.encode_user_data(Encoding.GZIP)) / EC2_BYTES
+
+
+def choose_form(
+    sources: Sources,
+    target: Target,
+    options: PayloadOptions,
+    *,
+    may_separate: bool = False,
+    render: Callable[[Sources], NodeDocuments] = render_documents,
+) -> TargetPackage:
+    """Return the first form that fits: readable, compact, without programs, or without seed.sh.
+
+    If none fits, the result has seed.sh.
+    """
+
+    def pack(form: Sources) -> TargetPackage:
+        documents = render(form)
+        payload = target.package(documents, options)
+        return TargetPackage(target=target, documents=documents, payload=payload)
+
+    def pack_tightly(form: Sources) -> TargetPackage:
+        package = pack(form)
+        if 1 < package.share < _HOPELESS:
+            return pack(replace(form, uses_zopfli=True))
+        return package
+
+    if options.limit or not target.has_unknown_limit:
+        readable = pack(sources)
+        if has_room(target, readable.payload):
+            return readable
+    form = replace(sources, is_compact=True)
+    complete = pack_tightly(form)
+    if may_separate and needs_separate_programs(target, complete.documents, complete.payload):
+        form = replace(form, separates_programs=True)
+        complete = pack_tightly(form)
+    if complete.share <= 1:
+        return complete
+    smallest = pack_tightly(replace(form, has_seed_script=False))
+    return smallest if smallest.share <= 1 else complete
+
+
+def warn_of_missing_script(packages: Iterable[TargetPackage]) -> Iterator[Problem]:
+    """Yield one warning for each target whose user-data lacks seed.sh."""
+    lacking = {item.target: item for item in packages if not item.documents.has_seed_script}
+    for target, package in lacking.items():
+        limit = package.limit or f"EC2, {EC2_BYTES:,} bytes"
+        hint = "Once the members are healthy, add the script: imagegen apply SPEC --ssh"
+        if target.has_unknown_limit:
+            hint = f"If your platform accepts more, build with --limit BYTES. {hint}"
+        else:
+            hint = f"--limit does not raise this platform's limit. {hint}"
+        spec, hooks = package.documents.cluster.spec, ""
+        if spec.install.release_version and spec.family.has_apt:
+            hooks = ". It also lacks the hooks that make a purge of etcd-server harmless"
+        yield create_warning(
+            f"target {target.name}",
+            f"to fit the limit of {limit}, user-data lacks the script that protects a member"
+            " against other seeds and a second run of cloud-init, and removes an earlier"
+            f" attempt{hooks}",
+            hint,
+        )

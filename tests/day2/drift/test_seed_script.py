@@ -1,0 +1,22 @@
+"""A member from a seed without seed.sh gets it from `apply`."""
+
+from imagegen.documents import guest
+from tests.harness.simulation.operator import APPLY, DIFF, SSH
+
+
+def test_the_gap_is_reported_and_closed(simulated):
+    seeded, existing = (simulated[name].server for name in "bc")
+    existing.locate(guest.SEED_SCRIPT).unlink()
+    existing.locate(guest.EXISTING).touch()
+    simulated.imagegen(*DIFF)
+    seeded.locate(guest.SEED_SCRIPT).unlink()
+    (mark := seeded.locate(f"{guest.MARKS}/config_mounts")).mkdir(parents=True)
+    assert guest.SEED_SCRIPT in simulated.imagegen(*DIFF, status=2)
+
+    simulated.imagegen(*APPLY, *SSH)
+    simulated.imagegen(*DIFF)
+    assert {"note_start", "note_ready"} <= {command[-1] for command in seeded.commands}
+    seed = seeded.locate(guest.TAKEN).read_text().strip()
+    assert f'"instance_id": "{seed}"' in seeded.locate(guest.CONFIG).read_text()
+    assert mark.is_file()
+    assert not existing.locate(guest.SEED_SCRIPT).exists()

@@ -1,0 +1,114 @@
+"""What a build writes near a size limit, and what it says about that."""
+
+import base64
+import gzip
+import re
+import struct
+
+import pytest
+
+from imagegen.documents import guest
+from imagegen.targets.terraform import read_field
+from tests.conftest import EXAMPLES
+from tests.documents.rendered import files_in
+from tests.helpers.command import Run
+from tests.helpers.releases import install_section
+from tests.output.sized_specs import SMALL, build, make_noise, make_spec
+
+EMBED = ("--secrets", "embed", "--allow-secrets-over-network")
+PLAIN, RELEASE = "first_boot: plain\n", install_section("3.6.17")
+SITE = "data_disk: {device: /dev/sdg}\nextra_user_data: {packages: [jq], runcmd: [echo hello]}\n"
+_KEY_FIELDS = (b"ssh-rsa", b"\1\0\1", b"\0\xff" + base64.b64decode(make_noise(510)) + b"\1")
+_KEY = b"".join(struct.pack("!I", len(field)) + field for field in _KEY_FIELDS)
+RSA_4096 = f"ssh-rsa {base64.b64encode(_KEY).decode()}"
+
+
+def pad(size):
+    return f"extra_user_data: {{write_files: [{{path: /a, content: {make_noise(size)}}}]}}\n"
+
+
+def read(folder, name):
+    return (folder / "out/demo/members/demo-1" / name).read_bytes()
+
+
+def test_an_ordinary_spec_loses_nothing_on_ec2(tmp_path):
+    run = build(tmp_path, make_spec(3, RSA_4096) + SITE, "--target", "ec2")
+    payload = read(tmp_path, "ec2/user-data.gz")
+    assert len(payload) <= 16_384
+    files = files_in(gzip.decompress(payload).decode())
+    assert files_in(read(tmp_path, "user-data").decode()).keys() - files.keys() == {guest.PROGRAM}
+    assert "site_log" in files[guest.CONFIG]["content"]
+    assert "lacks" not in run.err
+
+
+def test_the_example_for_hypervisors_sends_the_readable_form(tmp_path):
+    spec = (EXAMPLES / "terraform/hypervisor.yaml").read_text()
+    [options] = re.findall("imagegen build cluster.yaml (.*)", spec)
+    run = build(tmp_path, f"{spec}{SITE}ssh_authorized_keys: [{RSA_4096}]", *options.split())
+    module = (tmp_path / "out/demo/terraform/demo-1.tf.json").read_bytes()
+    sent = gzip.decompress(base64.b64decode(read_field(module, "user_data_base64")))
+    assert sent == read(tmp_path, "user-data")
+    assert "too large" not in run.err
+
+
+@pytest.mark.parametrize(
+    ("target", "noise", "has_script"), [("ec2", 400, True), ("generic", 1200, False)]
+)
+def test_the_script_is_the_last_resort_also_for_render(target, noise, has_script, tmp_path):
+    run = build(tmp_path, SMALL + pad(noise), "--target", target, *EMBED, "--encoding", "gzip")
+    payload = read(tmp_path, f"{target}/user-data.gz")
+    assert len(payload) <= 16_384
+    files = files_in(gzip.decompress(payload).decode())
+    assert (guest.SEED_SCRIPT in files, guest.NEEDRESTART in files) == (has_script, True)
+    rendered = Run("render", "c.yaml", "--member", "demo-1", "--encoding", "gzip", cwd=tmp_path)
+    assert rendered.data == payload
+    for messages in (run.err, rendered.err):
+        warnings = re.findall("16,384 .* lacks the script.*\nhint: .*--limit.* apply", messages)
+        assert len(warnings) == (0 if has_script else 1)
+
+
+def test_render_reports_a_result_that_is_too_large_for_ec2(tmp_path):
+    (tmp_path / "cluster.yaml").write_text(SMALL + pad(20_000))
+    run = Run("render", "--preview", "--encoding", "gzip+base64", cwd=tmp_path)
+    assert (run.status, "too large for EC2" in run.err) == (0, True)
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize(
+    ("more", "flags", "noise"),
+    [
+        ("", EMBED, 1614),
+        ("after_boot: scrub\n", EMBED, 1245),
+        (RELEASE, EMBED, 69),
+        ("", (), 8644),
+        (RELEASE, (), 8339),
+        (PLAIN, EMBED, 13328),
+        (PLAIN + RELEASE, EMBED, 12611),
+    ],
+    ids=["basic", "scrub", "release", "loader", "loader-release", "plain", "plain-release"],
+)
+def test_what_earlier_releases_fitted_into_ec2_still_fits(more, flags, noise, tmp_path):
+    """With this noise, the smaller payload of 0.6.0 and 0.7.0 is within 20 bytes of the limit."""
+    run = build(tmp_path, SMALL + more + pad(noise), "--target", "ec2", *flags)
+    assert run.status == 0, run.err
+    assert len(read(tmp_path, "ec2/user-data.gz")) <= 16_384
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize(
+    ("example", "more", "plain", "compressed"),
+    [
+        ("smallest", "", 25_832, 16_027),
+        ("smallest", "install: {mode: preinstalled}", 25_122, 15_475),
+        ("smallest", "renewal: {}", 37_639, 22_769),
+        ("release", "", 29_136, 17_623),
+        ("hardened", "", 29_738, 17_919),
+    ],
+)
+def test_one_document_still_fits_the_sizes_of_0_4_0(example, more, plain, compressed, tmp_path):
+    # The example `release` did not have this section in 0.4.0.
+    spec = (EXAMPLES / f"{example}.yaml").read_text().replace("etcd:\n  auto_compaction: 1h\n", "")
+    for encoding, limit in (("plain", plain), ("gzip", compressed)):
+        flags = ("--target", "generic", "--encoding", encoding, "--limit", limit)
+        run = build(tmp_path, spec + more, *flags, *EMBED, "--dry-run")
+        assert run.status == 0, run.err
