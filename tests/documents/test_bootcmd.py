@@ -103,6 +103,14 @@ def test_only_a_higher_generation_is_applied(machine, kind):
     assert machine.locate(guest.ETCD_DEFAULTS).exists()
 
 
+def test_a_finished_seed_does_not_stop_etcd_if_its_record_is_lost(machine):
+    machine.serve(seed := render(SPEC))
+    machine.write(guest.get_finished_path(machine.locate(guest.TAKEN).read_text().strip()), "")
+    machine.locate(guest.TAKEN).unlink()
+    assert not machine.offer(seed)
+    assert "disable" not in machine.locate("/dev/calls").read_text()
+
+
 def test_a_higher_generation_does_not_undo_a_revocation(machine):
     require_program("openssl")
     machine.serve(render(SPEC, revoked=2))

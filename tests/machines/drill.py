@@ -437,18 +437,18 @@ def wiped_alone(cluster: VirtualCluster, _testbed: Testbed) -> str:
 
 
 def exchanged(cluster: VirtualCluster, _testbed: Testbed) -> str:
-    """Attach another member's disk, as after a wrong restore: nothing starts."""
+    """Attach another member's disk, as after a wrong restore: it skips this member's seed."""
     first, second, *_ = cluster.members
     for member in (first, second):
         member.machine.power_off()
     with first.machine.other_disk(second.machine):
         first.machine.power_on()
-        wrong = quote(rf"{first.state_line('refused')} .*belongs to {second.name}")
+        wrong = rf"skipped seed .* {second.name} "
         line = first.machine.wait_for_line(wrong, FIRST_BOOT)
         took = line.time - first.machine.powered_on
         require(
-            not first.sh("pidof etcd || true"),
-            f"{first.name}: etcd runs with another member's data",
+            not cluster.serves(first),
+            f"{first.name}: etcd serves with another member's data",
         )
     for member in (first, second):
         member.machine.power_on()

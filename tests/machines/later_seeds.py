@@ -271,8 +271,8 @@ def kept_disk(testbed: Testbed) -> str:
     with ContainerCluster(testbed, 1) as cluster:
         start_cluster(cluster)
         old = cluster.machines.pop()
-        data = old.sh("systemctl stop etcd systemd-networkd; tar -cJ /var/lib/etcd | base64")
-        old.sh("ip link set host0 down")
+        data = old.sh("systemctl stop etcd; tar -cJ /var/lib/etcd | base64")
+        old.sh("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl poweroff")
         machine = cluster.boot(write_seed(cluster, "new", {}))
         machine.wait_for_success(f"echo '{data}' | base64 -d | tar -xJ -C /")
         cluster.reboot_with(_build_other_seed(cluster))
@@ -285,7 +285,8 @@ def kept_disk(testbed: Testbed) -> str:
 def interrupted(testbed: Testbed, *, first_boot: str) -> str:
     """Kill a machine before `runcmd`, and empty some files. Then let the site reboot it."""
     lost = f"/etc/etcd/ca.pem {guest.ETCD_DEFAULTS} {guest.SEED_SCRIPT}"
-    script = f"#!/bin/sh\nmkdir /root/cut || exit 0\ntruncate -s 0 {lost}\nreboot -ff\n"
+    script = f"#!/bin/sh\nmkdir /root/cut || exit 0\ntruncate -s 0 {lost}\n"
+    script += "kill -STOP $PPID\nreboot -ff\n"
     cut = {"path": "/var/lib/cloud/scripts/per-boot/cut", "permissions": "0755", "content": script}
     site = {
         "write_files": [cut],

@@ -270,9 +270,9 @@ def start_over(testbed: Testbed) -> str:
         machine.reboot(build(1, "--new-cluster", "--offline"))
         machine.wait_for_text(": healthy:")
         machine.reboot(build(1, "--new-cluster", "--offline"))
-        machine.wait_for_text(": refused:")
-        machine.sh("test -s /var/lib/etcd/member/snap/db; ! pidof etcd")
-    return "took the new seed without data, and refused the next one with data"
+        machine.wait_for_text("skipped seed")
+        machine.wait_for_success("systemctl is-active etcd", boot=3)
+    return "took the new seed without data, and skipped the next one with data"
 
 
 def _wait_for_apt_error(member: Member) -> None:

@@ -248,6 +248,7 @@ class ApplyConfig(SettingsConfig):
     permissions: list[dict[str, str]]
     timers: Sequence[str]
     needs_restic: bool
+    #: Whether the script is from `imagegen apply`, for a spec with a release of etcd.
     has_release: bool
     programs: str
     #: NAME=VALUE for each of the lines, as the running etcd must have it.
