@@ -9,6 +9,7 @@ import zlib
 from collections.abc import Mapping
 from contextlib import suppress
 from enum import StrEnum
+from functools import lru_cache
 from io import BytesIO
 from typing import Any
 
@@ -72,8 +73,13 @@ def _compress_best(data: bytes, *strategies: int, uses_zopfli: bool) -> bytes:
     # The memory level sets the length of blocks. Text needs short ones, and base64 long ones.
     results = [_compress(data, each, level) for each in strategies for level in (6, 9)]
     if uses_zopfli:
-        results.append(zopfli.gzip.compress(data))
+        results.append(_compress_with_zopfli(data))
     return min(results, key=len)
+
+
+@lru_cache(maxsize=1)  # a payload is measured after it was packaged
+def _compress_with_zopfli(data: bytes) -> bytes:
+    return bytes(zopfli.gzip.compress(data))
 
 
 def _compress(data: bytes, strategy: int, memory_level: int) -> bytes:

@@ -12,11 +12,12 @@ from imagegen.documents.contents import Sources
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.render import render_documents
 from imagegen.media.encodings import Encoding
+from imagegen.specification.secrets import Secrets
 from imagegen.targets.limits import EC2_BYTES, has_room, needs_separate_programs
 from imagegen.targets.target import Payload, PayloadOptions, SizeLimit, Target
 
-#: zopfli is slow, so it is not tried on a payload that is this many times too large.
-_HOPELESS = 2
+#: zopfli is slow, and saves a few percent. It is not tried above this share of a limit.
+_HOPELESS = 1.1
 
 
 @frozen
@@ -83,12 +84,14 @@ def warn_of_missing_script(packages: Iterable[TargetPackage]) -> Iterator[Proble
     """Yield one warning for each target whose user-data lacks seed.sh."""
     lacking = {item.target: item for item in packages if not item.documents.has_seed_script}
     for target, package in lacking.items():
-        limit = package.limit or f"EC2, {EC2_BYTES:,} bytes"
+        limit = package.limit or f"EC2, {EC2_BYTES:,} bytes with gzip"
         hint = "Once the members are healthy, add the script: imagegen apply SPEC --ssh"
         if target.has_unknown_limit:
             hint = f"If your platform accepts more, build with --limit BYTES. {hint}"
         else:
             hint = f"--limit does not raise this platform's limit. {hint}"
+        if not package.limit and package.documents.secrets != Secrets.EMBED:
+            hint = f"For EC2, a build with --limit {EC2_BYTES} moves the programs instead. {hint}"
         spec, hooks = package.documents.cluster.spec, ""
         if spec.install.release_version and spec.family.has_apt:
             hooks = ". It also lacks the hooks that make a purge of etcd-server harmless"

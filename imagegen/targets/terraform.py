@@ -134,7 +134,7 @@ add module "etcd" {{ source = "OUT/CLUSTER/terraform" }}, and create the machine
          of a proxmox_virtual_environment_file (bpg)
        cores, memory_mib, disk_gib: as the machine's size
        address, mac: to the machine's NIC[[. Also give each machine a blank data disk]]
-     For libvirt or Proxmox VE, build with --limit 1000000, or user-data is reduced to fit EC2.
+     Without a limit, user-data is reduced to fit EC2. libvirt and Proxmox VE take --limit 1000000.
      Add these lines. Without them, Terraform replaces all machines after a later build, and
      etcd's data is lost:
 {indent(LIFECYCLE_LINES, " " * 7)}

@@ -135,6 +135,14 @@ def test_data_may_be_on_a_missing_mount_or_below_a_new_one(machine, program, scr
     assert not machine.offer(render(OTHER))
 
 
+def test_the_private_mounts_of_etcds_unit_do_not_count(machine):
+    machine.add_program("findmnt", 'case $* in *"-N 1"*) echo /;; *) echo /var/lib/etcd; esac')
+    machine.serve(render(SPEC))
+    machine.add_program("findmnt", "echo /")
+    machine.locate(DATA).rmdir()
+    assert machine.offer(render(OTHER))
+
+
 @both_kinds
 def test_a_machine_without_data_loses_only_what_its_seed_has_written(machine, kind):
     first = "renewal: {}\npki: {directory: /etc/first}\n"

@@ -33,9 +33,10 @@ def list_documents(cache: bytes) -> Iterator[str]:
 
 def has_old_seed(cache: bytes) -> bool:
     """Tell whether user-data writes imagegen's drop-in for etcd, without asking the script."""
+    # The cache can also have single values of the previous instance's user-data.
+    documents = (text for text in list_documents(cache) if "write_files" in text)
     return any(
-        "etcd.service.d/10-imagegen.conf" in text and SEED_SCRIPT not in text
-        for text in list_documents(cache)
+        "etcd.service.d/10-imagegen.conf" in text and SEED_SCRIPT not in text for text in documents
     )
 
 

@@ -23,5 +23,6 @@ from tests.documents.rendered import documents
 def test_an_old_seed_is_recognised_in_each_encoding(encode):
     old = f"#cloud-config\nwrite_files: [{{path: {guest.ETCD_DROPIN}}}]\n"
     texts = (old, documents("icc-etcd-plain").user_data, "#cloud-config\npackages: [jq]\n")
-    caches = (pickle.dumps({"userdata_raw": encode(text), "number": 1}) for text in texts)
+    previous = {"write_files": [{"path": guest.ETCD_DROPIN, "permissions": 0o644}]}
+    caches = (pickle.dumps({"userdata_raw": encode(text), "sys_cfg": previous}) for text in texts)
     assert list(map(has_old_seed, caches)) == [True, False, False]
