@@ -35,7 +35,11 @@ OPTIONAL = frozenset(
 #: The module with the types of configurations and results, which no program needs.
 CONTRACT = "contract"
 #: Imports that only annotations need.
-_FOR_ANNOTATIONS = ("from collections.abc ", "from typing import Any")
+_FOR_ANNOTATIONS = (
+    "from collections.abc ",
+    "from io import BufferedWriter",
+    "from typing import Any",
+)
 _FUTURE_IMPORT = "from __future__ import annotations\n"
 #: An import from another module of the package, with that module's name.
 _OWN_IMPORT = re.compile(rf"^\n?from {PACKAGE}\.\w+\.(\w+) import (?:\([^)]*\)|.*)\n", re.MULTILINE)

@@ -30,7 +30,7 @@ def shorten_global_names(source: str) -> str:
     fixed.update(node.arg for node in ast.walk(tree) if isinstance(node, ast.arg))
     constants = [use.id for use in uses if use.id.isupper() and not use.col_offset]
     names = [name for name in (*constants, *(node.name for node in defined)) if name not in fixed]
-    pairs = map("".join, product(_LETTERS, _LETTERS[:16]))
+    pairs = map("".join, product(_LETTERS, _LETTERS[:12]))
     words = {*re.findall(r"\w+", source), *kwlist}
     unused = (pair for pair in pairs if pair not in words)
     new_names = dict(zip(names, unused, strict=False))

@@ -6,7 +6,7 @@ from functools import partial
 from imagegen.documents import guest
 from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.testbed import Testbed
-from tests.helpers.releases import real_archive
+from tests.helpers.releases import real_archive, upstream
 
 from .borrowed import APT, serve_release
 from .events import check_unchanged
@@ -87,10 +87,9 @@ def commands_at_each_boot(testbed: Testbed) -> str:
     site = {"cloud_final_modules": modules, "runcmd": ["touch /run/site"]}
     with (
         ContainerCluster(testbed, 1, first_boot="plain", extra_user_data=site) as cluster,
-        serve_release(testbed, cluster) as release,
-        serve_folder(testbed, "newer") as (served, url),
+        serve_folder(testbed, "releases") as (served, url),
     ):
-        cluster.spec["install"] = release
+        cluster.spec["install"] = pin_files(real_archive(served, upstream("3.5"))[0], url=url)
         start_cluster(cluster)
         cluster.spec["install"] = pin_files(real_archive(served, "3.6")[0], url=url)
         cluster.imagegen("upgrade --ssh --yes")
