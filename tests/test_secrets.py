@@ -324,7 +324,7 @@ imagegen.cli.entry.main()
 FUNCTIONS_WITH_KEYS = {
     "imagegen.store.store:Store.save": "build embed.yaml --force",
     "imagegen.output.prepare:prepare_with_store": "build embed.yaml --force",
-    "imagegen.output.member_packager:render_node": "build embed.yaml --force",
+    "imagegen.output.member_packager:render_documents": "build embed.yaml --force",
     "imagegen.output.session:write_artifacts": "build embed.yaml --new-cluster --force",
     "imagegen.output.packaging:build_manifest": "build split.yaml --force",
     "imagegen.pki.issue:Signer": "build changed.yaml --new-cluster --force",

@@ -35,6 +35,7 @@ def render_commands(template: str, sources: MachineSources) -> str:
         program="" if spec.is_plain else guest.PROGRAM,
         is_existing=sources.is_existing,
         may_reboot=has_late_steps(spec),
+        has_apt=spec.family.has_apt,
         missing_users=spec.family.missing_users,
         download_options=_list_download_options(spec.install),
         **describe_installation(install),

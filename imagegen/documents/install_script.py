@@ -37,7 +37,8 @@ def render_install_script(sources: Sources) -> str:
         sources, lambda file: file.path not in (guest.HOSTS, guest.HOSTNAME)
     )
     written = [item for item in files if item.file.is_in_user_data(sources)]
-    written.sort(key=lambda item: (item.path not in _WRITTEN_FIRST, item.file.is_program))
+    order = {path: index for index, path in enumerate(_WRITTEN_FIRST)}
+    written.sort(key=lambda item: (order.get(item.path, len(order)), item.file.is_program))
     return sources.templates.render(
         "install.sh.j2",
         cluster=cluster,

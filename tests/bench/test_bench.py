@@ -1,5 +1,6 @@
 """imagegen and the benchmark's shell script do the same work, and the chart can be drawn."""
 
+import re
 import subprocess
 import xml.etree.ElementTree as ET
 from pathlib import Path
@@ -45,7 +46,8 @@ def test_script_and_imagegen_build_equivalent_seeds(tmp_path, layout):
     seed, files = read_contents(tmp_path / "loop/fleet-000/fleet-000-11/seed.iso")
     assert seed.keys() == expected.keys()
     assert seed["network-config"] == expected["network-config"]
-    assert seed["user-data"]["runcmd"] == expected["user-data"]["runcmd"]
+    commands = (str(documents["user-data"]["runcmd"]) for documents in (seed, expected))
+    assert len({re.sub("-[0-9a-f]{16}-g1", "", text) for text in commands}) == 1  # another store
     assert files.keys() == expected_files.keys()
     program = "/usr/local/lib/imagegen/firstboot"
     assert files[program] == expected_files[program]

@@ -135,6 +135,15 @@ def test_data_may_be_on_a_missing_mount_or_below_a_new_one(machine, program, scr
     assert not machine.offer(render(OTHER))
 
 
+@both_kinds
+def test_a_skipped_seed_is_applied_once_the_data_is_gone(machine, kind):
+    machine.serve(render(SPEC + kind))
+    assert not machine.offer(seed := render(OTHER + kind))
+    machine.locate(DATA).rmdir()
+    machine.run_commands(seed["bootcmd"])
+    assert not machine.skipped
+
+
 def test_the_private_mounts_of_etcds_unit_do_not_count(machine):
     machine.add_program("findmnt", 'case $* in *"-N 1"*) echo /;; *) echo /var/lib/etcd; esac')
     machine.serve(render(SPEC))

@@ -314,7 +314,7 @@ FAULTS = {
     ),
     "file below a mount of cloud-init's": Fault(
         change_user_data(lambda d: d.update(mounts=[["/dev/vdc", "/usr/local"]])),
-        "/usr/local.* /usr/local/lib/imagegen/firstboot",
+        "/usr/local.* /usr/local/lib/imagegen/install-etcd.sh",
     ),
     "file where a directory is": Fault(
         change_user_data(lambda d: d["write_files"].append({"path": "/etc/etcd", "content": "x"})),

@@ -126,6 +126,7 @@ def _compose_config(
         "timers": guest.list_timers(paths),
         "needs_restic": guest.BACKUP_PROGRAM in paths,
         "has_release": guest.SEED_SCRIPT in paths and bool(cluster.spec.install.release_version),
+        "cluster_token": cluster.token,
         "lines": update.format_lines(),
         "environment": [f"{name}={value}" for name, value in update.settings.items()],
         "programs": update.program_version,

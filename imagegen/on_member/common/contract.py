@@ -250,6 +250,7 @@ class ApplyConfig(SettingsConfig):
     needs_restic: bool
     #: Whether the script is from `imagegen apply`, for a spec with a release of etcd.
     has_release: bool
+    cluster_token: str
     programs: str
     #: NAME=VALUE for each of the lines, as the running etcd must have it.
     environment: list[str]

@@ -21,9 +21,12 @@ def prepare_seed_script(config: ApplyConfig, script: str) -> None:
     if config["has_release"] and not exists(locate(config, "etc/imagegen-image.json")):
         write_file(locate(config, "etc/imagegen/own-unit"), "")
     settings = read_variables(Path(config["settings"]))
-    if exists(Path(settings.get("ETCD_DATA_DIR", ""), "member")):
-        names = settings.keys() & {"ETCD_NAME", "ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER_TOKEN"}
-        shell = ("env", *(f"{name}={settings[name]}" for name in names), "sh", "-c", script, "sh")
+    data = settings.get("ETCD_DATA_DIR")
+    if data and exists(Path(data, "member")):
+        # Some operators remove the token from the settings once the cluster has formed.
+        token = settings.get("ETCD_INITIAL_CLUSTER_TOKEN") or config["cluster_token"]
+        identity = (f"ETCD_NAME={config['member']}", f"ETCD_INITIAL_CLUSTER_TOKEN={token}")
+        shell = ("env", *identity, f"ETCD_DATA_DIR={data}", "sh", "-c", script, "sh")
         for function in ("note_start", "note_ready"):
             status, output = run_program(*shell, function)
             if status:

@@ -114,12 +114,13 @@ def copy_packaged_etcd(etcd: Etcd, running: str) -> None:
     # Copy the program from the running process, because apt may have replaced the file.
     shutil.copy(f"/proc/{etcd.get_state()['MainPID']}/exe", new / "etcd")
     os.sync()
-    if not exists(home):
+    if exists(home):  # the machine's owner may have other files there
+        for copy in new.iterdir():
+            copy.replace(home / copy.name)
+        new.rmdir()
+    else:
         record_release(etcd, running)
-        home.mkdir()
-    for copy in new.iterdir():  # the machine's owner may have other files in that directory
-        copy.replace(home / copy.name)
-    new.rmdir()
+        new.rename(home)
     say(f"copied the packaged etcd {running} to {home}", kind="package-copied")
 
 

@@ -2,6 +2,7 @@
 
 from imagegen.documents import guest
 from tests.harness.simulation.operator import APPLY, DIFF, SSH
+from tests.helpers.command import edit
 
 
 def test_the_gap_is_reported_and_closed(simulated):
@@ -10,12 +11,15 @@ def test_the_gap_is_reported_and_closed(simulated):
     existing.locate(guest.EXISTING).touch()
     simulated.imagegen(*DIFF)
     seeded.locate(guest.SEED_SCRIPT).unlink()
+    edit(seeded.locate(guest.ETCD_DEFAULTS), "ETCD_INITIAL_CLUSTER_TOKEN", "#")
     (mark := seeded.locate(f"{guest.MARKS}/config_mounts")).mkdir(parents=True)
     assert guest.SEED_SCRIPT in simulated.imagegen(*DIFF, status=2)
 
     simulated.imagegen(*APPLY, *SSH)
     simulated.imagegen(*DIFF)
-    assert {"note_start", "note_ready"} <= {command[-1] for command in seeded.commands}
+    token = "ETCD_INITIAL_CLUSTER_TOKEN=" + existing.settings["ETCD_INITIAL_CLUSTER_TOKEN"]
+    notes = [command[-1] for command in seeded.commands if token in command]
+    assert notes == ["note_start", "note_ready"]
     seed = seeded.locate(guest.TAKEN).read_text().strip()
     assert f'"instance_id": "{seed}"' in seeded.locate(guest.CONFIG).read_text()
     assert mark.is_file()

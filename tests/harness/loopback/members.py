@@ -175,6 +175,7 @@ class Member:
             "bundle": f"{config['state_dir']}/bundle",
             "user": config["owner"],
             "missing_users": (),
+            "has_apt": False,
             "is_existing": False,
             "may_reboot": False,
         }
