@@ -138,7 +138,8 @@ def test_data_may_be_on_a_missing_mount_or_below_a_new_one(machine, program, scr
 @both_kinds
 def test_a_skipped_seed_is_applied_once_the_data_is_gone(machine, kind):
     machine.serve(render(SPEC + kind))
-    assert not machine.offer(seed := render(OTHER + kind))
+    seed = render(OTHER + kind)
+    assert not machine.offer(seed)
     machine.locate(DATA).rmdir()
     machine.run_commands(seed["bootcmd"])
     assert not machine.skipped
