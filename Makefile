@@ -8,7 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
   test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full test-clients \
-  fuzz fuzz-short mutations bench boot-test docs lab-up lab-test boot-test-full packer-test boot-platforms boot-ubuntu \
+  fuzz fuzz-short mutations bench boot-test docs lab-up lab-test boot-test-full packer-test packer-own-test boot-platforms boot-ubuntu \
   boot-events boot-events-full boot-existing boot-hardened boot-red-hat boot-weekly lint audit airgap dist pins clean
 
 help:  ## list the targets
@@ -160,6 +160,8 @@ boot-events-full: boot-events-trixie boot-events-bookworm  ## the same for each 
 	$(BOOT) --cloud-image hidden-data hidden-data-plain swapped-seed kept-disk interrupted interrupted-plain
 	$(BOOT) --cloud-image restored-release images-release commands-at-each-boot
 	$(BOOT) --cloud-image release-by-generation release-by-new-cluster release-by-plain-seed
+	$(BOOT) --cloud-image fewer-modules fewer-modules-plain second-address
+	$(BOOT) --cloud-image scrubbed-replaced cloned cloned-plain rolled-back
 	$(BOOT) --cloud-image --release bookworm lost-address
 
 boot-existing: venv  ## install, correct, uninstall and purge on other teams' machines, in containers; needs root and .ci/tools
@@ -168,7 +170,11 @@ boot-existing: venv  ## install, correct, uninstall and purge on other teams' ma
 	$(BOOT) --cloud-image purged-leftover purged purged-seed purged-older
 
 packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root and .ci/packer-plugin
-	$(BOOT) golden-one
+	$(BOOT) golden-one golden-0.7
+
+packer-own-test: venv  ## run the README's block in containers, and on a disk from Debian's installer; needs the same
+	$(BOOT) --cloud-image own-package own-release own-root
+	$(BOOT) --cloud-image own-installer
 
 boot-ubuntu: venv  ## boot and change a cluster of Debian with Ubuntu's components, and build its golden image; needs root
 	$(BOOT) --release ubuntu-like early-address ubuntu golden-package
@@ -269,7 +275,7 @@ lint: venv  ## check format, style and types
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
-	$(BIN)/mypy --strict packer/scripts/seed_overrides.py
+	$(BIN)/mypy --strict packer/scripts/*.py
 	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/boot-red-hat .ci/clients .ci/fetch.sh .ci/packer-plugin .ci/signers \
 	  .ci/run .ci/test-as-nobody .ci/test-as-root .ci/tools examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
 	  tests/machines/platforms/*.sh; fi

@@ -13,12 +13,13 @@ from imagegen.day2.data.old_cluster_check import check_not_running
 from imagegen.day2.known_stamps import read_known_stamps
 from imagegen.live.access.direct import Dialer
 from imagegen.live.anonymous_check import find_open_members
-from imagegen.live.client import CallerFactory, create_caller
+from imagegen.live.client import Caller, CallerFactory, create_caller
+from imagegen.live.diagnosis import diagnose_members
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.former_members import find_former_members
 from imagegen.live.hash_check import HASHED_SIZE, hash_members
 from imagegen.live.link_check import check_links
-from imagegen.live.machine_check import check_machines
+from imagegen.live.machine_check import MachineFacts, check_machines
 from imagegen.live.old_store import (
     collect_traces,
     judge_store,
@@ -127,7 +128,13 @@ def add_first_boots(report: StatusReport, who: CallerFactory) -> StatusReport:
     if all(probe.status for probe in report.view.probes):
         return report
     caller = who(report.known.store_path)
-    return replace(report, machines=check_machines(report.known.cluster, report.view, caller))
+    return replace(report, machines=_ask_machines(report, caller))
+
+
+def _ask_machines(report: StatusReport, caller: Caller) -> MachineFacts:
+    machines = check_machines(report.known.cluster, report.view, caller)
+    diagnoses = diagnose_members(report.known.cluster, machines.stamps, caller)
+    return replace(machines, diagnoses=diagnoses)
 
 
 def add_machines(
@@ -135,7 +142,7 @@ def add_machines(
 ) -> StatusReport:
     """Return the report with the members' free space, and with the changes that the store lacks."""
     known, caller = report.known, who(report.known.store_path)
-    machines = check_machines(known.cluster, report.view, caller)
+    machines = _ask_machines(report, caller)
     traces = collect_traces(known, machines, report.view, caller, report.at)
     changes = judge_store(known, read_known_stamps(known, spec_path, report.at), traces)
     if report.view.own_probes and known.cluster.members and not (changes or machines.stamps):

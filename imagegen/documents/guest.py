@@ -57,6 +57,8 @@ TAKEN = "/etc/imagegen/seed"
 OWN_UNIT = "/etc/imagegen/own-unit"
 #: cloud-init skips each module that has an entry in this directory.
 MARKS = "/var/lib/cloud/instance/sem"
+#: With this file, cloud-init does not run. `after_boot: scrub` creates it.
+CLOUD_INIT_OFF = "/etc/cloud/cloud-init.disabled"
 KEYS_UNIT = "/etc/systemd/system/imagegen-keys.path"
 FIRSTBOOT_UNIT = "/etc/systemd/system/imagegen-firstboot.service"
 ETCD_USER = "etcd"

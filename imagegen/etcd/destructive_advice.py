@@ -48,6 +48,8 @@ class Evidence(StrEnum):
     NOTHING_NEWER = "the other members have all of this member's data"
     ADOPTED = "this is an old member of an adopted cluster"
     SUCCEEDED = "a new member has joined in its place"
+    OLD_DISK = "etcd on this member logs `tocommit is out of range`"
+    OWNER_SERVES = "the member that owns this data is serving on another machine"
     ANSWERS = "this member can send a snapshot of its data"
 
 
@@ -102,6 +104,17 @@ class Advice(Enum):
         "{save}run imagegen member replace SPEC {name}",
         {_E.OTHERS_SERVE},
         {_E.OTHER_CLUSTER, _E.EMPTY, _E.GONE},
+    )
+    REPLACE_OLD_DISK = (
+        "On the member, run `sudo systemctl disable --now etcd`. To replace it, {save}run `imagegen"
+        " member replace SPEC {name}`",
+        {_E.OTHERS_SERVE, _E.OLD_DISK},
+    )
+    #: Lets the next seed delete the machine's keys and settings.
+    MOVE_COPY = (
+        "Move this copy away. On the machine of {name}, run `sudo systemctl stop etcd && {move}`,"
+        " and reboot it with the seed of {name}",
+        {_E.OWNER_SERVES},
     )
     #: Destroys the member's data. etcd may blame the wrong member, because it compares each one
     #: only with the leader (corrupt.go).

@@ -16,6 +16,7 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.live.client import Caller
 from imagegen.live.cluster_state import ClusterState
+from imagegen.live.diagnosis import Diagnosis
 from imagegen.live.errors import Cause, get_cause
 from imagegen.on_member.common.environment import parse_environment
 
@@ -98,6 +99,8 @@ class MachineFacts:
     first_boots: Mapping[str, FirstBootResult] = field(default_factory=dict)
     #: The mount points without which etcd does not start.
     missing_mounts: Mapping[str, list[str]] = field(default_factory=dict)
+    #: Only `status` asks for these.
+    diagnoses: Mapping[str, Diagnosis] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, outputs: Mapping[str, str]) -> MachineFacts:

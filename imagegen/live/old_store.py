@@ -100,7 +100,10 @@ def collect_traces(
     caller: Caller,
     now: datetime,
 ) -> dict[str, Traces]:
-    """Return what the members' ports and stamps show. Machines of other clusters do not count."""
+    """Return what the members' ports and stamps show.
+
+    Machines of other clusters do not count, and neither do clones of other members.
+    """
     traces = {
         probe.name: Traces(
             stamp=machines.stamps.get(probe.name, MemberStamp()),
@@ -108,6 +111,8 @@ def collect_traces(
         )
         for probe in view.probes
         if probe.member and not view.is_foreign(probe)
+        if probe.status
+        or machines.settings.get(probe.name, {}).get("ETCD_NAME") in (None, probe.name)
     }
     spec = expected.cluster.spec
     # Members that fetch their CRLs get them without a stamp.

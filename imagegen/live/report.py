@@ -31,6 +31,7 @@ from imagegen.live.findings import (
     versions,
 )
 from imagegen.live.findings.backups import BackupAges, find_backup_problems
+from imagegen.live.findings.causes import explain_by_machines
 from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.findings.disks import find_full_disks
 from imagegen.live.findings.first_boot import (
@@ -89,6 +90,7 @@ class StatusReport(FindingContext):
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
         findings = explain_by_old_store(self, self.newer_changes, findings)
         findings = list(explain_by_first_boot(self.view, self.machines, findings))
+        findings = list(explain_by_machines(self, self.machines, findings))
         findings += find_site_problems(self.machines)
         findings += find_full_disks(self.view, self.machines)
         findings += find_unsafe_settings(self.known.cluster, self.view, self.machines)

@@ -25,7 +25,8 @@ from imagegen.documents.templates import Templates
 
 #: The user that Packer logs in as. The Packer files use and remove it.
 BUILD_USER = "packer"
-#: Where install-etcd.sh finds the systemd unit for a release. /run is lost when the build ends.
+#: Where install-etcd.sh finds the unit for a release if it is not beside the script, as in exports
+#: up to 0.7.0. /run is lost when the build ends.
 UNIT = "/run/imagegen/etcd.service"
 
 
@@ -75,6 +76,6 @@ def export_packer_files(directory: Path) -> list[Path]:
     files = {
         str(path.relative_to(source)): path.read_bytes()
         for path in sorted(source.rglob("*"))
-        if path.suffix in (".hcl", ".sh", ".py", ".md")
+        if path.suffix in (".hcl", ".sh", ".py", ".service", ".md")
     }
     return export_files(files, directory)

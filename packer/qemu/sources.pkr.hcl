@@ -32,7 +32,6 @@ source "qemu" "etcd" {
   ssh_private_key_file = "${var.seed_directory}/id_ed25519"
   ssh_timeout          = var.ssh_timeout
 
-  # The build user is removed last; seeds of members do not use it.
-  shutdown_command = "sudo sh -c 'userdel --force --remove packer; rm -f /etc/sudoers.d/90-cloud-init-users; poweroff'"
+  shutdown_command = "sudo poweroff"
   shutdown_timeout = "10m"
 }

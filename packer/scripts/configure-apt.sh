@@ -29,6 +29,7 @@ check_url() { # VARIABLE VALUE
 
 # The timers stay enabled, so that they start on the members.
 stop_automatic_updates() {
+    [ -d /run/systemd/system ] || return 0
     systemctl stop 'apt-daily*.timer'
     # Stopping a running update would leave its packages half installed.
     deadline=$(($(date +%s) + ${APT_TIMEOUT:-1800}))
@@ -68,7 +69,7 @@ use_mirrors() {
         replace_mirrors "$originals/$file" >"$file"
     done
     [ -n "$(ls "$originals")" ] || fail "cannot set a mirror: the distribution's sources are not in \
-sources.list, debian.sources or ubuntu.sources. Change them with a script in prepare_scripts"
+sources.list, debian.sources or ubuntu.sources. Change them in an earlier step (prepare_scripts)"
 }
 
 check_url apt_proxy "$APT_PROXY"

@@ -3,7 +3,7 @@
 # member's seed enables etcd.
 #
 # ETCD_PACKAGES   packages for apt-get; not used with ETCD_TARBALL
-# ETCD_TARBALL    file name of an upstream release on the build seed's CD
+# ETCD_TARBALL    path of an upstream release, or its file name on the build seed's CD
 # ETCD_SHA256     digest of ETCD_TARBALL, required with it
 # EXTRA_PACKAGES  additional packages for apt-get
 # APT_TIMEOUT     seconds to wait for a lock of APT or dpkg; default 1800
@@ -12,6 +12,8 @@ set -eu
 umask 022
 # LC_ALL, because run_apt reads error messages.
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
+: "${ETCD_PACKAGES=etcd-server etcd-client}" "${EXTRA_PACKAGES=}"
+: "${ETCD_TARBALL=}" "${ETCD_SHA256=}"
 
 fail() {
     echo "install-etcd.sh: $1" >&2
@@ -19,7 +21,7 @@ fail() {
 }
 
 if [ -n "$ETCD_TARBALL" ] && [ -z "$ETCD_SHA256" ]; then
-    fail "etcd_tarball needs etcd_sha256"
+    fail "ETCD_TARBALL needs ETCD_SHA256, the digest that \`imagegen pin FILE\` prints"
 fi
 
 # Run a command again while another program holds a lock. APT's own DPkg::Lock::Timeout does not
@@ -33,7 +35,7 @@ run_apt() {
             return 1
         }
         [ "$(date +%s)" -lt "$deadline" ] ||
-            fail "stop the program that holds this lock in prepare_scripts: $lock"
+            fail "stop the program that holds this lock in an earlier step (prepare_scripts): $lock"
         [ -n "$announced" ] || echo "install-etcd.sh: waiting: $lock"
         announced=yes
         sleep 2
@@ -49,15 +51,15 @@ install_packages() {
     run_apt apt-get --quiet --quiet --option Acquire::Languages=none update ||
         echo "install-etcd.sh: continuing without the package sources that failed" >&2
     # shellcheck disable=SC2086  # lists of names
-    run_apt apt-get --quiet --quiet --yes --no-install-recommends install $1
+    run_apt apt-get --quiet --quiet --yes --no-install-recommends \
+        --allow-change-held-packages install $1
 }
 
-install_release() {
-    cd=$(blkid --label cidata) || fail "no disk is labelled cidata"
-    mount --options ro,nosuid,nodev,noexec --source "$cd" --target /mnt
-    tarball=/mnt/$ETCD_TARBALL
+unpack_release() { # ARCHIVE
+    tarball=$1
+    [ -f "$tarball" ] || fail "$tarball is not on the build machine: upload it with a file provisioner"
     echo "$ETCD_SHA256  $tarball" | sha256sum --check --quiet ||
-        fail "$ETCD_TARBALL does not have the digest in etcd_sha256"
+        fail "$ETCD_TARBALL does not have the digest in ETCD_SHA256"
     # Not in /tmp, which may be mounted with noexec.
     install --directory /opt/etcd
     folder=$(mktemp --directory /opt/etcd/.new.XXXXXX)
@@ -72,14 +74,30 @@ install_release() {
         install "$folder/$program" "/opt/etcd/$version"
         ln --symbolic --force "../../../opt/etcd/current/$program" /usr/local/bin
     done
-    ln --symbolic "$version" /opt/etcd/current
+    ln --symbolic --force --no-dereference "$version" /opt/etcd/current
     rm -r "$folder"
-    umount /mnt
-    useradd --system --user-group --home-dir /var/lib/etcd --shell /usr/sbin/nologin etcd
+}
+
+is_file_name() { # PATH
+    [ "$1" = "${1##*/}" ]
+}
+
+install_release() {
+    if is_file_name "$ETCD_TARBALL" && [ ! -e "$ETCD_TARBALL" ] && cd=$(blkid --label cidata); then
+        mount --options ro,nosuid,nodev,noexec --source "$cd" --target /mnt
+        unpack_release "/mnt/$ETCD_TARBALL"
+        umount /mnt
+    else
+        unpack_release "$ETCD_TARBALL"
+    fi
+    getent passwd etcd >/dev/null ||
+        useradd --system --user-group --home-dir /var/lib/etcd --shell /usr/sbin/nologin etcd
     install --directory --owner etcd --group etcd --mode 700 /var/lib/etcd
-    # The build seed has written this unit, which members with an upstream release also use.
-    install --mode 644 /run/imagegen/etcd.service /etc/systemd/system ||
-        fail "the build seed is from an older version: create it again with imagegen packer seed"
+    # The build seed has the same unit, for templates that upload only this script.
+    unit=$(dirname "$0")/etcd.service
+    [ -e "$unit" ] || unit=/run/imagegen/etcd.service
+    install --mode 644 "$unit" /etc/systemd/system ||
+        fail "etcd.service is not beside this script: upload the whole directory"
 }
 
 if [ -n "$ETCD_TARBALL" ]; then
@@ -87,7 +105,9 @@ if [ -n "$ETCD_TARBALL" ]; then
         install_packages "$EXTRA_PACKAGES"
     fi
     install_release
-    source="release $ETCD_TARBALL sha256:$ETCD_SHA256"
+    # Only characters that JSON does not have to escape.
+    name=$(basename "$ETCD_TARBALL" | tr -d '[:cntrl:]"\134')
+    source="release $name sha256:$ETCD_SHA256"
 else
     install_packages "$ETCD_PACKAGES $EXTRA_PACKAGES"
     # As in first boot: otherwise unattended upgrades restart etcd on all members.

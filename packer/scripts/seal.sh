@@ -1,23 +1,33 @@
 #!/bin/sh
-# Remove the machine's identity and all traces of the build, except the build user, which
-# shutdown_command removes last. seed_overrides.py must be in the same directory.
+# Remove the machine's identity, the build's login and all other traces of the build. The other
+# scripts must be in the same directory.
 #
 # SEED_LABEL      if set, the image accepts only seeds with this disk label
 set -eu
 # A hardened image may have a umask that hides new files from other users.
 umask 022
+scripts=$(cd "$(dirname "$0")" && pwd -P)
+# shellcheck source=/dev/null
+. "$scripts/common.sh"
+
+# A program that opens a log from now on writes to memory. verify.sh checks the second mount.
+divert_logs() { # PLACE for the logs on the disk
+    # journald keeps its directory open, and creates new files there.
+    journalctl --relinquish-var
+    if ! mountpoint --quiet "$1"; then
+        mkdir -p "$1"
+        mount --rbind --make-rprivate /var/log "$1"
+        mount --types tmpfs --options mode=755 imagegen-logs /var/log
+        cp --archive --attributes-only "$1/." /var/log
+    fi
+}
 
 # Leave the logs on the disk empty, whatever programs write until the machine is off.
 empty_logs() {
-    # journald keeps its directory open, and creates new files there.
-    journalctl --relinquish-var
-    # A program that opens a log from now on writes to memory. verify.sh checks this second mount.
-    disk=/run/imagegen/logs
-    if ! mountpoint --quiet "$disk"; then
-        mkdir -p "$disk"
-        mount --rbind --make-rprivate /var/log "$disk"
-        mount --types tmpfs --options mode=755 imagegen-logs /var/log
-        cp --archive --attributes-only "$disk/." /var/log
+    disk=/var/log
+    if is_booted; then
+        disk=/run/imagegen/logs
+        divert_logs "$disk"
     fi
     rm -rf "$disk"/journal/*
     find "$disk" -type f \( -name '*.gz' -o -name '*.[0-9]' \) -delete
@@ -28,7 +38,17 @@ empty_logs() {
         done' "$disk/.empty" {} +
 }
 
-python3 "$(dirname "$0")/seed_overrides.py" remove /
+# These scripts stay, because verify.sh runs next.
+empty_temporary_directories() {
+    for directory in /tmp /var/tmp; do
+        [ -d "$directory" ] || continue
+        find "$directory/" -mindepth 1 \( ! -type d -o -empty \) ! -path "$scripts/*.sh" \
+            ! -path "$scripts/*.py" ! -path "$scripts/etcd.service" -delete
+    done
+}
+
+sh "$scripts/remove-login.sh"
+python3 "$scripts/seed_overrides.py" remove /
 cloud-init clean --logs --machine-id
 rm -rf /var/lib/cloud/*
 if [ -n "${SEED_LABEL:-}" ]; then
@@ -40,11 +60,14 @@ CFG
 fi
 rm -f /etc/netplan/*.yaml /etc/network/interfaces.d/50-cloud-init
 rm -f /etc/systemd/network/10-cloud-init-*.network
+python3 -B "$scripts/network_settings.py" remove /
 rm -f /var/lib/dhcp/* /var/lib/dhcpcd/* /var/lib/NetworkManager/*lease*
 rm -rf /var/lib/systemd/network/*
 
 # Stop this service now, because it saves a random seed when it stops.
-systemctl stop systemd-random-seed.service
+if is_booted; then
+    systemctl stop systemd-random-seed.service
+fi
 # An empty file means a first boot to systemd. All other tools use an empty file too.
 : >/etc/machine-id
 rm -f /var/lib/dbus/machine-id /var/lib/systemd/random-seed /var/lib/systemd/credential.secret
@@ -60,8 +83,8 @@ rm -f /var/cache/apt/archives/*.deb /var/cache/apt/archives/partial/*
 
 rm -rf /var/lib/etcd/* /var/lib/etcd/.[!.]*
 rm -rf /var/lib/imagegen /etc/etcd /etc/imagegen /usr/local/lib/imagegen/seed.sh
-rm -f /root/.*_history /root/.ssh/authorized_keys
+rm -f /root/.*_history /root/.ssh/authorized_keys /root/.ssh/authorized_keys2
 
 empty_logs
-rm -rf /tmp/* /var/tmp/*
+empty_temporary_directories
 sync

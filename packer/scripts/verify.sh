@@ -1,34 +1,58 @@
 #!/bin/sh
-# Report everything in an image that members must not share or do not need.
+# Report what would keep a seed from working on an image, and what members must not share.
 #
 #     verify.sh [--base-image] [ROOT]
 #
-# With --base-image, report only what seal.sh does not remove. seed_overrides.py must be in the
-# same directory.
+# Problems give exit status 1, and warnings do not. With --base-image, report only the problems that
+# seal.sh does not remove. The other scripts must be in the same directory.
 #
-# BUILD_USER      may still exist, because the shutdown removes it
+# BUILD_USER      may still exist, because the shutdown removes it; default: the user who logged in
 # KEEP_USERS      other users that the image may have, separated by spaces
 # KEEP_KEYS       paths of private keys that the image may have, separated by spaces
 set -eu
+scripts=$(dirname "$0")
+# shellcheck source=/dev/null
+. "$scripts/common.sh"
 stage=sealed
-# The Packer variable for scripts that run before this check.
-scripts=extra_scripts
+place="before \`prepare-image.sh seal\`, or in extra_scripts"
 if [ "${1:-}" = --base-image ]; then
-    stage=base scripts=prepare_scripts
+    stage=base
+    place="before prepare-image.sh, or in prepare_scripts"
     shift
 fi
 root=${1:-/}
 root=${root%/}
+if [ ! -f "$root/etc/passwd" ]; then
+    echo "verify.sh: $root is not the root of an image. Usage: verify.sh [--base-image] [ROOT]" >&2
+    exit 2
+fi
+[ -n "$root" ] || BUILD_USER=$(find_build_user)
 problems=0
 
+report() { # DESCRIPTION REMEDY
+    printf 'verify.sh: %s\n  hint: %s\n' "$1" "$2" >&2
+}
+
 problem() { # DESCRIPTION [REMEDY]
-    echo "verify.sh: $1" >&2
-    [ $# -eq 1 ] || echo "  hint: $2" >&2
+    report "$1" "${2:-run \`prepare-image.sh seal\` as the last step of the build}"
     problems=$((problems + 1))
 }
 
-is_listed() { # WORD LIST
-    case " $2 " in *" $1 "*) ;; *) return 1 ;; esac
+warning() { # DESCRIPTION REMEDY
+    [ "$stage" = base ] || report "warning: $1" "$2"
+}
+
+# Report the lines that a program prints in the format of findings.py: PROGRAM ARGUMENT...
+check_with() {
+    findings=$(python3 -B "$@" "$root/")
+    while IFS=$(printf '\t') read -r severity description remedy; do
+        case $severity in
+        problem) problem "$description" "$remedy" ;;
+        warning) warning "$description" "$remedy" ;;
+        esac
+    done <<FINDINGS
+$findings
+FINDINGS
 }
 
 # Report existing paths: DESCRIPTION PATH...
@@ -56,31 +80,41 @@ check_users() {
         if is_listed "$name" "$allowed"; then
             homes="$homes $home"
         elif [ "$id" -ge 1000 ] && [ "$id" -lt 65534 ]; then
-            problem "user: $name" \
-                "run \`userdel --remove $name\` in $scripts, or add $name to keep_users"
+            problem "user: $name in /etc/passwd" \
+                "run \`userdel --remove $name\`, or add $name to KEEP_USERS"
         fi
     done <"$root/etc/passwd"
     for path in "$root"/home/*/; do
         home=${path#"$root"}
         home=${home%/}
         if [ -d "$path" ] && ! is_listed "$home" "$homes /home/lost+found"; then
-            problem "home: $home" "delete it in $scripts, or add its user to keep_users"
+            problem "home: $home" "delete it, or add its user to KEEP_USERS"
         fi
     done
 }
 
-list_private_keys() {
-    find "$root/etc/ssl/private" -mindepth 1 ! -type d 2>/dev/null || true
-    for tree in etc root opt srv var usr/local; do
-        grep -rlsE -e '-----BEGIN [A-Z ]*PRIVATE KEY-----' "$root/$tree" || true
-    done
+check_logins() {
+    while IFS=: read -r name _ _ _ _ home _; do
+        severity=warning
+        [ "$name" != "${BUILD_USER:-}" ] || severity=problem
+        if grep -qs "^$name:[^:!*]" "$root/etc/shadow"; then
+            $severity "all members would accept the password of $name: /etc/shadow" \
+                "run \`usermod --password '*' $name\`"
+        fi
+        [ "$name" != root ] || severity=problem
+        for file in "$home/.ssh/authorized_keys" "$home/.ssh/authorized_keys2"; do
+            if grep -qs '^[^#]' "$root$file"; then
+                $severity "SSH login on all members: $file" \
+                    "delete the file, and put the keys into the spec"
+            fi
+        done
+    done <"$root/etc/passwd"
 }
 
 check_private_keys() {
-    keys=$(list_private_keys | sort -u)
+    keys=$(python3 "$scripts/private_keys.py" "$root/")
     while IFS= read -r path; do
-        path=${path#"$root"}
-        remedy="run \`rm '$path'\` in $scripts, or add it to keep_keys to share it among all members"
+        remedy="run \`rm '$path'\`, or add it to KEEP_KEYS to share it among all members"
         case $stage:$path in
         *:) continue ;;
         # seal.sh removes these.
@@ -99,9 +133,9 @@ KEYS
 }
 
 check_seed_overrides() { # COMMAND of seed_overrides.py
-    overrides=$(python3 "$(dirname "$0")/seed_overrides.py" "$1" "$root/")
+    overrides=$(python3 "$scripts/seed_overrides.py" "$1" "$root/")
     while IFS= read -r override; do
-        [ -z "$override" ] || problem "overrides the seed: $override" "remove this setting in $scripts"
+        [ -z "$override" ] || problem "overrides the seed: $override" "remove this setting"
     done <<OVERRIDES
 $overrides
 OVERRIDES
@@ -121,17 +155,17 @@ check_etcd() {
     program=/usr/local/bin/etcd
     [ -x "$root$program" ] || program=/usr/bin/etcd
     if [ ! -x "$root$program" ]; then
-        problem "etcd is missing"
+        problem "etcd is missing: $program" "run \`prepare-image.sh install\`"
     # Only a running system can run its programs.
     elif [ -z "$root" ] &&
         ! output=$(setpriv --reuid=etcd --regid=etcd --clear-groups env "$program" --version 2>&1); then
         problem "user etcd cannot run $program: $output" \
-            "check the modes that \`namei --long $program\` lists, and correct them in $scripts"
+            "check the modes that \`namei --long $program\` lists, and correct them"
     fi
 }
 
 check_sealed() {
-    [ ! -s "$root/etc/machine-id" ] || problem "machine-id is not empty"
+    [ ! -s "$root/etc/machine-id" ] || problem "/etc/machine-id is not empty"
     check_absent "machine identity" "$root"/var/lib/dbus/machine-id "$root"/etc/hostname \
         "$root"/var/lib/systemd/random-seed "$root"/var/lib/systemd/credential.secret
     check_absent "SSH host key" "$root"/etc/ssh/ssh_host_*
@@ -142,31 +176,38 @@ check_sealed() {
     check_empty "cloud-init state" /var/lib/cloud
     check_empty "etcd data" /var/lib/etcd
     check_absent "a member's file" "$root"/etc/etcd "$root"/etc/imagegen "$root"/var/lib/imagegen
-    check_absent "etcd is enabled" "$root"/etc/systemd/system/*.wants/etcd.service
+    for link in "$root"/etc/systemd/system/*.wants/etcd.service; do
+        if [ -e "$link" ] || [ -L "$link" ]; then
+            problem "etcd is enabled: ${link#"$root"}" "run \`systemctl disable --now etcd\`"
+        fi
+    done
     check_empty "package list" /var/lib/apt/lists
     check_absent "proxy of the build" "$root"/etc/apt/apt.conf.d/zz-imagegen-build
     check_logs
     if [ -z "${BUILD_USER:-}" ]; then
         check_absent "permission of the build user" "$root"/etc/sudoers.d/90-cloud-init-users
     fi
-    check_absent "SSH login" "$root"/root/.ssh/authorized_keys
-    [ -s "$root/etc/imagegen-image.json" ] || problem "/etc/imagegen-image.json is missing"
+    check_logins
+    [ -s "$root/etc/imagegen-image.json" ] ||
+        problem "/etc/imagegen-image.json is missing" "run \`prepare-image.sh install\`"
     check_etcd
 }
 
 check_users
 check_private_keys
+check_with "$scripts/cloud_settings.py"
 if [ "$stage" = base ]; then
     check_seed_overrides manual
     result="the base image can be used"
 else
     check_seed_overrides list
+    check_with "$scripts/network_settings.py" list
     check_sealed
-    result="no traces of the build found"
+    result="no traces of the build found, and no obstacle to a seed"
 fi
 
 if [ "$problems" -gt 0 ]; then
-    echo "verify.sh: $problems problems" >&2
+    echo "verify.sh: $problems problems. Fix them in a step $place of imagegen's templates" >&2
     exit 1
 fi
 echo "verify.sh: $result"

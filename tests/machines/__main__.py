@@ -29,11 +29,13 @@ from tests.harness.virtual.testbed import Testbed, example
 from . import drill
 from .attempts import ATTEMPTS
 from .borrowed import BORROWED
+from .causes import CAUSES
 from .drill import DRILLS as INCIDENTS
 from .events import EVENT_SCENARIOS
 from .kept_programs import KEPT_PROGRAMS
 from .later_seeds import LATER_SEEDS
 from .life import LIFE, restored
+from .own_template import OWN_TEMPLATES
 from .red_hat import RED_HAT
 from .report import Report, Trial
 from .scenario import SCENARIOS as ARRIVALS
@@ -43,7 +45,15 @@ from .ubuntu import UBUNTU
 DRILLS = INCIDENTS | LIFE
 #: These need the guest that the Makefile selects for them.
 WITH_OWN_GUEST = (
-    UBUNTU | RED_HAT | EVENT_SCENARIOS | LATER_SEEDS | KEPT_PROGRAMS | ATTEMPTS | BORROWED
+    UBUNTU
+    | RED_HAT
+    | EVENT_SCENARIOS
+    | LATER_SEEDS
+    | KEPT_PROGRAMS
+    | ATTEMPTS
+    | BORROWED
+    | OWN_TEMPLATES
+    | CAUSES
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 

@@ -25,6 +25,7 @@ from tests.harness.virtual.image import Image, get_cache_directory
 from tests.harness.virtual.machine import CRASH
 from tests.harness.virtual.network import WebServer
 from tests.harness.virtual.testbed import Testbed, example, imagegen
+from tests.helpers.git import export
 
 from . import drill
 from .drill import require
@@ -59,7 +60,7 @@ def golden(testbed: Testbed, count: int = 3) -> str:
 
     The base image has rsyslog, a private key and settings that override a seed.
     """
-    version = _require_packer()
+    version = require_packer()
     base = add_packages(_build_base_image(testbed), ("rsyslog", "ssl-cert"))
     prepare, extra = testbed.work / "prepare.sh", testbed.work / "extra.sh"
     prepare.write_text(PREPARE_SCRIPT)
@@ -83,10 +84,10 @@ def golden(testbed: Testbed, count: int = 3) -> str:
     )
 
 
-def golden_package(testbed: Testbed) -> str:
+def golden_package(testbed: Testbed, release: str = "") -> str:
     """Start one member from an image with etcd's package, built from an unchanged base image."""
-    _require_packer()
-    image = bake(testbed, _build_base_image(testbed))
+    require_packer()
+    image = bake(testbed, _build_base_image(testbed), release)
     spec = example(1, distribution=image.release.distribution, install=PREINSTALLED)
     output = testbed.build("golden-package", spec)
     with testbed.source.switched_off(), replace(testbed, image=image).cluster(output) as cluster:
@@ -100,7 +101,7 @@ def golden_release(testbed: Testbed) -> str:
     On Debian 12, the image accepts only seeds with its own label, and ignores another one in the
     machine. Debian 13's cloud-init does the same, but reports this setting as deprecated.
     """
-    _require_packer()
+    require_packer()
     tarball = release_archive(testbed)
     digest = hashlib.sha256(tarball.read_bytes()).hexdigest()
     label = {"seed_label": "etcd-seed"} if testbed.image.release.codename == "bookworm" else {}
@@ -127,7 +128,7 @@ def golden_release(testbed: Testbed) -> str:
     return f"etcd {record['etcd']} from {tarball.name}, healthy after {figures.healthy:.0f} s"
 
 
-def _require_packer() -> str:
+def require_packer() -> str:
     """Install what Packer needs, and return its version."""
     install_packages(PACKAGES)
     require(shutil.which(PACKER), f"{PACKER} is not on PATH: see .ci/packer-plugin")
@@ -142,11 +143,16 @@ def _build_base_image(testbed: Testbed) -> Image:
     return add_agent(build_cloud_image(testbed.image.release, find_mirror(), get_cache_directory()))
 
 
-def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
-    """Build an image as in packer/README.md, and check its content."""
+def bake(testbed: Testbed, base: Image, release: str = "", **variables: object) -> Image:
+    """Build an image as in packer/README.md, and check its content.
+
+    With ``release``, the template is from that commit, and the scripts and the seed are today's.
+    """
     work = testbed.work / f"bake-{len(list(testbed.work.glob('bake-*')))}"
     imagegen("packer", "export", str(work / "packer"))
     folder = work / "packer/qemu"
+    if release:
+        shutil.copytree(export(release, work) / "packer/qemu", folder, dirs_exist_ok=True)
     imagegen("packer", "seed", str(folder / "seed"))
     # .ci/packer-plugin has installed an older plugin than this file asks for.
     (folder / "plugins.pkr.hcl").unlink()
@@ -165,7 +171,7 @@ def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
         testbed.source.switched_off(),
         WebServer(testbed.network, base.packages, work / "apt.log"),
     ):
-        _run_packer(testbed, folder, console)
+        run_packer(testbed, folder, console)
     output = folder / "output"
     run("env", f"--chdir={output}", "sha256sum", "--check", "golden.sha256")
     manifest = json.loads((output / "manifest.json").read_text())
@@ -176,13 +182,14 @@ def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
     shutil.copytree(work / "packer/scripts", image.packages)
     run("qemu-img", "convert", "-O", "raw", f"{output}/golden.qcow2", str(image.disk), timeout=600)
     # Check again after the shutdown, which must not have written to any log.
-    run_on_disk(image, "sh /mnt/verify.sh")
+    verdict = run_on_disk(image, "sh /mnt/verify.sh 2>&1")
+    require("hint:" not in verdict, verdict)
     logs = run_on_disk(image, "find /var/log -type f -size +0")
     require(not logs.strip(), f"logs are not empty: {logs}")
     return image
 
 
-def _run_packer(testbed: Testbed, folder: Path, console: Path) -> None:
+def run_packer(testbed: Testbed, folder: Path, console: Path) -> None:
     """Run `packer build` on the LAN, and stop it after a crash."""
     log = folder / "packer.log"
     packer = testbed.network.spawn(

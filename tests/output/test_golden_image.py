@@ -57,7 +57,7 @@ def test_only_the_owner_can_read_the_seed(tmp_path: Path) -> None:
 
 
 def test_a_release_gets_the_same_unit_as_on_members(tmp_path: Path) -> None:
-    """Members and golden images use the same unit. The script installs it from /run."""
+    """Members and golden images use the same unit. The scripts and the build's seed have it."""
     write_build_seed(tmp_path / "seed")
     [file] = yaml.safe_load((tmp_path / "seed/user-data").read_text())["write_files"]
     cluster = make_cluster((EXAMPLES / "release.yaml").read_text())
@@ -66,7 +66,8 @@ def test_a_release_gets_the_same_unit_as_on_members(tmp_path: Path) -> None:
     member_files = yaml.safe_load(documents.user_data)["write_files"]
     assert file["content"] in [f["content"] for f in member_files if f["path"] == guest.ETCD_UNIT]
     script = (PACKER / "scripts/install-etcd.sh").read_text()
-    assert f" {file['path']} {guest.ETCD_UNIT.rpartition('/')[0]} " in script
+    assert f"unit={file['path']}" in script
+    assert (PACKER / "scripts/etcd.service").read_text() == file["content"]
     assert f"{guest.RELEASES}/current" in script
 
 
@@ -243,16 +244,20 @@ def test_packer_looks_for_the_scripts_of_the_user(exported: Path, tmp_path: Path
 def read_provisioners(folder: str) -> list[str]:
     """Return the lines of the provisioners that all builders have."""
     text = (PACKER / folder / "build.pkr.hcl").read_text()
-    shared = text[text.index("  provisioner") : text.index("\n  }\n", text.index("concat("))]
-    return [line for line in shared.splitlines() if not re.search("#\\s|SEED_DATASOURCES", line)]
+    shared = text[: text.index("  post-processor")]
+    return [
+        line
+        for line in shared.splitlines()
+        if not re.search("#\\s|SEED_DATASOURCES|sources =", line)
+    ]
 
 
 def test_all_builders_run_the_same_steps() -> None:
     assert read_provisioners("qemu") == read_provisioners("proxmox") == read_provisioners("vsphere")
-    steps = re.findall(r"[\w-]+(?=\.sh)|\w+_scripts", "".join(read_provisioners("qemu")))
+    steps = re.findall(r"[\w-]+\.sh[ \w]*|\w+_scripts", "".join(read_provisioners("qemu")))
     assert steps == [
-        *("wait-for-cloud-init", "configure-apt", "prepare_scripts", "check-base-image"),
-        *("install-etcd", "extra_scripts", "seal", "verify"),
+        *("wait-for-cloud-init.sh", "configure-apt.sh", "prepare_scripts"),
+        *("prepare-image.sh install", "extra_scripts", "prepare-image.sh seal"),
     ]
 
 

@@ -10,11 +10,17 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import yaml
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from tests.conftest import ROOT, require_namespace, require_program
 
 SCRIPTS = ROOT / "packer/scripts"
-PRIVATE_KEY = "-----BEGIN OPENSSH PRIVATE KEY-----\nb3BlbnNzaA==\n"
+PRIVATE_KEY = (
+    Ed25519PrivateKey.generate()
+    .private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+    .decode()
+)
 PASSWD = "root:x:0:0::/root:/bin/bash\nnobody:x:65534:65534::/:/bin/false\n"
 
 _NAMESPACES = ("--map-root-user", "--mount", "--net", "--pid", "--fork", "--kill-child")
@@ -32,7 +38,10 @@ _ENTER = """
         PYTHONPATH=/python sh -euc "$2"
 """
 #: These programs need a booted system or more users. Their substitutes record the calls in /calls.
-_SUBSTITUTED = ("cloud-init", "journalctl", "ldconfig", "setpriv", "start-stop-daemon", "systemctl")
+_SUBSTITUTED = (
+    *("cloud-init", "journalctl", "ldconfig", "setpriv", "start-stop-daemon", "systemctl"),
+    *("systemd-run", "userdel"),
+)
 
 
 def write_files(root: Path, files: Mapping[str, str]) -> None:
@@ -66,7 +75,8 @@ def run_script(name: str, *arguments: str | Path, **env: str) -> subprocess.Comp
     # The python3 of the tests has PyYAML.
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     return subprocess.run(
-        [SCRIPTS / name, *arguments], env={**os.environ, "PATH": path, **env},
+        [SCRIPTS / name, *arguments],
+        env={**os.environ, "PATH": path, "PYTHONDONTWRITEBYTECODE": "1", **env},
         capture_output=True, text=True, check=False, timeout=120,
     )  # fmt: skip
 
@@ -78,7 +88,7 @@ def create_system(root: Path) -> Path:
         require_program(program)
     create_sealed_image(root)
     for directory in (
-        *("dev", "proc", "run", "tmp", "root", ".sbin", "etc/alternatives"),
+        *("dev", "proc", "run/systemd/system", "tmp", "root", ".sbin", "etc/alternatives"),
         *("etc/apt/apt.conf.d", "etc/apt/preferences.d", "etc/apt/sources.list.d"),
         *("var/cache/apt", "var/lib/apt", "var/lib/dpkg/updates", "var/log/apt"),
     ):

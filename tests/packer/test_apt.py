@@ -235,3 +235,21 @@ def test_an_upgrade_fails_if_a_source_does_not_answer(system: Path) -> None:
     write_files(system, {"upgrade": join_program("upgrade"), **files})
     done = run_in_system(system, FIND_PACKAGES)
     assert not_prose("FailedError: E: Failed to fetch http://127.0.0.1:9/") in done.stderr
+
+
+@pytest.mark.parametrize("directory", ["/tmp", "/tmp/my scripts", "/opt/x"])
+def test_one_script_prepares_an_image_from_any_directory_twice(system: Path, directory: str):
+    commands = f"""
+        mkdir -p '{directory}'; cp /scripts/*.* '{directory}'; cd '{directory}'; touch /tmp/upload
+        export ETCD_PACKAGES=etcd-server
+        sh prepare-image.sh install; sh prepare-image.sh seal; sh prepare-image.sh
+    """
+    assert_installed(system, run_in_system(system, commands))
+    assert not (system / "tmp/upload").exists()
+
+
+def test_a_missing_archive_is_named(system: Path) -> None:
+    done = run_in_system(
+        system, "ETCD_TARBALL=/tmp/etcd.tgz ETCD_SHA256=0 /scripts/prepare-image.sh"
+    )
+    assert "/tmp/etcd.tgz is not on the build machine" in done.stderr

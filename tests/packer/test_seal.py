@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 
-from tests.packer.images import create_system, run_in_system, write_files
+from tests.packer.images import PASSWD, create_system, run_in_system, write_files
 from tests.packer.leftovers import LEFTOVERS
 
 pytestmark = pytest.mark.programs
@@ -58,3 +59,38 @@ def test_the_seed_label_is_not_an_override(system: Path) -> None:
     done = run_in_system(system, f"export SEED_LABEL=etcd-seed; {SEAL_AND_VERIFY}")
     assert done.returncode == 0, done.stderr
     assert "etcd-seed" in (system / "etc/cloud/cloud.cfg.d/95-imagegen-seed.cfg").read_text()
+
+
+LOGINS = {
+    "etc/passwd": f"{PASSWD}build:x:1000:0::/home/build:/bin/sh\nops:x:1001:0::/home/ops:/bin/sh\n",
+    "etc/shadow": "build:$y$hash:1::::::\n",
+    "etc/sudoers": "root ALL=(ALL) ALL\n",
+    "etc/sudoers.d/build": "build ALL=(ALL) NOPASSWD: ALL\n",
+    "etc/ssh/sshd_config": "AuthorizedKeysFile /etc/ssh/keys/%u\n",
+    "etc/ssh/keys/build": "ssh-ed25519 AAAAsecond\n",
+    "home/build/.ssh/authorized_keys": "ssh-ed25519 AAAAbuild packer\n",
+    "home/ops/.ssh/authorized_keys": "no-pty ssh-ed25519 AAAAbuild\nssh-ed25519 AAAAops\n",
+}
+
+
+@pytest.mark.parametrize("kept", ["ops", "ops build"])
+def test_the_login_leaves_the_disk_before_the_shutdown(system: Path, kept: str) -> None:
+    write_files(system, LOGINS)
+    commands = f"export SUDO_USER=build KEEP_USERS='{kept}'; {SEAL_AND_VERIFY}; cat /etc/sudoers"
+    done = run_in_system(system, commands)
+    assert done.returncode == 0, done.stderr
+    assert "build ALL=(ALL) NOPASSWD" in done.stdout
+    left = {name: (system / name).read_text() for name in LOGINS if (system / name).exists()}
+    assert re.findall(r"AAAA\w+|\$y\$", str(left)) == ["AAAAops"]
+    assert left["etc/sudoers"] == LOGINS["etc/sudoers"]
+    is_deleted = "userdel" in (system / "calls").read_text()
+    assert is_deleted == (not left["etc/sudoers.d/build"]) == (kept == "ops")
+
+
+def test_a_chroot_keeps_no_mounts(system: Path) -> None:
+    (system / "run/systemd/system").rmdir()
+    write_files(system, {**LOGINS, "var/log/dpkg.log": "installed"})
+    commands = f"export BUILD_USER=build KEEP_USERS=ops; {SEAL_AND_VERIFY}"
+    done = run_in_system(system, f"{commands}; ! grep -E 'sudoers|/var/log' /proc/mounts")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "userdel" in (system / "calls").read_text()

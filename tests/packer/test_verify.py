@@ -71,10 +71,10 @@ def test_verify_accepts_the_build_user_during_the_build(image: Path) -> None:
 @pytest.mark.parametrize(
     ("files", "remedy"),
     [
-        (USER, "`userdel --remove ops` in prepare_scripts"),
+        (USER, "`userdel --remove ops`, or add ops to KEEP_USERS"),
         ({SNAKEOIL[1:]: PRIVATE_KEY}, "make-ssl-cert"),
-        ({"opt/my agent/key.pem": PRIVATE_KEY}, "`rm '/opt/my agent/key.pem'` in prepare_scripts"),
-        ({"etc/kernel/cmdline": "ro ip=dhcp\n"}, "remove this setting in prepare_scripts"),
+        ({"opt/my agent/key.pem": PRIVATE_KEY}, "`rm '/opt/my agent/key.pem'`"),
+        ({"etc/kernel/cmdline": "ro ip=dhcp\n"}, "remove this setting"),
     ],
 )
 def test_a_base_image_is_refused_with_a_remedy(image: Path, files: dict[str, str], remedy: str):
@@ -82,11 +82,14 @@ def test_a_base_image_is_refused_with_a_remedy(image: Path, files: dict[str, str
     done = run_script("verify.sh", "--base-image", image)
     assert done.returncode == 1
     assert remedy in done.stderr
+    assert "before prepare-image.sh, or in prepare_scripts" in done.stderr
 
 
 def test_a_key_from_the_installation_has_a_remedy_that_runs_after_it(image: Path) -> None:
     write_files(image, {SNAKEOIL[1:]: PRIVATE_KEY})
-    assert f"`rm '{SNAKEOIL}'` in extra_scripts" in run_script("verify.sh", image).stderr
+    stderr = run_script("verify.sh", image).stderr
+    assert f"`rm '{SNAKEOIL}'`" in stderr
+    assert "extra_scripts" in stderr
 
 
 def test_users_and_keys_can_be_kept(image: Path) -> None:

@@ -87,6 +87,6 @@ def test_packer_builds_a_template(tmp_path):
     assert machine["config"]["template"]
     assert ".iso" not in json.dumps(machine["config"]["hardware"])
     *scripts, shutdown = re.findall(r"(?m)^sudo .*", (folder / "vcsim.log").read_text())
-    assert len(scripts) == 6
+    assert len(scripts) == 4
     assert all("NoCloud VMware" in script for script in scripts)
-    assert "userdel" in shutdown
+    assert "poweroff" in shutdown

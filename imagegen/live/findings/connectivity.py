@@ -77,8 +77,7 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
     check_program = f"Check which program is listening at {probe.client_url}."
     if probe.peer.refusal_reason:
         message = f"is not allowed to start: {probe.peer.refusal_reason}"
-        replacement = _suggest_replacement(context, probe)
-        hint = f"Replace it: {replacement}" if replacement else RESTORE_QUORUM_FIRST
+        hint = _advise_refused_member(context, probe)
         if "without its WAL" in probe.peer.refusal_reason:
             hint = (
                 "The member's database may be the only copy of the data, so save it first:"
@@ -111,6 +110,19 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
         yield error("unreachable", name, message, _explain_unreachable(context, probe, cause))
 
 
+def _advise_refused_member(context: FindingContext, probe: MemberProbe) -> str:
+    if replacement := _suggest_replacement(context, probe):
+        return f"Replace it: {replacement}"
+    if not context.view.serving:
+        return RESTORE_QUORUM_FIRST
+    if context.view.find_listed_member(probe):
+        return "Start the other members first: they need a quorum without this one to replace it"
+    return (
+        f"{ASK_FIRST_BOOT}The cluster does not list this member as started. If you have replaced"
+        " it, boot it with its new seed. Otherwise check that the others have the right data"
+    )
+
+
 def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cause | None) -> str:
     is_connected = context.view.is_probe_connected(probe)
     if context.has_invalid_peer_certificate(probe):
@@ -141,9 +153,8 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
             "On the member, run `systemctl status etcd` and `journalctl --unit=etcd`. If etcd has "
             f"never started there, read {log}."
         )
-        if cause is Cause.CLOSED and not is_plain:
-            hint = ASK_FIRST_BOOT + hint
         if cause is Cause.CLOSED:
+            hint = ASK_FIRST_BOOT + hint
             hint += (
                 f" Check that this address belongs to {probe.name}'s machine: etcd cannot listen"
                 " on an address that its machine does not have."

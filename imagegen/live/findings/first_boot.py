@@ -11,9 +11,7 @@ from imagegen.live.cluster_state import ClusterState
 from imagegen.live.findings.context import Finding, error, note, warning
 from imagegen.live.machine_check import FirstBootResult, MachineFacts
 
-ASK_FIRST_BOOT = "`imagegen status SPEC --ssh` shows what first boot reports. "
-_COMPARE_FILES = "`imagegen diff SPEC --ssh` shows damaged files, and how to repair them. "
-_MOUNT = "On the member, check the disk and /etc/fstab. Then run `mount -a; systemctl start etcd`."
+ASK_FIRST_BOOT = "`imagegen status SPEC --ssh` shows what the machine reports. "
 _READ_LOG = "On the member, read /var/log/cloud-init-output.log."
 
 
@@ -35,11 +33,6 @@ def explain_by_first_boot(
     for finding in findings:
         if finding.kind in ("unreachable", "first-boot") and finding.where in unfinished:
             yield _report_result(view, finding.where, unfinished[finding.where])
-        elif finding.kind == "unreachable" and machines.missing_mounts.get(finding.where):
-            points = ", ".join(machines.missing_mounts[finding.where])
-            yield replace(finding, what=f"etcd needs a mount at {points}", hint=_MOUNT)
-        elif finding.kind == "unreachable" and finding.where in machines.stamps:
-            yield replace(finding, hint=finding.hint.replace(ASK_FIRST_BOOT, _COMPARE_FILES))
         elif finding.where in machines.stamps:  # SSH has already been used
             yield replace(finding, hint=finding.hint.replace(ASK_FIRST_BOOT, ""))
         else:

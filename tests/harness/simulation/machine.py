@@ -152,9 +152,18 @@ class SimulatedMachine:
         raise AssertionError(f"not simulated: {program} {shlex.join(arguments)}")
 
     def _run_shell(self, script: str, paths: list[str]) -> tuple[int, str]:
-        """Run a script that only reads these paths, and report the simulated free space."""
-        stat = f"stat() {{ echo imagegen-space {self.server.free_space} 1; }}\n"
-        command = ("sh", "-c", stat + script, "sh", *map(self.server.locate, paths))
+        """Run a script that only reads these paths, with the simulated machine's programs.
+
+        Its routes and etcd's log are in the files /routes and /journal.
+        """
+        programs = f"""
+            stat() {{ echo imagegen-space {self.server.free_space} 1; }}
+            sudo() {{ return 1; }}
+            systemctl() {{ return {int(not self.server.running)}; }}
+            ip() {{ cat '{self.server.locate("/routes")}'; }}
+            journalctl() {{ cat '{self.server.locate("/journal")}'; }}
+        """
+        command = ("sh", "-c", programs + script, "sh", *map(self.server.locate, paths))
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         return done.returncode, done.stdout
 

@@ -4,7 +4,7 @@ import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Self
@@ -13,6 +13,7 @@ from imagegen.lab.network import BRIDGE
 from tests.harness.virtual.cloud_image import ROOT_OFFSET
 from tests.harness.virtual.host import BootError, run, wait_for
 from tests.harness.virtual.testbed import Testbed
+from tests.packer.images import write_files
 
 #: systemd-nspawn reports a reboot with exit status 133. All mounts end with their namespace.
 _BOOT = f"""
@@ -40,14 +41,27 @@ INTERFACE = "host0"
 
 
 class Container:
-    """A new machine with the seed in a member's folder. It has the name of that folder."""
+    """A new machine with the seed in a member's folder. It has the name of that folder.
 
-    def __init__(self, testbed: Testbed, seed: Path) -> None:
+    Its disk is the image with additional ``files``, or a copy of the ``original``'s.
+    """
+
+    def __init__(
+        self,
+        testbed: Testbed,
+        seed: Path,
+        files: Mapping[str, str] = {},
+        original: Self | None = None,
+    ) -> None:
         self.name = seed.name
         self._testbed, self._folder = testbed, testbed.work / f"container-{self.name}"
+        if original:
+            self._folder.mkdir()
+            run("cp", "--archive", str(original._folder / "upper"), str(self._folder))
+        write_files(self._folder / "upper", files)
         _copy_seed(seed, self._folder / "upper")
         for name in ("lower", "work", "root", "upper/etc"):
-            (self._folder / name).mkdir()
+            (self._folder / name).mkdir(exist_ok=True)
         (self._folder / "upper/etc/fstab").touch()  # a container does not have a root disk
 
     def __enter__(self) -> Self:

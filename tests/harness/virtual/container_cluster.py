@@ -47,9 +47,9 @@ class ContainerCluster:
         """Return the folder with a member's documents."""
         return self.folder / "out/demo/members" / name
 
-    def boot(self, seed: Path) -> Container:
-        """Start a new machine."""
-        self.machines.append(self._power.enter_context(Container(self.testbed, seed)))
+    def boot(self, seed: Path, **disk: Any) -> Container:
+        """Start a new machine; ``disk`` has further arguments of :class:`Container`."""
+        self.machines.append(self._power.enter_context(Container(self.testbed, seed, **disk)))
         return self.machines[-1]
 
     def build_and_boot(self) -> None:

@@ -1,0 +1,123 @@
+"""Read over SSH why a member does not serve: its routes, cloud-init's marks and etcd's log.
+
+Only the log and the owner of the data may need root. They are read only if etcd is not running.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from ipaddress import ip_address
+
+from imagegen.base.values import frozen
+from imagegen.cluster.cluster import Cluster
+from imagegen.documents import guest
+from imagegen.live.client import Caller
+from imagegen.specification.setting_types import Address
+
+_PROGRAM = """\
+marks=$1 state=$2 disabled=$3 dropin=$4 etc=$5
+shift 5
+PATH=$PATH:/usr/sbin:/sbin
+label() { sed "s/^/imagegen-$1 /"; }
+try_as_root() { sudo -n "$@" || "$@"; }
+exec 2>/dev/null
+
+for peer; do ip -oneline route get "$peer" | label route; done
+grep -rliE '^[^#]*(inet6? +dhcp|dhcp[46]?[:=] *(yes|true|ipv)|method=auto)' \\
+  "$etc/network/interfaces" "$etc/network/interfaces.d" "$etc/netplan" "$etc/systemd/network" \\
+  "$etc/NetworkManager/system-connections" | label dhcp-file
+[ ! -e "$disabled" ] || ls "$state" | sed -n 's/^finished-//p' | label last-seed
+if [ -e "$marks/../boot-finished" ] && [ -e "$marks/config_write_files" ] && [ -e "$dropin" ]; then
+  for module in runcmd scripts_user; do
+    [ -e "$marks/config_$module" ] || echo "$module" | label missing-module
+  done
+fi
+if ! systemctl is-active --quiet etcd; then
+  try_as_root head -n 1 "$state/ran" | label last-start
+  try_as_root journalctl --quiet --boot --unit=etcd --lines=200 --output=cat | label log
+fi
+"""
+#: raft stops if the leader remembers entries that this member had acknowledged, and now lacks.
+_LOST_ENTRIES = re.compile(r"tocommit\(\d+\) is out of range")
+_LOG_LINES, _LINE_LENGTH = 3, 240
+
+
+@frozen
+class Diagnosis:
+    """What one machine shows of the reasons for which a member may not serve."""
+
+    #: The address from which it connects to each peer.
+    sources: Mapping[Address, Address]
+    #: The files that turn on DHCP.
+    dhcp_files: list[str]
+    #: The instance-ids of its seeds, if cloud-init is disabled and so ignores further ones.
+    last_seeds: list[str]
+    #: The modules for a seed's commands that cloud-init has not run, although it has finished.
+    missing_modules: list[str]
+    #: The member as which etcd last started, and the end of its log. Empty while etcd runs.
+    data_owner: str
+    log: list[str]
+
+    @classmethod
+    def parse(cls, output: str) -> Diagnosis:
+        """Read what the program has printed."""
+
+        def select(label: str) -> list[str]:
+            lines = re.findall(rf"^imagegen-{label} (.*)", output, re.MULTILINE)
+            return [_make_printable(line) for line in lines]
+
+        sources = {}
+        for peer, source in re.findall(r"imagegen-route (\S+) .*\bsrc (\S+)", output):
+            with suppress(ValueError):  # the route to its own address begins with "local"
+                sources[ip_address(peer)] = ip_address(source)
+        owner = re.search(r"imagegen-last-start \S+ \S+ ([\w.-]+) ", output)
+        return cls(
+            sources=sources,
+            dhcp_files=select("dhcp-file"),
+            last_seeds=select("last-seed"),
+            missing_modules=select("missing-module"),
+            data_owner=owner[1] if owner else "",
+            log=select("log"),
+        )
+
+    @property
+    def has_old_disk(self) -> bool:
+        """Tell whether etcd has crashed because it lacks writes that it had acknowledged."""
+        for line in reversed(self.log):
+            if _LOST_ENTRIES.search(line):
+                return True
+            if "closed etcd server" in line:  # a later run has ended in order
+                break
+        return False
+
+    def summarize_log(self) -> list[str]:
+        """Return the last lines of the log, after etcd's last fatal error if there is one."""
+        fatal = [line for line in self.log if re.search(r'"(fatal|panic)"|^panic: ', line)]
+        lines = dict.fromkeys((*fatal[-1:], *self.log[-_LOG_LINES:]))
+        return [_make_printable(_extract_message(line))[:_LINE_LENGTH] for line in lines]
+
+
+def _extract_message(line: str) -> str:
+    with suppress(ValueError, TypeError, KeyError):
+        entry = json.loads(line)
+        return f"{entry['msg']}: {entry['error']}" if "error" in entry else str(entry["msg"])
+    return line
+
+
+def _make_printable(text: str) -> str:
+    return "".join(character if character.isprintable() else " " for character in text)
+
+
+def diagnose_members(
+    cluster: Cluster, names: Iterable[str], caller: Caller
+) -> dict[str, Diagnosis]:
+    """Ask the machines of these members, if the caller may log in."""
+    if caller.run_on_members is None:
+        return {}
+    paths = (guest.MARKS, guest.STATE_DIRECTORY, guest.CLOUD_INIT_OFF, guest.ETCD_DROPIN, "/etc")
+    peers = (str(member.peer_address) for member in cluster.members)
+    outputs = caller.run_on_members(list(names), ("sh", "-c", _PROGRAM, "sh", *paths, *peers))
+    return {name: Diagnosis.parse(output) for name, output in outputs.items()}
