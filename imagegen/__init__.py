@@ -15,6 +15,7 @@ TYPE_CHECKING = False
 __all__ = [
     "Encoding",
     "ImagegenError",
+    "MemberSeed",
     "Options",
     "PayloadOptions",
     "Problem",
@@ -90,7 +91,7 @@ if TYPE_CHECKING:
     from imagegen.output.build import build_cluster, build_fleet
     from imagegen.output.comparison import compare_cluster as compare
     from imagegen.output.prepare import prepare
-    from imagegen.output.seeds import build_seeds
+    from imagegen.output.seeds import MemberSeed, build_seeds
     from imagegen.specification.read import parse_spec
     from imagegen.specification.reference import spec_schema
     from imagegen.specification.secrets import Secrets
@@ -105,6 +106,7 @@ _SOURCES = {
     "build_cluster": ("output.build", "build_cluster"),
     "build_fleet": ("output.build", "build_fleet"),
     "build_seeds": ("output.seeds", "build_seeds"),
+    "MemberSeed": ("output.seeds", "MemberSeed"),
     "compare": ("output.comparison", "compare_cluster"),
     "load_spec": ("inputs.load", "load_spec"),
     "Options": ("inputs.options", "Options"),

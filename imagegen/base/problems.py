@@ -94,6 +94,17 @@ def select_warnings(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     return tuple(problem for problem in problems if problem.severity is not Severity.NOTE)
 
 
+def merge_repeated(problems: Iterable[Problem]) -> tuple[Problem, ...]:
+    """Return one problem, with all places, for those that differ only in their place."""
+    groups: dict[Problem, list[Problem]] = {}
+    for problem in problems:
+        groups.setdefault(replace(problem, where="", excerpt=""), []).append(problem)
+    return tuple(
+        replace(group[0], where=", ".join(dict.fromkeys(problem.where for problem in group)))
+        for group in groups.values()
+    )
+
+
 @frozen
 class ResultWithProblems:
     """The result of a function that succeeded, with its warnings and notes in ``problems``."""

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from imagegen.base.problems import Problem
+from imagegen.base.problems import Problem, merge_repeated
 from imagegen.base.wording import format_count
 from imagegen.cli.display.output import print_message, print_notes, print_problems, print_table
 from imagegen.cluster.cluster import Cluster
@@ -28,13 +28,13 @@ def print_build_report(
 ) -> None:
     """Print what was built or would be: problems and notes to standard error, the rest as a table.
 
-    Problems in ``printed`` were already shown for another cluster, and are not repeated.
+    Problems in ``printed`` were already shown, as for another cluster, and are not repeated.
     """
     changes = built.changes
     problems = [problem for problem in built.problems if problem not in printed]
     if not verbose:
         problems = list(summarize_notes(problems, is_first=not (changes.changed or not changes)))
-    print_problems(problems, quiet=quiet)
+    print_problems(merge_repeated(problems), quiet=quiet)
     if quiet:
         return
     if verbose:

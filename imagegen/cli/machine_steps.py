@@ -247,7 +247,10 @@ def _list_attachments(build: Build, target: Target, secrets: Secrets) -> Iterato
         )
     if secrets == Secrets.SPLIT and target.keys_disk is KeysDisk.BY_OPERATOR:
         keys = build.format_path(f"{get_member_folder(build.any_member)}/{KEYS_DISC}")
-        yield f"Also attach {keys} as another disk, if the platform allows it."
+        yield (
+            f"Also attach {keys} as another disk, if the platform allows it. If you upload it, name"
+            f" it {build.name}.{build.any_member}.{KEYS_DISC}."
+        )
     if start and start.snapshot.fits_a_disc and target.attaches_disks:
         yield f"Also attach {build.format_path(SNAPSHOT_DISC)} to every machine; {waits}."
     elif start:

@@ -60,6 +60,7 @@ MOVED_SECTIONS = {
     ("packer", "what-is-tested"): ("tested", "golden-images"),
     ("patroni", "restore-etcd"): ("restore", "patroni"),
     ("patroni", "what-was-tested"): ("tested", "patroni"),
+    ("platforms", "if-user-data-is-too-large"): ("api", "if-user-data-is-too-large"),
     ("recovery", "restore-a-snapshot"): ("restore", ""),
     ("terraform", "what-was-tested"): ("tested", "terraform"),
 }

@@ -75,8 +75,7 @@ def _format_for_boot(build: Build, has_others: bool, *, verbose: bool) -> str:
     lines = ["", "Next:"]
     if has_others:
         lines.append(f"  (for {build.name}; repeat for each cluster that is not running yet)")
-    # Terraform's steps have the lines that keep it from replacing machines.
-    if build.built.is_correction and not verbose and "terraform" not in build.built.targets:
+    if build.built.is_correction and not verbose:
         lines.append("  Use the new seeds for machines that have not booted (steps: --verbose).")
         return "\n".join((*lines, *_list_effects(build)))
     if build.built.cluster.identity.bootstrap:  # an earlier build has created the cluster

@@ -56,6 +56,7 @@ from imagegen.output.terraform_module import check_consent, check_module, list_m
 from imagegen.specification.secrets import Secrets
 from imagegen.store.last_build import BuiltMember, LastBuild, SeedSummary
 from imagegen.targets.capabilities import check_capabilities
+from imagegen.targets.limits import merge_size_problems
 
 
 @frozen
@@ -108,6 +109,7 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
         packages += packaged.packages
     payloads = {package.target: package.payload for package in packages}
     without_programs = {package.target.name for package in packages if package.documents.programs}
+    problems = merge_size_problems(problems)
     raise_errors((*problems, *check_consent(session, cluster, built)))
     needs_bundle_iso = bundle and not all(target.makes_seed for target in payloads)
     return PackagedMembers(

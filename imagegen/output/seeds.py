@@ -5,10 +5,13 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterator, Mapping
 from dataclasses import field, replace
+from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
 
-from imagegen.base.problems import Problem, ResultWithProblems, create_warning
+from imagegen.base.problems import Problem, ResultWithProblems, create_warning, merge_repeated
 from imagegen.base.values import frozen
+from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial, size_machine
+from imagegen.documents.output_names import BUNDLE_DISC, KEYS_DISC, SNAPSHOT_DISC
 from imagegen.inputs.load import load_specs
 from imagegen.inputs.options import DEFAULT_TARGETS, Options, resolve_secrets, resolve_targets
 from imagegen.output.build import open_for_build, plan_build
@@ -31,6 +34,26 @@ class MemberSeed:
     network_config: str
     #: The target's files by their names, such as ``seed.iso`` or ``user-data.gz``.
     payload: Mapping[str, bytes] = field(repr=False)
+    cluster: str = ""
+    #: The size of the machine. A data disk is as large as the root disk.
+    cores: int = 0
+    memory_mib: int = 0
+    disk_gib: int = 0
+    #: The address of each NIC in order. Where the spec has none, every build derives the same one.
+    macs: tuple[str, ...] = ()
+    has_data_disk: bool = False
+    #: The serial number that a virtio data disk needs for its path in the spec, if any.
+    data_disk_serial: str = ""
+    #: Every ISO to attach, by its :meth:`upload_name`.
+    isos: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    #: For target vsphere, the advanced settings of the VM.
+    guestinfo: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: Whether first boot waits for `imagegen member send-keys`, even with all ISOs attached.
+    needs_send_keys: bool = False
+
+    def upload_name(self, file: str) -> str:
+        """Return a name for one of this member's files that is unique on a shared storage."""
+        return f"{self.cluster}.{self.name}.{file}"
 
 
 @frozen
@@ -42,7 +65,9 @@ class ClusterSeeds(ResultWithProblems):
     files: Mapping[str, bytes] = field(repr=False)
 
 
-def build_seeds(spec: Path | str, options: Options, *, target: str | None = None) -> ClusterSeeds:
+def build_seeds(
+    spec: Path | str, options: Options | None = None, *, target: str | None = None
+) -> ClusterSeeds:
     """Return what `imagegen build SPEC --target TARGET` would write.
 
     Without ``target``, the only one in ``options.targets`` applies. Otherwise it is nocloud-iso,
@@ -50,6 +75,7 @@ def build_seeds(spec: Path | str, options: Options, *, target: str | None = None
 
     Like that command, this creates or updates the store. It does not write to the output.
     """
+    options = options or Options(now=datetime.now(UTC))
     if target is None and options.targets and len(set(options.targets)) == 1:
         target = options.targets[0]
     name = DEFAULT_TARGETS[0] if target is None else target
@@ -62,10 +88,12 @@ def build_seeds(spec: Path | str, options: Options, *, target: str | None = None
         plan = plan_build(session)
         orphaned = list(_warn_of_orphaned_output(session))
         plan.commit(session, writes_files=False)
+    files = {str(artifact.path): artifact.data for artifact in plan.files.artifacts}
+    packages = (package for package in plan.packaged.packages if package.target is chosen)
     return ClusterSeeds(
-        members=tuple(_describe(item) for item in plan.packaged.packages if item.target is chosen),
-        files={str(artifact.path): artifact.data for artifact in plan.files.artifacts},
-        problems=(*ignored, *orphaned, *plan.problems),
+        members=tuple(_describe(package, files) for package in packages),
+        files=files,
+        problems=merge_repeated((*ignored, *orphaned, *plan.problems)),
     )
 
 
@@ -90,13 +118,38 @@ def _warn_of_ignored_targets(session: Session) -> Iterator[Problem]:
     yield create_warning(spec.cluster, message, hint)
 
 
-def _describe(package: TargetPackage) -> MemberSeed:
-    documents = package.documents
-    return MemberSeed(
+def _describe(package: TargetPackage, files: Mapping[str, bytes]) -> MemberSeed:
+    documents, cluster = package.documents, package.documents.cluster
+    size = size_machine(cluster.spec)
+    is_complete = documents.secrets == Secrets.EMBED and not documents.programs
+    seed = MemberSeed(
         name=documents.member.name,
         address=str(documents.member.plan.address),
         user_data=documents.user_data,
         meta_data=documents.meta_data,
         network_config=documents.network_config,
         payload={PurePosixPath(path).name: data for path, data in package.payload.files.items()},
+        cluster=cluster.name,
+        cores=size.cores,
+        memory_mib=size.memory_mib,
+        disk_gib=size.disk_gib,
+        macs=assign_mac_addresses(cluster, documents.member),
+        has_data_disk=cluster.spec.data_disk is not None,
+        data_disk_serial=get_data_disk_serial(cluster) or "",
+        guestinfo=package.payload.guestinfo,
+        needs_send_keys=not is_complete and documents.secrets != Secrets.SPLIT,
     )
+    paths = (path for path in _list_isos(package) if path in files)
+    isos = {seed.upload_name(PurePosixPath(path).name): files[path] for path in paths}
+    return replace(seed, isos=isos)
+
+
+def _list_isos(package: TargetPackage) -> Iterator[str]:
+    """Yield the paths of the ISOs that a machine needs if the build has them."""
+    # A target can have its seed under two names.
+    yield from [path for path in package.payload.files if path.endswith(".iso")][-1:]
+    if package.documents.secrets == Secrets.SPLIT:
+        yield f"{package.documents.folder}/{KEYS_DISC}"
+    if not package.target.makes_seed:
+        yield BUNDLE_DISC
+    yield SNAPSHOT_DISC

@@ -7,7 +7,6 @@ the last build, which a git clone has too. The module in the output only adds to
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from textwrap import indent
 
 from imagegen.base.paths import list_matching
 from imagegen.base.problems import Problem, create_warning, explain_os_errors
@@ -18,7 +17,7 @@ from imagegen.output.artifacts import Artifact
 from imagegen.output.session import Session
 from imagegen.output.terraform_providers import check_network, check_sizes
 from imagegen.store.last_build import BuiltMember
-from imagegen.targets.terraform import ENDING, LIFECYCLE_LINES, MODULE, TARGET_NAME, read_field
+from imagegen.targets.terraform import ENDING, MODULE, TARGET_NAME, read_field
 
 
 def list_managed_members(session: Session) -> set[str]:
@@ -174,7 +173,7 @@ def _warn_about_changed_documents(where: str, names: Sequence[str]) -> Problem:
         f"this build changes the module for {', '.join(names)}. Most providers replace a machine"
         " when its user-data changes, which destroys its etcd data",
         "before the next `terraform apply`, make sure that your configuration contains the lines"
-        f" below. Adding them will not replace any machines.\n{indent(LIFECYCLE_LINES, '  ')}",
+        " with `lifecycle` from `imagegen docs terraform`. Adding them replaces nothing",
     )
 
 

@@ -151,7 +151,8 @@ TARGETS = (
         output="members/NAME/config-drive/config-drive.iso, a disk image labelled config-2",
         encoding="ISO 9660",
         instructions="attach members/NAME/config-drive/config-drive.iso to that member's machine"
-        " as a CD or a read-only disk[[. Also attach a blank data disk]]",
+        " as a CD or a read-only disk. If you upload it, name it CLUSTER.NAME.config-drive.iso"
+        "[[. Also attach a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/configdrive.html",
         package=package,
         proof=Proof.BOOTED,

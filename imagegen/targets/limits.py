@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import TypeAlias
 
@@ -93,6 +93,18 @@ def check_size(
         hint="; or ".join([*hints, f"choose a target without a limit: {unlimited}"]),
         severity=Severity.ERROR if is_too_large else Severity.WARNING,
     )
+
+
+def merge_size_problems(problems: Iterable[Problem]) -> list[Problem]:
+    """Return the first problem of each target and severity, because sizes hardly differ."""
+    groups: dict[tuple[str, Severity], dict[str, Problem]] = {}
+    for problem in problems:
+        member, _, target = problem.where.partition(": ")
+        groups.setdefault((target, problem.severity), {})[member] = problem
+    return [
+        replace(next(iter(group.values())), where=f"{', '.join(group)}: {target}")
+        for (target, _), group in groups.items()
+    ]
 
 
 def _list_reductions(documents: NodeDocuments) -> Iterator[tuple[str, Secrets, Spec]]:

@@ -93,7 +93,8 @@ TARGETS = (
         output=f"members/NAME/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=SEED),
         instructions="attach members/NAME/seed.iso to that member's machine as a CD or a"
-        " read-only disk[[. Also attach a blank data disk]]",
+        " read-only disk. If you upload it, name it CLUSTER.NAME.seed.iso"
+        "[[. Also attach a blank data disk]]",
         proof=Proof.BOOTED,
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
     ),
@@ -101,9 +102,11 @@ TARGETS = (
         name="xcp-ng",
         output=f"members/NAME/xcp-ng/NAME-{SEED}, a disk image labelled cidata",
         package=package_for_xcp_ng,
-        instructions="copy members/NAME/xcp-ng/NAME-seed.iso to an ISO storage repository, and set"
+        instructions="copy members/NAME/xcp-ng/NAME-seed.iso to an ISO storage repository as"
+        " CLUSTER.NAME.seed.iso, and set"
         ' SR to the repository\'s UUID. Then run: `xe sr-scan uuid="$SR"`'
-        " `xe vm-cd-add vm=NAME cd-name=NAME-seed.iso device=3`. For a machine that has an empty"
+        " `xe vm-cd-add vm=NAME cd-name=CLUSTER.NAME.seed.iso device=3`."
+        " For a machine that has an empty"
         " CD drive, use vm-cd-insert instead, without the device argument"
         "[[. Give each machine a blank data disk]]",
         source="https://docs.xcp-ng.org/storage/#iso-sr; https://github.com/xcp-ng/xcp/issues/313",
@@ -116,11 +119,11 @@ TARGETS = (
         output=f"members/NAME/hyper-v/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=f"hyper-v/{SEED}"),
         instructions="create a folder C:\\seeds that only you and the administrators can read."
-        " In WSL, run: `cp members/NAME/hyper-v/seed.iso /mnt/c/seeds/NAME.iso`."
-        " In PowerShell, run: `Add-VMDvdDrive -VMName NAME -Path C:\\seeds\\NAME.iso`"
+        " In WSL, run: `cp members/NAME/hyper-v/seed.iso /mnt/c/seeds/CLUSTER.NAME.iso`."
+        " In PowerShell, run: `Add-VMDvdDrive -VMName NAME -Path C:\\seeds\\CLUSTER.NAME.iso`"
         "[[. Give each machine a blank data disk]]",
         seed_removal="in PowerShell, run: `Get-VMDvdDrive -VMName NAME | Set-VMDvdDrive -Path"
-        " $null; Remove-Item C:\\seeds\\NAME.iso`",
+        " $null; Remove-Item C:\\seeds\\CLUSTER.NAME.iso`",
         source="https://learn.microsoft.com/en-us/powershell/module/hyper-v/add-vmdvddrive",
         unverified="booting on this platform",
         data_disk_device="/dev/sdb",

@@ -50,6 +50,23 @@ MODULES = (
     "terraform",
     "vsphere",
 )
+#: Platforms that people know by another name than that of their target.
+_OTHER_NAMES = {
+    **dict.fromkeys(("harvester", "openshift", "okd"), "kubevirt"),
+    **dict.fromkeys(("vmware", "esxi", "vcenter"), "vsphere"),
+    **dict.fromkeys(("xen", "xenserver", "xen-orchestra"), "xcp-ng"),
+    **dict.fromkeys(("iso", "virtualbox"), "nocloud-iso"),
+    **dict.fromkeys(("aws", "amazon"), "ec2"),
+    **dict.fromkeys(("gcp", "google"), "gce"),
+    **dict.fromkeys(("opentofu", "tofu"), "terraform"),
+    "ahv": "nutanix",
+    "akamai": "linode",
+    "hcloud": "hetzner",
+    "kvm": "libvirt",
+    "lxd": "incus",
+    "oracle": "oci",
+    "pve": "proxmox",
+}
 _FOR_DATA_DISK = re.compile(r"\[\[(.*?)\]\]")
 
 
@@ -139,6 +156,8 @@ class Payload:
     #: Overrides the target's limit, as with ``--limit``.
     limit: SizeLimit | None = None
     network: NetworkCoverage = NetworkCoverage.ALL
+    #: The same documents as advanced settings of a VM on vSphere.
+    guestinfo: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
 def render_bash_script(text: str, **variables: str | bool | Iterable[str]) -> bytes:
@@ -266,7 +285,7 @@ def load_target(name: str) -> Target:
         if target.name == name:
             return target
     names = list(list_targets())
-    nearest = find_nearest(name, names)
+    nearest = _OTHER_NAMES.get(name.lower()) or find_nearest(name, names)
     hint = f"did you mean {nearest}?" if nearest else f"choose one of {', '.join(names)}"
     raise ImagegenError(f"unknown target {name!r}", hint=hint)
 

@@ -126,8 +126,10 @@ def escape_template(text: str) -> str:
 
 
 _INSTRUCTIONS = f"""\
-add module "etcd" {{ source = "OUT/CLUSTER/terraform" }}, and create the machines with
-     for_each = module.etcd. Pass each.value.FIELD to the provider:
+add the module, and give the machines' resource the second line:
+       module "etcd" {{ source = "OUT/CLUSTER/terraform" }}
+       for_each = module.etcd
+     Pass each.value.FIELD to the provider:
        user_data_base64: as user_data_base64 of aws_instance, and as user_data of hcloud_server
          and openstack_compute_instance_v2
        user_data, meta_data, network_config: to libvirt_cloudinit_disk, or each as source_raw.data

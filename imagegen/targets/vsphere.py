@@ -153,6 +153,12 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     return Payload(
         files={f"{folder}/{name}": data for name, data in files.items()},
         counted_size=max(map(len, values.values())),
+        guestinfo={
+            "guestinfo.metadata": values["metadata"].decode(),
+            "guestinfo.metadata.encoding": str(Encoding.BASE64),
+            "guestinfo.userdata": values["userdata"].decode(),
+            "guestinfo.userdata.encoding": str(Encoding.GZIP_BASE64),
+        },
     )
 
 
@@ -194,7 +200,9 @@ TARGETS = (
         " NAMES`. While the machines are powered off, run each member's"
         " script. The variable VM is the machine's name or inventory path: `VM=NAME"
         " members/NAME/vsphere/set-guestinfo.sh`. Or use another tool to set guestinfo.metadata"
-        " (base64) and guestinfo.userdata (gzip+base64) from the files in members/NAME/vsphere[[."
+        " (base64) and guestinfo.userdata (gzip+base64) from the files in members/NAME/vsphere."
+        " If the member has a keys.iso, that tool must also upload it as CLUSTER.NAME.keys.iso and"
+        " attach it; otherwise send the keys with imagegen's command 'member send-keys'[[."
         " Give each machine a blank data disk]]",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/vmware.html;"
         " https://github.com/vmware/open-vm-tools/issues/288;"

@@ -55,7 +55,7 @@ def test_a_target_must_be_named_in_the_call(tmp_path):
 @pytest.mark.programs
 def test_the_example_of_the_manual_creates_three_instances(tmp_path, monkeypatch):
     moto, boto3 = pytest.importorskip("moto"), pytest.importorskip("boto3")
-    [example] = re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL)
+    [example] = re.findall(r"```python\n(.*?)```", (ROOT / "docs/api.md").read_text(), re.DOTALL)
     assert len(example.splitlines()) <= 15
     (tmp_path / "cluster.yaml").write_text(spec_of("c").replace("10.0.0.", "10.0.0.1"))
     monkeypatch.chdir(tmp_path)
@@ -73,3 +73,20 @@ def test_the_example_of_the_manual_creates_three_instances(tmp_path, monkeypatch
             InstanceId=instances[2]["InstanceId"], Attribute="userData"
         )
     assert b"ETCD_NAME=c-3" in gzip.decompress(base64.b64decode(answer["UserData"]["Value"]))
+
+
+@pytest.mark.parametrize(
+    ("target", "secrets", "isos"),
+    [("xcp-ng", "split", ["seed", "keys"]), ("vsphere", "external", [])],
+)
+def test_a_program_gets_all_that_a_machine_needs(tmp_path, monkeypatch, target, secrets, isos):
+    monkeypatch.chdir(tmp_path)
+    disk = "data_disk: {device: /dev/disk/by-id/virtio-fast}"
+    (tmp_path / "c.yaml").write_text(
+        f"{spec_of('c')}secrets: {secrets}\netcd: {{quota: 4GiB}}\n{disk}"
+    )
+    first, second, _ = build_seeds("c.yaml", target=target).members
+    assert list(second.isos) == [f"c.c-2.{name}.iso" for name in isos]
+    assert (first.memory_mib, first.disk_gib, first.data_disk_serial) == (6144, 26, "fast")
+    assert first.needs_send_keys == bool(first.guestinfo) == (not isos)
+    assert second.macs != first.macs == build_seeds("c.yaml", target=target).members[0].macs

@@ -6,6 +6,7 @@ import re
 import shutil
 import sys
 from contextlib import ExitStack
+from datetime import UTC, datetime
 from functools import partial
 
 import pytest
@@ -13,6 +14,7 @@ import yaml
 
 from imagegen.documents import guest
 from imagegen.inputs.snapshot import read_snapshot
+from imagegen.pki.sign import create_authority
 from tests.fixtures.older import FIXTURES
 from tests.fixtures.older import VERSIONS as RELEASES
 from tests.harness.namespaces.cluster import NamespaceCluster, booted, build, require_namespaces
@@ -23,6 +25,7 @@ from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import real_archive
 from tests.real_etcd.clusters import cluster_of
 from tests.real_etcd.recovery import Recovery, WithOwnTemporaryFiles, open_recovery
+from tests.real_etcd.rollouts import Rollouts
 from tests.real_etcd.snapshots import back_up
 from tests.real_etcd.specs import spec_with, write_spec
 
@@ -345,3 +348,34 @@ def test_members_with_different_data(etcd, way, tmp_path):
             recovery.replace(replace, newest.name)
             recovery.wait_until_healthy()
             assert recovery.count_lost(writer, "newest.db") == 0
+
+
+def test_only_your_cas_are_left(tmp_path):
+    """A client with its old certificate writes all the time."""
+    imports = {}
+    for name in ("ca", "peer_ca"):
+        ca = create_authority(
+            name, cluster="own", algorithm="ecdsa-p256", days=3650, now=datetime.now(UTC)
+        )
+        (tmp_path / f"{name}.pem").write_text(ca.certificate_pem)
+        (tmp_path / f"{name}.key").touch(0o600)
+        (tmp_path / f"{name}.key").write_text(ca.key_pem)
+        imports[name] = {"certificate": f"{name}.pem", "key": f"{name}.key"}
+    spec = spec_with(real_archive(tmp_path, "3.7")[0]) + f"pki: {{imports: {imports}}}\n"
+    with booted(spec, "3.7", tmp_path, tmp_path) as cluster:
+        site, members = Rollouts(cluster, tmp_path), cluster.etcdctl("member", "list")
+        cluster.client = shutil.copytree(cluster.client, tmp_path / "old-client")
+        for folder in ("pki", "out"):
+            shutil.rmtree(tmp_path / folder)
+        with cluster.written_to() as writer:
+            hint = cluster.imagegen("status", "cluster.yaml", status=1)
+            commands = re.findall(r"(?m)^  (imagegen .*)", hint)
+            assert commands == list_commands("Only your CAs are left")
+            first, *over_ssh = (command.removesuffix("--ssh").split()[1:] for command in commands)
+            cluster.imagegen(*first)
+            for arguments in over_ssh:
+                site.run(*arguments)
+        assert not writer.writes().failed
+        assert cluster.etcdctl("member", "list") == members
+        cluster.imagegen("status", "cluster.yaml")
+        cluster.imagegen("build", "cluster.yaml", "--force")

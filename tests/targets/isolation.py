@@ -27,3 +27,8 @@ def isolate_with_route(*command: str | Path) -> tuple[str | Path, ...]:
     require_program("ip")
     add_route = 'ip link set lo up && ip route add default dev lo && exec "$@"'
     return ("unshare", *NAMESPACE, "sh", "-c", add_route, "sh", *command)
+
+
+def interrupt_after_first_line(command: str) -> str:
+    """Return a line for bash that kills a command as soon as it has printed something."""
+    return f"read -r _ < <(exec {command}); kill -KILL $!"

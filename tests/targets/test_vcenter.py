@@ -2,33 +2,15 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 
 from tests.conftest import require_program
 from tests.helpers.command import Run, spec_of
-from tests.targets.isolation import run_isolated
+from tests.targets.isolation import interrupt_after_first_line
+from tests.targets.vcenter import COMPUTE, DATASTORE, EXAMPLE, TEMPLATE, run_with_vcenter
 
 pytestmark = pytest.mark.clients
-
-TEMPLATE, COMPUTE, DATASTORE = "DC0_C0_RP0_VM0", "DC0_C0", "LocalDS_1"
-START = """
-    ip link set lo up
-    ip address add 192.0.2.1/32 dev lo  # Packer needs an address for its web server
-    export TMPDIR=$PWD
-    vcsim >vcsim.log &
-    trap 'kill $!' EXIT
-    until [ -s vcsim.log ]; do kill -0 $!; sleep 0.1; done
-    export GOVC_URL=https://user:pass@127.0.0.1 GOVC_INSECURE=1
-"""
-
-
-def run_with_vcenter(folder: Path, *commands: str, **variables: str) -> None:
-    for program in ("govc", "vcsim"):
-        require_program(program)
-    done = run_isolated(folder, "bash", "-euxc", "\n".join((START, *commands)), **variables)
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def record(name: str) -> str:
@@ -90,3 +72,34 @@ def test_packer_builds_a_template(tmp_path):
     assert len(scripts) == 4
     assert all("NoCloud VMware" in script for script in scripts)
     assert "poweroff" in shutdown
+
+
+def test_the_example_program_completes_on_its_second_run(tmp_path):
+    pytest.importorskip("pyVmomi")
+    spec = spec_of("c").replace("10.0.0.2}", '10.0.0.2, mac: "00:50:56:00:00:02"}')
+    (tmp_path / "c.yaml").write_text(spec + "data_disk: {device: /dev/sdb}\n")
+    example = f"{EXAMPLE} --ca-file vcsim.pem c.yaml"
+    run_with_vcenter(
+        tmp_path,
+        f"{EXAMPLE} c.yaml 2>untrusted || true",
+        interrupt_after_first_line(example),
+        "govc vm.power -off c-1",
+        record("first"),
+        example,
+        record("second"),
+        GOVC_DATASTORE=DATASTORE,
+    )
+    assert "CERTIFICATE_VERIFY_FAILED" in (tmp_path / "untrusted").read_text()
+    first, machines = (
+        json.loads((tmp_path / f"{name}.json").read_text())["virtualMachines"]
+        for name in ("first", "second")
+    )
+    assert [machine["config"] for machine in first] == [machines[0]["config"]]
+    assert [m["runtime"]["powerState"] for m in machines] == ["poweredOff", *["poweredOn"] * 2]
+    assert len({machine["runtime"]["host"]["value"] for machine in machines}) == 3
+    hardware = machines[1]["config"]["hardware"]
+    assert (hardware["numCPU"], hardware["memoryMB"]) == (2, 4096)
+    assert [device.get("capacityInKB") for device in hardware["device"]].count(20 << 20) == 2
+    assert "00:50:56:00:00:02" in str(hardware)
+    assert "c.c-2.keys.iso" in str(hardware)
+    assert (tmp_path / "second.files").read_text().count(".keys.iso") == 3

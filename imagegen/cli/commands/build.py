@@ -219,7 +219,7 @@ def _build_and_report(
     for result, item in zip(built, loaded, strict=True):
         select_spec(item.path)
         if isinstance(result, FailedBuild):
-            result = ask_for_consent(result, item, options, verbose=verbose)
+            result = ask_for_consent(result, item, options, printed, verbose=verbose)
         if isinstance(result, FailedBuild):
             failures.append(result)
             continue

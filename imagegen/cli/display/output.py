@@ -45,14 +45,13 @@ def print_problems(
 
 
 def _print_problem(problem: Problem, file: TextIO) -> None:
-    if not problem.excerpt:
-        print_message(str(problem), file=file)
-        return
-    finding, _, hint = str(problem).partition(f"\n{problem.excerpt}")
-    print_message(finding, file=file)
-    print_message(problem.excerpt, file=file, wrap=False)
-    if hint:
-        print_message(hint.removeprefix("\n"), file=file)
+    """Print a problem. Its excerpt and the indented lines of its hint are code."""
+    print_message(str(replace(problem, excerpt="", hint="")), file=file)
+    if problem.excerpt:
+        print_message(problem.excerpt, file=file, wrap=False)
+    if problem.hint:
+        for line in f"hint: {problem.hint}".split("\n"):
+            print_message(line, file=file, wrap=not line.startswith(" "))
 
 
 def print_notes(notes: Iterable[str]) -> None:

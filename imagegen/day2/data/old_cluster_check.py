@@ -143,12 +143,29 @@ def check_not_running(spec: Spec, store: Store, dial: Dialer) -> None:
             f"no store found in this directory, but etcd is running on {', '.join(running)}, with "
             f"certificates from {issuer!r}",
             where=str(store.path),
-            hint="Do not rebuild the cluster: the members would reject the new CAs. If you changed "
-            "`cluster` in the spec, change it back. Otherwise point --pki at the "
-            'directory that contains the store, or see "The store is lost" in '
-            "`imagegen docs recovery`",
+            hint=_suggest_recovery(spec),
             kind="store-missing",
         )
+
+
+def _suggest_recovery(spec: Spec) -> str:
+    find_store = (
+        "If you changed `cluster` in the spec, change it back. Otherwise point --pki at the"
+        " directory that contains the store"
+    )
+    imports = spec.pki.imports
+    if imports and imports.ca and (imports.peer_ca or spec.pki.layout == "lab"):
+        return (
+            f"{find_store}. If it is lost, the spec's CAs can make a new one without an outage"
+            ' ("Only your CAs are left" in `imagegen docs recovery`):\n'
+            "  imagegen build SPEC\n"
+            "  imagegen store catch-up SPEC --ssh\n"
+            "  imagegen certs renew SPEC --ssh"
+        )
+    return (
+        f"Do not rebuild the cluster: the members would reject the new CAs. {find_store}, or see"
+        ' "The store is lost" in `imagegen docs recovery`'
+    )
 
 
 def _is_for_member(certificate: x509.Certificate, name: str, url: str) -> bool:

@@ -28,6 +28,7 @@ CLUSTERS: Mapping[str, Callable[[Testbed, int], str]] = {
     "ec2": clouds.boot_ec2,
     "hetzner": hetzner.boot_hetzner,
     "libvirt": libvirt.follow_page,
+    "libvirt-api": libvirt.run_example,
 }
 SINGLE_MEMBERS: Mapping[str, Callable[[Testbed], str]] = {
     "config-drive": hypervisors.boot_config_drive,
@@ -41,7 +42,7 @@ SINGLE_MEMBERS: Mapping[str, Callable[[Testbed], str]] = {
 }
 TARGETS = sorted({*CLUSTERS, *SINGLE_MEMBERS})
 #: These tests reach their members only as a user does, so they get the unchanged image.
-WITHOUT_AGENT = ("lab", "libvirt", "libvirt-steps")
+WITHOUT_AGENT = ("lab", "libvirt", "libvirt-api", "libvirt-steps")
 
 
 def main() -> int:

@@ -1,5 +1,6 @@
 """Boot one member as hypervisors do, with a static address and without DHCP."""
 
+import json
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -8,6 +9,7 @@ from tests.harness.virtual.cloud_image import add_file
 from tests.harness.virtual.host import run
 from tests.harness.virtual.scripted import script_first_member
 from tests.harness.virtual.testbed import Testbed, example
+from tests.targets.vcenter import DATASTORE, EXAMPLE, run_with_vcenter
 
 from .lifecycle import boot_twice, build_for
 
@@ -60,25 +62,34 @@ def _create_proxmox_iso(snippets: Path, iso: Path) -> Path:
 
 
 def boot_vsphere(testbed: Testbed) -> str:
-    """Start from guestinfo values, which the image's vmware-rpctool reads from QEMU."""
+    """Start from what the example program gives vCenter. vmware-rpctool reads it from QEMU."""
     tool = Path(__file__).with_name("vmware_rpctool.sh").read_text()
     image = add_file(testbed.image, "/usr/bin/vmware-rpctool", tool, mode=0o755)
     with build_for(replace(testbed, image=image), "vsphere", example(1)) as cluster:
         (member,) = cluster.members
-        folder = cluster.output / "members" / member.name / "vsphere"
-        values = {
-            "metadata": f"file={folder}/metadata",
-            "metadata.encoding": "string=base64",
-            "userdata": f"file={folder}/userdata",
-            "userdata.encoding": "string=gzip+base64",
-        }
+        values, member.machine.keys = _pass_through_vcenter(cluster.folder, member.name)
         # systemd-detect-virt believes the firmware only if the CPU does not name a hypervisor.
         options = ["-cpu", f"{testbed.image.release.architecture.cpu},hypervisor=off"]
         options += ["-smbios", "type=1,manufacturer=VMware,, Inc.,product=VMware Virtual Platform"]
         for key, value in values.items():
-            options += ["-fw_cfg", f"name=opt/guestinfo.{key},{value}"]
+            options += ["-fw_cfg", f"name=opt/{key},string={value}"]
         member.machine.options = options
         return boot_twice(cluster, "VMware", keeps_data_source=True)
+
+
+def _pass_through_vcenter(folder: Path, name: str) -> tuple[dict[str, str], Path]:
+    """Run the example against the simulator. Return a VM's guestinfo, and the ISO in its drive."""
+    run_with_vcenter(
+        folder,
+        f"{EXAMPLE} --ca-file vcsim.pem spec.yaml",
+        f"govc vm.info -e -json {name} >vm.json",
+        f"iso=$(govc device.info -json -vm {name} 'cdrom-*' | grep -om 1 '[^ ]*[.]iso')",
+        f'govc datastore.download -ds {DATASTORE} "$iso" inserted.iso',
+    )
+    (machine,) = json.loads((folder / "vm.json").read_text())["virtualMachines"]
+    settings = {item["key"]: item["value"] for item in machine["config"]["extraConfig"]}
+    guestinfo = {key: value for key, value in settings.items() if key.startswith("guestinfo.")}
+    return guestinfo, folder / "inserted.iso"
 
 
 def boot_qemu(testbed: Testbed) -> str:

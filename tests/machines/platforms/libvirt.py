@@ -24,6 +24,7 @@ from tests.harness.virtual.host import BootError, install_packages, run, wait_fo
 from tests.harness.virtual.image import Image
 from tests.harness.virtual.network import end
 from tests.harness.virtual.testbed import Testbed
+from tests.targets.isolation import interrupt_after_first_line
 
 from ..drill import require
 
@@ -137,6 +138,41 @@ def follow_printed_steps(testbed: Testbed) -> str:
         value = host.etcdctl("get", "/proof", "--print-value-only").strip()
         require(value == "kept", f"after the host's boot, the value is {value!r}")
     return f"healthy after {len(printed)} printed commands, and again after the host's boot"
+
+
+def run_example(testbed: Testbed, members: int) -> str:
+    """Interrupt the example program after its first VM, and run it again."""
+    page = read_walkthrough(testbed.image.release.distribution, members)
+    install_packages((*page.packages, "procps", "python3-libvirt", "sudo"))
+    _prepare_home(testbed.work, testbed.image, page)
+    run(
+        "/usr/bin/python3",
+        "-m",
+        "venv",
+        "--without-pip",
+        "--system-site-packages",
+        f"{testbed.work}/venv",
+    )
+    shutil.copy(ROOT / "examples/api/create_on_libvirt.py", testbed.work / "home")
+    (example,) = re.findall(r"\$ (python create_on_libvirt.*)", (ROOT / "docs/api.md").read_text())
+    preparation = [line for line in page.commands if re.match("export|virsh|imagegen init", line)]
+    with _open_host(testbed.work, testbed.image) as host:
+        host.log_in(*page.preparation, "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519")
+        host.log_in(
+            f"sudo mv {page.image_name} /var/lib/libvirt/images/debian-13.qcow2",
+            *preparation,
+            "echo 'data_disk: {device: /dev/disk/by-id/virtio-etcd-data}' >>cluster.yaml",
+            "echo 'secrets: split' >>cluster.yaml",
+            interrupt_after_first_line(example),
+        )
+        names, first = host.virsh("list", "--all", "--name"), host.virsh("dumpxml", "demo-1")
+        require(names.split() == ["demo-1"], f"after the interruption: {names}")
+        host.log_in(example, timeout=900)
+        require(host.virsh("dumpxml", "demo-1") == first, "the first VM has changed")
+        size = host.virsh("vol-info", "--bytes", "--pool", "default", "demo.demo-1.qcow2")
+        require(str(20 << 30) in size, size)
+        host.log_in("imagegen status cluster.yaml --wait 30m", timeout=FIRST_BOOT)
+    return f"{members} healthy after the second run, with data disks and key disks"
 
 
 def _check_guest(host: Host) -> None:

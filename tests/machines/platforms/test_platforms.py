@@ -13,7 +13,11 @@ def test_only_targets_that_boot_are_called_booted() -> None:
     rows = [row for row in read_section("tested", "Targets").splitlines() if "| booted" in row]
     booted = set(list_inline_code("\n".join(rows)))
     assert booted == {name for name, t in list_targets().items() if t.proof is Proof.BOOTED}
-    assert booted == {*TARGETS, "existing", "nocloud-dir", "nocloud-iso"} - {"lab", "libvirt-steps"}
+    assert booted == {*TARGETS, "existing", "nocloud-dir", "nocloud-iso"} - {
+        "lab",
+        "libvirt-api",
+        "libvirt-steps",
+    }
 
 
 def test_the_libvirt_page_needs_no_checkout() -> None:

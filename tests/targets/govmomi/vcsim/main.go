@@ -1,12 +1,14 @@
 // vcsim simulates a vCenter with a cluster of three hosts and two datastores on 127.0.0.1:443.
-// It prints a line when it is ready.
+// It writes its certificate to vcsim.pem, and prints a line when it is ready.
 package main
 
 import (
 	"crypto/tls"
+	"encoding/pem"
 	"fmt"
 	"log"
 	"net/url"
+	"os"
 
 	"github.com/vmware/govmomi/simulator"
 )
@@ -19,6 +21,11 @@ func main() {
 	}
 	model.Service.TLS = new(tls.Config)
 	model.Service.Listen = &url.URL{Host: "127.0.0.1:443"}
-	fmt.Println(model.Service.NewServer().URL)
+	server := model.Service.NewServer()
+	certificate := pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}
+	if err := os.WriteFile("vcsim.pem", pem.EncodeToMemory(&certificate), 0o644); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(server.URL)
 	serveGuest(model)
 }

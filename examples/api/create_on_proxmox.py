@@ -1,0 +1,116 @@
+"""Create the missing members of a cluster on Proxmox VE 8 or newer, with only an API token.
+
+Needs `pip install proxmoxer requests`, and PROXMOX_TOKEN='USER@REALM!NAME=SECRET'.
+"""
+
+import argparse
+import io
+import os
+import re
+import sys
+
+from proxmoxer import ProxmoxAPI, ResourceException
+from proxmoxer.tools import Tasks
+
+from imagegen import ImagegenError, MemberSeed, build_seeds
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("spec")
+parser.add_argument("--host", required=True, help="HOST or HOST:PORT of the API")
+parser.add_argument("--ca-file", help="the API's CA, such as a copy of pve-root-ca.pem")
+parser.add_argument("--nodes", required=True, nargs="+", help="one for each member")
+parser.add_argument("--image", required=True, help="a volume, such as local:import/debian.qcow2")
+parser.add_argument("--storage", default="local-lvm", help="for disks")
+parser.add_argument("--iso-storage", default="local")
+parser.add_argument("--bridges", nargs="+", default=["vmbr0"], help="one for each NIC")
+site = parser.parse_args()
+
+
+def connect() -> ProxmoxAPI:
+    """Return the API, whose certificate is checked."""
+    token = re.fullmatch(r"(.+)!(.+)=(.+)", os.environ.get("PROXMOX_TOKEN", ""))
+    if not token:
+        sys.exit("error: set PROXMOX_TOKEN to USER@REALM!NAME=SECRET")
+    login = {"user": token[1], "token_name": token[2], "token_value": token[3]}
+    return ProxmoxAPI(site.host, **login, verify_ssl=site.ca_file or True, timeout=120)
+
+
+def wait(api: ProxmoxAPI, task: str) -> None:
+    """Wait until a task has succeeded."""
+    status = Tasks.blocking_status(api, task, timeout=3600) or {"exitstatus": "still running"}
+    if not status["exitstatus"].startswith(("OK", "WARNINGS")):
+        sys.exit(f"error: {task}: {status['exitstatus']}")
+
+
+def list_vms(api: ProxmoxAPI) -> dict[str, tuple[str, int]]:
+    """Return the node and the ID of each VM by its name."""
+    if "VM.Audit" not in api.access.permissions.get(path="/vms").get("/vms", {}):
+        sys.exit("error: the token needs VM.Audit on /vms, to see which VMs exist")
+    online = [node["node"] for node in api.nodes.get() if node["status"] == "online"]
+    vms = [(node, vm) for node in {*online, *site.nodes} for vm in api.nodes(node).qemu.get()]
+    if any(vm.get("lock") == "create" for _, vm in vms):
+        sys.exit(
+            "error: a VM is still being created, and does not have a name yet; try again later"
+        )
+    return {vm.get("name"): (node, vm["vmid"]) for node, vm in vms}
+
+
+def create_vm(api: ProxmoxAPI, node: str, member: MemberSeed, name: str) -> tuple[str, int]:
+    """Upload a member's ISOs and create its VM. Return the node and the ID."""
+    devices = {"virtio0": f"{site.storage}:0,import-from={site.image}"}
+    if member.has_data_disk:
+        serial = member.data_disk_serial or "data"
+        devices["virtio1"] = f"{site.storage}:{member.disk_gib},serial={serial}"
+    for index, mac in enumerate(member.macs):
+        devices[f"net{index}"] = f"virtio={mac},bridge={site.bridges[index]}"
+    for index, (file_name, content) in enumerate(member.isos.items(), start=1):
+        file = io.BytesIO(content)
+        file.name = file_name
+        storage = api.nodes(node).storage(site.iso_storage)
+        wait(api, storage.upload.post(content="iso", filename=file))
+        devices[f"scsi{index}"] = f"{site.iso_storage}:iso/{file_name},media=cdrom"
+    size = {"cores": member.cores, "memory": member.memory_mib, "cpu": "host"}
+    system = {"ostype": "l26", "scsihw": "virtio-scsi-pci", "serial0": "socket"}
+    vmid = int(api.cluster.nextid.get())
+    settings = {"name": name, "boot": "order=virtio0", **size, **system, **devices}
+    wait(api, api.nodes(node).qemu.post(vmid=vmid, **settings))
+    return node, vmid
+
+
+def finish_vm(api: ProxmoxAPI, node: str, vmid: int, member: MemberSeed) -> None:
+    """Enlarge the disk, start the VM, and give it the member's name."""
+    vm = api.nodes(node).qemu(vmid)
+    state = vm.status.current.get()
+    if state["maxdisk"] < member.disk_gib << 30:
+        wait(api, vm.resize.put(disk="virtio0", size=f"{member.disk_gib}G"))
+    if state["status"] != "running":
+        wait(api, vm.status.start.post())
+    vm.config.put(name=member.name, onboot=1)
+
+
+def main() -> None:
+    """Build the seeds, and create a VM for each member that lacks one."""
+    api = connect()
+    vms = list_vms(api)
+    seeds = build_seeds(site.spec, target="nocloud-iso")
+    for warning in seeds.warnings:
+        print(warning, file=sys.stderr)
+    for number, member in enumerate(seeds.members):
+        if member.name in vms:
+            print(f"{member.name}: exists")
+            continue
+        if len(site.bridges) < len(member.macs):
+            sys.exit(f"error: {member.name} has {len(member.macs)} NICs; pass as many --bridges")
+        # By this name, the next run finds a VM whose creation was interrupted.
+        draft, node = member.upload_name("unfinished"), site.nodes[number % len(site.nodes)]
+        node, vmid = vms.get(draft) or create_vm(api, node, member, draft)
+        finish_vm(api, node, vmid, member)
+        print(f"{member.name}: started as VM {vmid} on {node}", flush=True)
+        if member.needs_send_keys:
+            print(f"{member.name}: waits for `imagegen member send-keys`")
+
+
+try:
+    main()
+except (ImagegenError, ResourceException, OSError) as error:
+    sys.exit(str(error))

@@ -1,0 +1,129 @@
+"""Clone the missing members of a cluster from a template with cloud-init and open-vm-tools.
+
+Needs `pip install pyvmomi requests`, and the account in VSPHERE_USER and VSPHERE_PASSWORD.
+"""
+
+import argparse
+import os
+import ssl
+import sys
+from collections.abc import Iterator
+from typing import Any
+
+import requests
+from pyVim.connect import SmartConnect
+from pyVim.task import WaitForTask
+from pyVmomi import vim, vmodl
+
+from imagegen import ImagegenError, MemberSeed, build_seeds
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("spec")
+parser.add_argument("--vcenter", required=True)
+parser.add_argument("--ca-file", help="vCenter's CA")
+parser.add_argument("--datacenter", required=True)
+parser.add_argument("--datastore", required=True)
+parser.add_argument("--template", required=True, help="with one disk, and the members' networks")
+parser.add_argument("--hosts", required=True, nargs="+", help="one for each member")
+site = parser.parse_args()
+Device, Change = vim.vm.device, vim.vm.device.VirtualDeviceSpec
+
+
+def list_objects(api: vim.ServiceInstance, parent: Any, kind: type) -> dict[str, Any]:
+    """Return the objects of one kind by their names."""
+    view = api.content.viewManager.CreateContainerView(parent, [kind], recursive=True)
+    return {item.name: item for item in view.view}
+
+
+def find(api: vim.ServiceInstance, parent: Any, kind: type, name: str) -> Any:
+    """Return an object that must exist."""
+    return list_objects(api, parent, kind).get(name) or sys.exit(f"error: {name} is not in vCenter")
+
+
+def upload_iso(api: vim.ServiceInstance, name: str, content: bytes) -> None:
+    """Upload an ISO to the top of the datastore."""
+    requests.put(
+        f"https://{site.vcenter}/folder/{name}",
+        params={"dcPath": site.datacenter, "dsName": site.datastore},
+        headers={"Cookie": api._stub.cookie},
+        data=content,
+        verify=site.ca_file or True,
+        timeout=600,
+    ).raise_for_status()
+
+
+def list_changes(devices: list[Any], member: MemberSeed) -> Iterator[Change]:
+    """Yield the changes to a template's devices."""
+    nics = [device for device in devices if isinstance(device, Device.VirtualEthernetCard)]
+    disks = [device for device in devices if isinstance(device, Device.VirtualDisk)]
+    if len(disks) != 1 or len(nics) != len(member.macs):
+        sys.exit(f"error: {member.name} needs a template with 1 disk and {len(member.macs)} NIC(s)")
+    for nic, mac in zip(nics, member.macs, strict=True):
+        nic.addressType, nic.macAddress = "manual", mac
+        yield Change(operation="edit", device=nic)
+    root, size = disks[0], member.disk_gib << 30
+    if root.capacityInBytes < size:
+        root.capacityInBytes, root.capacityInKB = size, size >> 10
+        yield Change(operation="edit", device=root)
+    if member.has_data_disk:
+        disk = Device.VirtualDisk(key=-1, capacityInKB=size >> 10)
+        disk.controllerKey, disk.unitNumber = root.controllerKey, root.unitNumber + 1
+        disk.backing = Device.VirtualDisk.FlatVer2BackingInfo(diskMode="persistent")
+        yield Change(operation="add", fileOperation="create", device=disk)
+    controllers = [item.key for item in devices if isinstance(item, Device.VirtualIDEController)]
+    used = {(device.controllerKey, device.unitNumber) for device in devices}
+    free = [(key, unit) for key in controllers for unit in (0, 1) if (key, unit) not in used]
+    for index, name in enumerate(member.isos):
+        drive = Device.VirtualCdrom(key=-2 - index)
+        drive.controllerKey, drive.unitNumber = free[index]
+        drive.backing = Device.VirtualCdrom.IsoBackingInfo(fileName=f"[{site.datastore}] {name}")
+        drive.connectable = Device.VirtualDevice.ConnectInfo(startConnected=True)
+        yield Change(operation="add", device=drive)
+
+
+def create_vm(api: vim.ServiceInstance, datacenter: Any, host: Any, member: MemberSeed) -> None:
+    """Clone, configure and start a VM in one task, which an interruption cannot leave half done."""
+    template = find(api, datacenter, vim.VirtualMachine, site.template)
+    datastore = find(api, datacenter, vim.Datastore, site.datastore)
+    config = vim.vm.ConfigSpec(
+        numCPUs=member.cores,
+        numCoresPerSocket=member.cores,
+        memoryMB=member.memory_mib,
+        deviceChange=list(list_changes(template.config.hardware.device, member)),
+        extraConfig=[vim.option.OptionValue(key=k, value=v) for k, v in member.guestinfo.items()],
+        vAppConfigRemoved=True,  # cloud-init before 25.1 would prefer it to guestinfo
+    )
+    for name, content in member.isos.items():
+        upload_iso(api, name, content)
+    place = vim.vm.RelocateSpec(host=host, pool=host.parent.resourcePool, datastore=datastore)
+    clone = vim.vm.CloneSpec(location=place, config=config, powerOn=True)
+    WaitForTask(template.Clone(folder=datacenter.vmFolder, name=member.name, spec=clone))
+
+
+def main() -> None:
+    """Build the seeds, and create a VM for each member that lacks one."""
+    user, password = os.environ.get("VSPHERE_USER", ""), os.environ.get("VSPHERE_PASSWORD", "")
+    tls = ssl.create_default_context(cafile=site.ca_file)
+    api = SmartConnect(host=site.vcenter, user=user, pwd=password, sslContext=tls)
+    datacenter = find(api, api.content.rootFolder, vim.Datacenter, site.datacenter)
+    hosts = [find(api, datacenter, vim.HostSystem, name) for name in site.hosts]
+    existing = list_objects(api, datacenter, vim.VirtualMachine)
+    seeds = build_seeds(site.spec, target="vsphere")
+    for warning in seeds.warnings:
+        print(warning, file=sys.stderr)
+    for number, member in enumerate(seeds.members):
+        if member.name in existing:
+            print(f"{member.name}: exists")
+            continue
+        create_vm(api, datacenter, hosts[number % len(hosts)], member)
+        print(f"{member.name}: started", flush=True)
+        if member.needs_send_keys:
+            print(f"{member.name}: waits for `imagegen member send-keys`")
+
+
+try:
+    main()
+except (ImagegenError, OSError) as error:
+    sys.exit(str(error))
+except vmodl.MethodFault as fault:
+    sys.exit(f"error: {fault.msg or type(fault).__name__}")

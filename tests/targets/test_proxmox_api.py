@@ -1,0 +1,97 @@
+"""Run the example for Proxmox VE and the CI job of docs/api.md against a substitute API."""
+
+import json
+import re
+import shlex
+import shutil
+
+import pytest
+import yaml
+
+from tests.conftest import EXAMPLES, ROOT, require_program
+from tests.docs.pages import list_blocks
+from tests.helpers.command import spec_of, tree
+from tests.targets.isolation import interrupt_after_first_line, run_isolated
+from tests.targets.proxmox_api import TOKEN
+
+pytestmark = pytest.mark.clients
+
+PAGE = (ROOT / "docs/api.md").read_text().replace("--host pve1", "--host 127.0.0.1")
+[EXAMPLE] = re.findall(r"\$ (python create_on_proxmox.*)", PAGE)
+PRIVILEGES = set(re.findall(r"`(\S+)`", re.findall("A token with .*", PAGE)[0]))
+START = """
+    ip link set lo up
+    openssl req -x509 -newkey rsa:2048 -nodes -keyout pve.key -out pve.pem -subj /CN=pve \
+        -addext subjectAltName=IP:127.0.0.1 2>api.log
+    read -r _ < <(exec python -m tests.targets.proxmox_api {} 2>api.log)
+    trap "kill $!" EXIT
+    export REQUESTS_CA_BUNDLE=$PWD/pve.pem
+"""
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Return a function that runs commands beside the API, and returns their errors and the VMs."""
+    pytest.importorskip("proxmoxer")
+    shutil.copy(EXAMPLES / "api/create_on_proxmox.py", tmp_path)
+    disk = "data_disk: {device: /dev/disk/by-id/virtio-fast}\n"
+    (tmp_path / "cluster.yaml").write_text(spec_of("c") + disk)
+    (tmp_path / "vms.json").write_text("{}")
+
+    def run(*commands, without="", status=0):
+        script = "\n".join((START.format(shlex.join(PRIVILEGES - {without})), *commands))
+        done = run_isolated(tmp_path, "bash", "-eo", "pipefail", "-c", script, PROXMOX_TOKEN=TOKEN)
+        assert (done.returncode, "Traceback" in done.stderr) == (status, False), done.stderr
+        return done.stderr, list(json.loads((tmp_path / "vms.json").read_text()).values())
+
+    return run
+
+
+def test_each_member_gets_its_own_seed_after_an_interruption(run, tmp_path):
+    _, [first] = run(interrupt_after_first_line(EXAMPLE))
+    _, vms = run(EXAMPLE, "imagegen build cluster.yaml")
+    assert vms[0] == first
+    assert [(vm["name"], vm["node"]) for vm in vms] == [(f"c-{n}", f"pve{n}") for n in "123"]
+    for vm in vms:
+        [iso] = re.findall("iso/(.*),", vm["scsi1"])
+        seed = tmp_path / "out/c/members" / vm["name"] / "seed.iso"
+        assert (tmp_path / iso).read_bytes() == seed.read_bytes()
+        assert (vm["status"], vm["memory"], vm["maxdisk"]) == ("running", "4096", 20 << 30)
+        assert vm["virtio1"].endswith(":20,serial=fast")
+
+
+def test_an_unfinished_vm_is_completed(run):
+    errors, _ = run(EXAMPLE, without="VM.PowerMgmt", status=1)
+    assert "VM.PowerMgmt" in errors
+    assert [vm["status"] for vm in run(EXAMPLE)[1]] == ["running"] * 3
+
+
+@pytest.mark.parametrize(
+    ("command", "without", "reason"),
+    [
+        (f"env -u REQUESTS_CA_BUNDLE {EXAMPLE}", "", "CERTIFICATE_VERIFY_FAILED"),
+        (f"{EXAMPLE} --image /root/debian.qcow2", "", "root"),
+        (f"{EXAMPLE} --image local:import/typo.qcow2", "", "qmcreate"),
+        (EXAMPLE, "VM.Audit", "VM.Audit"),
+    ],
+)
+def test_a_refusal_is_reported(run, command, without, reason):
+    errors, vms = run(command, without=without, status=1)
+    assert (reason in errors, vms) == (True, [])
+
+
+def test_the_ci_job_gives_the_same_seeds_from_empty_folders(run, tmp_path):
+    require_program("age")
+    [workflow] = (yaml.safe_load(text) for kind, text in list_blocks(PAGE) if kind == "yaml")
+    *steps, clean_up = (step["run"] for step in workflow["jobs"]["create"]["steps"][1:])
+    run(
+        "age-keygen --output key; git init --initial-branch main; git add cluster.yaml *.py",
+        "git -c user.name=a -c user.email=a@b commit --message first; git clone --bare . origin",
+    )
+    for job in ("one", "two"):
+        checkout = f"export STORE_KEY=$(cat key); git clone origin {job}; cd {job}"
+        _, vms = run(checkout, *steps, "cp -r out/c/members seeds", clean_up)
+        assert len(vms) == 3
+    assert tree(tmp_path / "one/seeds") == tree(tmp_path / "two/seeds")
+    seed = tmp_path / "two/seeds/c-1/seed.iso"
+    assert seed.read_bytes() == (tmp_path / "c.c-1.seed.iso").read_bytes()
