@@ -79,7 +79,7 @@ test-newest: venv  ## the same with the newest versions, also beyond the limits 
 
 # Python finds these versions first, and all other packages in the environment. The tests use every
 # dependency: they build, check and inspect clusters, and connect to simulated members.
-DEPENDENCIES = sed -n '/^dependencies/,/^]/s/^ *"\([^"]*\)".*/\1/p' pyproject.toml
+DEPENDENCIES = sed -n '/^dependencies/,/^]/s/^ *"\([^";]*\)".*/\1/p' pyproject.toml
 define test_with
 	rm -rf $(VENV)/$@
 	$(PIP) --target $(VENV)/$@ $(1)

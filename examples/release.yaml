@@ -18,9 +18,9 @@ etcd:
 install:
   mode: release
   release:
-    version: "3.7.4"
+    version: "3.7.5"
     # Replace these digests: download the archives, compare them with the digests in the release
-    # announcement, then run: imagegen pin etcd-v3.7.4-linux-*.tar.gz
+    # announcement, then run: imagegen pin etcd-v3.7.5-linux-*.tar.gz
     sha256:
       amd64: "0000000000000000000000000000000000000000000000000000000000000000"
       arm64: "0000000000000000000000000000000000000000000000000000000000000000"
@@ -43,7 +43,7 @@ install:
 #
 #   mode: bundle
 #   bundle:
-#     - {file: etcd-v3.7.4-linux-amd64.tar.gz, sha256: ...}
+#     - {file: etcd-v3.7.5-linux-amd64.tar.gz, sha256: ...}
 #
 # A bundle can also contain packages. Add every package that the image lacks:
 #

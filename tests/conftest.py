@@ -9,7 +9,7 @@ import subprocess
 from collections import defaultdict
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import cache, lru_cache
 from pathlib import Path
 
 import pytest
@@ -72,7 +72,22 @@ def require_program(name: str) -> str:
     path = shutil.which(name) or shutil.which(name, path="/usr/sbin:/sbin")
     if not path:
         pytest.skip(f"{name} is not installed")
+    if name == "openssl" and _read_version(path, "version").startswith(("LibreSSL", "OpenSSL 1")):
+        pytest.skip("OpenSSL 3 is not installed")  # macOS has LibreSSL, which lacks options
     return path
+
+
+def require_current_bash() -> str:
+    """Return the path of bash, or skip the test with the bash 3.2 of macOS."""
+    path = require_program("bash")
+    if "version 3." in _read_version(path, "--version").partition("\n")[0]:
+        pytest.skip("bash 4 is not installed")
+    return path
+
+
+@cache
+def _read_version(*command: str) -> str:
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
 def require_namespace(*options: str) -> None:
@@ -114,6 +129,7 @@ def _skip_syncs(request: pytest.FixtureRequest) -> Iterator[None]:
         is_marked = request.node.get_closest_marker
         if is_marked("slow") or not any(map(is_marked, ("programs", *OWN_SUITES))):
             patch.setattr(os, "fsync", lambda _: None)
+            patch.delattr("fcntl.F_FULLFSYNC", raising=False)  # macOS then uses fsync too
         yield
 
 

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.conftest import ROOT, require_program
+from tests.conftest import ROOT, require_current_bash
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ def test_a_run_that_ends_early_does_not_report_success(tmp_path, step, summary):
     (tmp_path / "apt-get").write_text(f"#!/bin/sh\n{step}\nsleep 0.2\nexit 1\n")
     (tmp_path / "apt-get").chmod(0o755)
     environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TMPDIR": str(tmp_path)}
-    command = (require_program("bash"), ROOT / ".ci/run")
+    command = (require_current_bash(), ROOT / ".ci/run")
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode
     assert done.stdout.splitlines()[-1].startswith(f"== {summary} after")

@@ -11,12 +11,15 @@ concurrency:
   cancel-in-progress: true
 jobs:
   test:
-    runs-on: ubuntu-24.04
+    runs-on: ${{ matrix.system }}
     timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        system: [ubuntu-24.04]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        include:
+          - {system: macos-latest, python: "3.14"}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -27,4 +30,5 @@ jobs:
           cache: pip
           cache-dependency-path: .ci/pins/*.txt
       - run: make lint
-      - run: make test
+        if: runner.os == 'Linux'
+      - run: make demo test

@@ -72,7 +72,8 @@ def set_mode(descriptor: int, mode: int) -> None:
 
 def has_modes(directory: Path) -> bool:
     """Tell whether a directory's file system keeps modes. Assume so if it is not writable."""
-    with suppress(OSError), tempfile.TemporaryFile(dir=directory) as file:
+    # The file has a name, because WSL cannot examine a deleted file on a Windows drive.
+    with suppress(OSError), tempfile.NamedTemporaryFile(dir=directory, prefix=".") as file:
         set_mode(file.fileno(), PRIVATE)
         return os.fstat(file.fileno()).st_mode & 0o777 == PRIVATE
     return True

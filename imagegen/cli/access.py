@@ -1,5 +1,6 @@
 """Decide how a command reaches its cluster."""
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -8,14 +9,19 @@ from pathlib import Path
 import typer
 
 from imagegen.base.problems import ImagegenError, create_note
+from imagegen.cli.display.output import print_notes
 from imagegen.cli.display.screen import SCREEN
+from imagegen.cli.groups import running_parameters
 from imagegen.cli.inputs import read_password
 from imagegen.live.access.direct import RouteWitness
 from imagegen.live.access.machines import list_machines
 from imagegen.live.access.member_access import MemberAccess
 from imagegen.live.client import CallerFactory, caller_as, create_caller
 from imagegen.live.errors import NO_ROUTE_HINT
+from imagegen.live.sightings import record_sightings
 from imagegen.specification.model import Spec
+from imagegen.store.state_files import HAS_RUN
+from imagegen.store.store import Store
 
 
 def choose_caller(user: str | None, password_file: Path | None) -> CallerFactory:
@@ -36,10 +42,35 @@ def open_access(spec: Spec, pki: Path) -> MemberAccess:
 
 
 @contextmanager
+def keep_proof(spec: Spec, pki: Path, who: CallerFactory) -> Iterator[CallerFactory]:
+    """Yield a factory whose clients prove that the cluster has run, unless nothing may be saved."""
+    if running_parameters.get("dry_run") or running_parameters.get("frozen_store"):
+        yield who
+        return
+    store = Store(pki, spec.cluster)
+    file = store.path / HAS_RUN
+    is_new = not os.path.lexists(file)  # the command itself explains an unreadable store
+    try:
+        with record_sightings(store, who) as recording:
+            yield recording
+    finally:
+        if is_new and os.path.lexists(file):
+            print_notes(
+                [f"wrote {file}, which protects the cluster; commit it if the store is in git"]
+            )
+
+
+@contextmanager
 def reach_cluster(
     spec: Spec, pki: Path, who: CallerFactory = create_caller, *, ssh: bool
 ) -> Iterator[CallerFactory]:
     """Yield a factory for clients. With ``ssh`` or a jump host, they do not need a route."""
+    with keep_proof(spec, pki, who) as recording, _route(spec, pki, recording, ssh=ssh) as routed:
+        yield routed
+
+
+@contextmanager
+def _route(spec: Spec, pki: Path, who: CallerFactory, *, ssh: bool) -> Iterator[CallerFactory]:
     if ssh or spec.ssh.jump_host:
         with open_access(spec, pki) as access:
             yield access.route(who)

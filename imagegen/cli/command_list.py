@@ -38,7 +38,7 @@ COMMANDS: dict[str, Command | Group] = {
         "Print the JSON Schema for specs or for --json output.", "> cluster.schema.json"
     ),
     "pin": Command(
-        "Pin local etcd archives or packages by SHA-256.", "etcd-v3.7.4-linux-amd64.tar.gz"
+        "Pin local etcd archives or packages by SHA-256.", "etcd-v3.7.5-linux-amd64.tar.gz"
     ),
     "templates": Group(
         "Export the templates of the cloud-init documents.",

@@ -38,11 +38,14 @@ def _is_spec(path: Path) -> bool:
     return False
 
 
-def choose_spec(context: Any, argument: Any) -> str | list[str] | None:
+def choose_spec(context: Any, argument: Any) -> str | list[str]:
     """Return the default for a missing SPEC. With several specs, the user has to name one."""
     specs = list_specs()
-    if DEFAULT_SPEC not in specs:
-        return None
-    if len(specs) > 1:
+    if not specs:
+        context.fail(
+            f"Missing argument 'SPEC': this directory has no {DEFAULT_SPEC}. Name a spec, or create"
+            " one with `imagegen init`."
+        )
+    if specs != [DEFAULT_SPEC]:
         context.fail(f"Missing argument 'SPEC': this directory has {', '.join(specs)}.")
     return DEFAULT_SPEC if argument.nargs == 1 else specs

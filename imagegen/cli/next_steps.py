@@ -20,6 +20,7 @@ from imagegen.cli.machine_steps import (
 from imagegen.cli.parameters import format_command
 from imagegen.cli.seed_changes import select_applied, select_ignored, summarize_changes
 from imagegen.cluster.cluster import Member
+from imagegen.cluster.identity import read_generation
 from imagegen.documents import guest
 from imagegen.documents.output_names import (
     CLIENT,
@@ -27,7 +28,7 @@ from imagegen.documents.output_names import (
     get_member_folder,
 )
 from imagegen.etcd.destructive_advice import suggest_start_over
-from imagegen.output.changes import OTHER_VERSION, ChangeEffect
+from imagegen.output.changes import ChangeEffect
 from imagegen.output.key_files import find_key_files
 from imagegen.output.stale_seeds import DEADLINE_PASSED, NOT_BUILT
 from imagegen.pki.model import DEFAULT_CLIENT
@@ -53,8 +54,9 @@ def _list_effects(build: Build) -> Iterator[str]:
     """Yield what the changes of the seeds mean for machines that may have booted."""
     changes = build.built.seed_changes
     # A new version of imagegen changes user-data by itself, but keeps network-config.
-    has_new_version = any(problem.kind == OTHER_VERSION for problem in build.built.problems)
-    is_upgrade = has_new_version and all(change.what != "network-config" for change in changes)
+    is_upgrade = build.built.is_upgrade and all(
+        change.what != "network-config" for change in changes
+    )
     if ignored := select_ignored(changes):
         yield f"  {summarize_changes(ignored)} A machine that has booted ignores that."
     if ignored and build.session.is_draft and not is_upgrade:  # this covers all other changes
@@ -169,19 +171,46 @@ def _format_for_running(build: Build) -> str:
         "that added the member."
         for name in joining
     ]
+    rebooting = [name for name in _list_new_generations(build) if name not in joining]
+    steps += (_format_new_generation(build, name) for name in rebooting)
     if build.built.differs_from_members:
         steps.append(
             "If you have changed etcd settings and not applied them yet:"
             + build.format_command("apply SPEC --ssh")
         )
     steps += _list_client_steps(build)
-    steps += _list_key_steps(build, key_files, joining)
+    steps += _list_key_steps(build, key_files, [*joining, *rebooting])
     if build.built.notes:
         steps.append(_format_backup(build))
     state = f"{build.name} is already running. This build does not affect the running members."
+    if rebooting:
+        state = f"{build.name} is already running. Reboot only one member at a time."
     if ignored := select_ignored(build.built.seed_changes):
         state += f"\n{summarize_changes(ignored)} Only new machines get that."
     return "\n".join(("", state, *(("Next:", *_number(steps)) if steps else ())))
+
+
+def _list_new_generations(build: Build) -> list[str]:
+    """Return the members whose machines are to boot again, with their new seeds."""
+    if build.has_machines or "terraform" in build.built.targets:
+        return []
+    return [
+        change.member
+        for change in build.built.seed_changes
+        if change.effect is ChangeEffect.FIRST_BOOT and change.before
+        if read_generation(change.before) != read_generation(change.after)
+    ]
+
+
+def _format_new_generation(build: Build, name: str) -> str:
+    [member] = (member for member in build.built.cluster.members if member.name == name)
+    step = f"Give {name} its new seed from {build.format_path(get_member_folder(name))}."
+    if build.spec.after_boot == "scrub":
+        step += f" Delete {guest.CLOUD_INIT_OFF} on its machine."
+    return (
+        f"{step} Reboot it, and remove the seed once it is healthy. It gets new SSH host keys:"
+        f"{COMMAND}{_format_keygen(build, member)}{build.format_command('status SPEC --wait 15m')}"
+    )
 
 
 def _number(steps: Iterable[str]) -> list[str]:

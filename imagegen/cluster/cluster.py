@@ -20,6 +20,7 @@ from imagegen.cluster.identity import (
     compute_instance_id,
 )
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id
+from imagegen.specification.cloud_config.placeholders import fill_placeholders
 from imagegen.specification.model import MemberSpec, MetricsSpec, Spec
 from imagegen.specification.setting_types import Address
 
@@ -386,11 +387,12 @@ class Cluster:
             "ETCD_PEER_CRL_FILE": self.peer_crl_path if peer_crl else None,
         }
         settings |= {name: value for name, value in optional.items() if value}
-        return self._merge_explicit(settings)
+        return self._merge_explicit(member, settings)
 
-    def _merge_explicit(self, settings: dict[str, str]) -> Mapping[str, str]:
+    def _merge_explicit(self, member: Member, settings: dict[str, str]) -> Mapping[str, str]:
         """Add defaults and the operator's settings, which cannot override the required ones."""
-        explicit = self.spec.etcd.explicit_variables
+        values = member.plan.get_placeholder_values(self.name, self.spec.domain)
+        explicit: dict[str, str] = fill_placeholders(self.spec.etcd.explicit_variables, values)
         raise_errors(
             Problem(
                 where=f"etcd.settings.{name}",

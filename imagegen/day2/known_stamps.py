@@ -22,7 +22,7 @@ def read_known_stamps(expected: ExpectedCluster, spec_path: Path, now: datetime)
     loaded = LoadedSpec(path=spec_path, spec=spec, imported=None, problems=())
     with suppress(ImagegenError):
         if spec.backup:
-            secrets, _ = read_backup_secrets(spec, spec_path.parent)
+            secrets = read_backup_secrets(spec, spec_path.parent).contents
             loaded = replace(loaded, backup_secrets=secrets)
         return Session(loaded, Options(now=now, pki=expected.store_path.parent)).known_stamps
     return expected.stamps

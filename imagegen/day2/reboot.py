@@ -17,7 +17,7 @@ from imagegen.day2.rollout.ssh import LOST
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version
 from imagegen.live.access.direct import find_source_address
-from imagegen.live.access.ssh_errors import SshError
+from imagegen.live.access.ssh_errors import NEW_HOST_KEY, SshError
 from imagegen.live.report import StatusReport
 from imagegen.output.existing_machines import list_existing_members
 from imagegen.output.session import Session
@@ -243,6 +243,8 @@ def _reboot(rollout: Rollout, name: str, say: Callable[[str], object]) -> None:
             host.connect()
         except SshError as error:
             problem = error.problems[0].what
+            if NEW_HOST_KEY in problem:  # as after a new seed; waiting does not help
+                raise
         else:
             if host.boot_id != boot_id:
                 return

@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 from shlex import quote
 from urllib.parse import urlsplit
 
-from imagegen.base.problems import Problem, create_note
+from imagegen.base.problems import ImagegenError, Problem, create_note
 from imagegen.cluster.cluster import Cluster, format_url_host
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources
@@ -25,6 +25,10 @@ SECRETS: Mapping[str, str] = {
     "ssh_key_file": guest.BACKUP_SSH_KEY,
     "ca_file": guest.BACKUP_CA,
 }
+GET_FILE_BACK = (
+    "Get this file back from your safe copy, or from a member's /etc/imagegen. Do not create a new"
+    " one: the repository would reject it"
+)
 SECRET_PATHS = (*SECRETS.values(), guest.BACKUP_KEY)
 #: File names of all secrets, on the member and on the disk with its private keys.
 SECRET_NAMES = frozenset(PurePosixPath(path).name for path in SECRET_PATHS)
@@ -57,8 +61,17 @@ def render_secret(path: str, sources: Sources) -> str | None:
     if path == guest.BACKUP_KEY:
         client = _get_backup(sources).client
         return sources.pki.client_credentials[client].key_pem if client else None
-    secrets = sources.cluster.backup_secrets
-    return {SECRETS[setting]: text for setting, text in secrets.items()}.get(path)
+    [setting] = (setting for setting in SECRETS if SECRETS[setting] == path)
+    if path in list_missing_secrets(sources.cluster):
+        message = f"{getattr(_get_backup(sources), setting)} is missing or empty"
+        raise ImagegenError(message, where=f"backup.{setting}", hint=GET_FILE_BACK)
+    return sources.cluster.backup_secrets.get(setting) or None
+
+
+def list_missing_secrets(cluster: Cluster) -> list[str]:
+    """Return the members' paths for the files that the spec names, and this machine lacks."""
+    named = (setting for setting in SECRETS if getattr(cluster.spec.backup, setting, None))
+    return [SECRETS[setting] for setting in named if setting not in cluster.backup_secrets]
 
 
 def render_certificate(sources: Sources) -> str | None:

@@ -16,7 +16,7 @@ from imagegen.etcd.versions import Version
 
 #: Date of the last comparison with the sources: etcd's changelogs, release branches and
 #: release plans, and Go's vulnerability database.
-AS_OF = date(2026, 12, 22)
+AS_OF = date(2026, 12, 31)
 #: Age at which users are told that the table is out of date.
 STALE_AFTER = timedelta(days=180)
 #: Upstream's page with newer advisories.
@@ -31,7 +31,7 @@ END_OF_SUPPORT: Mapping[int, date] = {4: date(2026, 6, 1), 5: date(2027, 7, 8)}
 class Advisory:
     """A fault of etcd that affects clusters built by imagegen and is fixed upstream."""
 
-    #: The CVE, advisory or issue number.
+    #: The CVE, advisory or issue number, or a short name if it has none.
     name: str
     #: The consequence, worded so that it fits in a list.
     effect: str
@@ -40,6 +40,8 @@ class Advisory:
     source: str
     #: Only members with this variable are affected; if empty, all are.
     setting: str = ""
+    #: Whether imagegen 0.7.0 did not know it. Alone, it is then a note, and fails no strict check.
+    is_recent: bool = False
 
     def affects(self, version: Version, settings: Collection[str]) -> bool:
         """Return whether a member with this release and these variables has the fault."""
@@ -48,8 +50,10 @@ class Advisory:
 
 
 #: The releases without a known authentication bypass.
-SAFE_AUTHENTICATION = ReleaseRange.parse("3.5.36,3.6.14,3.7.1")
-SAFE_AUTHENTICATION_HINT = "use 3.5.36, 3.6.14, 3.7.1 or newer"
+SAFE_AUTHENTICATION = ReleaseRange.parse("3.5.37,3.6.18,3.7.4")
+SAFE_AUTHENTICATION_HINT = "use 3.5.37, 3.6.18, 3.7.5 or newer"
+#: The releases with which clusters may already use authentication, so that they are not refused.
+ACCEPTED_AUTHENTICATION = ReleaseRange.parse("3.5.36,3.6.14,3.7.1")
 
 _ADVISORY_PREFIX = "github.com/etcd-io/etcd/security/advisories/"
 
@@ -96,6 +100,21 @@ ADVISORIES: tuple[Advisory, ...] = (
         effect="a member that loses power just after receiving a snapshot can fail to start",
         fixed_releases=ReleaseRange.parse("3.5.35,3.6.15,3.7.2"),
         source="github.com/etcd-io/etcd/issues/22340",
+    ),
+    Advisory(
+        name="unsynced defragmentation",
+        effect="a power cut after `imagegen reclaim` can bring back the old database file",
+        fixed_releases=ReleaseRange.parse("3.5.37,3.6.18,3.7.5"),
+        source="github.com/etcd-io/etcd/blob/v3.7.5/server/storage/backend/backend.go",
+        is_recent=True,
+    ),
+    # 3.7.4 lacks the fix too, but its decoder drops the empty field.
+    Advisory(
+        name="empty range end",
+        effect="if authentication is enabled, a user can read all keys that follow its own",
+        fixed_releases=SAFE_AUTHENTICATION,
+        source="github.com/etcd-io/etcd/tree/v3.6.18/server/etcdserver/txn",
+        is_recent=True,
     ),
     ALARMS_SKIP_CHECKS,
     CRL_IGNORED,
@@ -177,7 +196,8 @@ def check_release(
         )
     if missing and tracker is None:
         message = f"etcd {version} lacks fixes that {fixed} has: {_format_effects(missing)}"
-        yield create_warning(where, message, f"use {fixed} or newer")
+        report = create_note if all(item.is_recent for item in missing) else create_warning
+        yield report(where, message, f"use {fixed} or newer")
     if since and tracker is None:
         following = f"{version.major}.{version.minor + 1}"
         hint = f"upgrade one minor version at a time: first from {version.branch} to {following}"

@@ -37,7 +37,7 @@ class Version(NamedTuple):
 
 
 #: Example for hints and the commented spec: a release of the newest minor version.
-EXAMPLE_RELEASE = "3.7.4"
+EXAMPLE_RELEASE = "3.7.5"
 
 #: First and last release that can silently lose data under load (CHANGELOG-3.5,
 #: etcd-io/etcd#13766).

@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from imagegen.base.files import read_small_text
 from imagegen.base.problems import Problem, Severity
 from imagegen.specification.model import Spec
 
-#: How to get each file, by its setting.
+#: How to create each file, by its setting.
 _HINTS = {
     "password_file": "write a password to this file, such as the output of `openssl rand -hex 32`",
     "environment_file": "write lines such as AWS_ACCESS_KEY_ID=...",
@@ -30,24 +31,32 @@ _ASSIGNMENT = re.compile(
 _LINE = re.compile(rf"{_ASSIGNMENT.pattern}|[ \t]*(?:[#;][^\n]*)?(?=\n)|([^\n]+)", re.DOTALL)
 
 
-def read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], list[Problem]]:
-    """Return the contents of the files by the names of their settings, and all problems.
+class BackupSecrets(NamedTuple):
+    """The files' contents by the names of their settings, and their faults."""
 
-    File names are relative to ``folder``, the directory of the spec.
-    """
+    contents: dict[str, str]
+    problems: list[Problem]
+    #: The files that cannot be read. They are errors only for a command that needs them.
+    missing: list[Problem]
+
+
+def read_backup_secrets(spec: Spec, folder: Path) -> BackupSecrets:
+    """Read the files, whose names are relative to ``folder``, the directory of the spec."""
     contents: dict[str, str] = {}
-    problems = []
+    problems: list[Problem] = []
+    missing = []
     for setting, hint in _HINTS.items():
-        if name := getattr(spec.backup, setting, None):
-            try:
-                contents[setting] = read_small_text(folder / name).strip() + "\n"
-                message = f"{name} is empty" if contents[setting] == "\n" else ""
-            except (OSError, ValueError) as error:
-                reason = getattr(error, "strerror", "it is not a text file")
-                message = f"cannot read {name}: {reason}"
-            if message:
-                problems.append(Problem(where=f"backup.{setting}", what=message, hint=hint))
-    if text := contents.get("environment_file"):
+        if not (name := getattr(spec.backup, setting, None)):
+            continue
+        message = f"{name} is empty"
+        try:
+            if text := read_small_text(folder / name).strip():
+                contents[setting] = f"{text}\n"
+                continue
+        except (OSError, ValueError) as error:
+            message = f"cannot read {name}: {getattr(error, 'strerror', 'it is not a text file')}"
+        missing.append(Problem(where=f"backup.{setting}", what=message, hint=hint))
+    if text := contents.get("environment_file", ""):
         contents["environment_file"] = correct_environment(text)
         problems += check_environment(contents["environment_file"])
     if (ca := contents.get("ca_file")) and "-----BEGIN CERTIFICATE-----" not in ca:
@@ -55,7 +64,7 @@ def read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], list[
         problems.append(
             Problem(where="backup.ca_file", what="is not a certificate in PEM", hint=hint)
         )
-    return contents, problems
+    return BackupSecrets(contents, problems, missing)
 
 
 def correct_environment(text: str) -> str:

@@ -75,6 +75,18 @@ class LoadedSpec(ResultWithProblems):
     seed_errors: tuple[Problem, ...] = ()
     #: Why the spec lacks the files of `extra_user_data`. No command may then write a seed.
     site_errors: tuple[Problem, ...] = ()
+    #: Why ``backup_secrets`` lacks files. Rendering such a file for a member fails.
+    missing_secrets: tuple[Problem, ...] = ()
+
+    def note_missing_secrets(self) -> Iterator[Problem]:
+        """Yield the notes of a command that continues without those files."""
+        for problem in self.missing_secrets:
+            yield create_note(problem.where, f"was not compared: {problem.what}")
+
+    def skip_missing_secrets(self) -> LoadedSpec:
+        """Return a spec whose documents lack those files. No member may get these documents."""
+        skipped = {problem.where.removeprefix("backup."): "" for problem in self.missing_secrets}
+        return replace(self, backup_secrets={**self.backup_secrets, **skipped})
 
 
 def load_specs(
@@ -141,7 +153,7 @@ def read_spec_text(path: Path, data: bytes | None = None) -> str:
 
 
 def load_spec(
-    path: Path,
+    path: Path | str,
     data: bytes | None = None,
     *,
     now: datetime,
@@ -155,9 +167,10 @@ def load_spec(
     ``data`` is as for :func:`read_spec_text`. The key of an imported CA is read only to sign, or
     with ``checks_ca_keys``. If the spec does not name one, the program ``ca_signer`` signs.
 
-    Members read the files of `extra_user_data` only at their first boot. So unless the spec is
-    ``for_seeds``, a missing or faulty one is a warning.
+    Members read a bundle and the files of `extra_user_data` only at their first boot. So unless the
+    spec is ``for_seeds``, a missing or faulty one is a warning.
     """
+    path = Path(path)
     text = read_spec_text(path, data)
     import_pki = partial(
         read_imports,
@@ -190,17 +203,17 @@ def _load_text(
     problems: Sequence[Problem] = ()
     if spec.pki.imports:
         imported, problems = import_pki(spec, path.parent)
-    backup_secrets, backup_problems = _read_backup_secrets(spec, path.parent)
+    backup = read_backup_secrets(spec, path.parent)
     # These checks do not depend on the cluster's identity, so they use a placeholder.
     identity = Identity(store_id="", token=spec.token or "token", created=datetime.min)
     cluster = Cluster(spec=spec, identity=identity)
     for problem in (
         *problems,
-        *backup_problems,
+        *backup.problems,
         *_check_settings(cluster),
         *_check_setting_files(cluster),
         *find_path_conflicts(list_guest_paths(cluster)),
-        *check_bundle(spec, path.parent),
+        *(check_bundle(spec, path.parent) if reads_files else ()),
         *_check_targets(spec),
         *check_ssh_user(spec),
         *check_site_rules(spec),
@@ -213,17 +226,11 @@ def _load_text(
         spec=spec,
         text=text,
         imported=imported,
-        backup_secrets=backup_secrets,
+        backup_secrets=backup.contents,
+        missing_secrets=tuple(backup.missing),
         problems=tuple(reader.problems),
         seed_errors=judge_for_seeds(problem for problem in reader.problems if problem.blocks_seeds),
     )
-
-
-def _read_backup_secrets(spec: Spec, folder: Path) -> tuple[dict[str, str], Sequence[Problem]]:
-    """Read the secrets of `backup`. A spec without that section does not load their module."""
-    if spec.backup is None:
-        return {}, ()
-    return read_backup_secrets(spec, folder)
 
 
 def _check_targets(spec: Spec) -> Iterator[Problem]:

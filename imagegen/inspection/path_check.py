@@ -21,6 +21,7 @@ from imagegen.base.problems import (
     select_warnings,
     soften_errors,
 )
+from imagegen.documents.backup_files import GET_FILE_BACK
 from imagegen.documents.template_faults import check_templates
 from imagegen.inputs.load import (
     collect_notes,
@@ -41,11 +42,15 @@ from imagegen.inspection.seed.source import (
 )
 from imagegen.inspection.site_check import check_extra_user_data
 from imagegen.output.existing_machines import check_existing_machines
+from imagegen.output.kept_networks import UNNAMED_NIC
 from imagegen.output.member_packager import find_oversized_seeds
+from imagegen.output.packaging import package_members
+from imagegen.output.prepare import prepare_with_store
 from imagegen.output.session import Session
 from imagegen.output.stale_seeds import DEADLINE_PASSED, check_draft
 from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
+from imagegen.specification.checks.nic_names import lacks_nic_name
 
 
 def check_path(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
@@ -80,10 +85,29 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
         *collect_notes(loaded, now),
         *suggest_production_settings(loaded),
         *check_extra_user_data(loaded),
+        *_check_secrets(session),
         *find_oversized_seeds(session),
+        *_check_nic_names(session),
         *_warn_of_replaced_machines(session),
         *_check_next_boot(session),
     ]
+
+
+def _check_secrets(session: Session) -> Iterator[Problem]:
+    """Report the missing files of `backup`. Every clone lacks those that the members have."""
+    for problem in session.find_missing_secrets():
+        if problem.hint == GET_FILE_BACK:
+            problem = replace(problem, severity=Severity.NOTE)
+        yield problem
+
+
+def _check_nic_names(session: Session) -> Iterator[Problem]:
+    """Report what a build would. That depends on the store, and on what each target delivers."""
+    if any(lacks_nic_name(session.spec, member) for member in session.spec.members):
+        try:
+            package_members(prepare_with_store(session, session.options, session.existing), session)
+        except ImagegenError as error:
+            yield from (problem for problem in error.problems if problem.kind == UNNAMED_NIC)
 
 
 def _check_next_boot(session: Session) -> Iterator[Problem]:

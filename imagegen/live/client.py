@@ -20,6 +20,7 @@ from threading import Thread
 from typing import Any, TypeAlias, TypeVar
 from urllib.parse import urlsplit
 
+from imagegen.base.callbacks import do_nothing
 from imagegen.base.debug import log_duration
 from imagegen.base.paths import exists, list_matching
 from imagegen.base.problems import ImagegenError
@@ -138,6 +139,8 @@ class Caller:
     #: Runs a command on the named members, and returns the outputs of those where it succeeds.
     #: None if imagegen may not use SSH.
     run_on_members: MemberRunner | None = field(default=None, repr=False)
+    #: Receives the cluster ID of each member that answers a probe.
+    note_cluster: Callable[[int], object] = field(default=do_nothing, repr=False)
 
     def create_tls_context(self) -> ssl.SSLContext:
         """Create a context that trusts only this CA and presents the client certificate."""

@@ -252,10 +252,12 @@ def probe_client_port(caller: Caller, probe: MemberProbe) -> MemberProbe:
     try:
         with caller.connect(probe.client_url) as etcd:
             probe = replace(probe, certificates=decode_certificates(etcd.certificate))
-            return _query_etcd(etcd, caller.clock, probe)
+            probe = _query_etcd(etcd, caller.clock, probe)
     except ImagegenError as error:
         certificates = find_certificates(error, probe.client_url, caller)
         return replace(probe, error=error, certificates=certificates)
+    caller.note_cluster(probe.cluster_id)
+    return probe
 
 
 def _query_etcd(etcd: MemberClient, clock: SystemClock, probe: MemberProbe) -> MemberProbe:

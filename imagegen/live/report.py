@@ -45,7 +45,6 @@ from imagegen.live.handshake import Chain
 from imagegen.live.machine_check import MachineFacts
 from imagegen.live.messages import Status
 from imagegen.live.probe import MemberProbe
-from imagegen.store.former_members import remember_running
 from imagegen.store.record import ClusterRecord, DataLost, Event, ObservedStatus
 from imagegen.store.runs import ObservedRuns, read_runs, read_saved_runs
 from imagegen.store.state_files import OBSERVED_RUNS
@@ -289,9 +288,8 @@ def accept_loss(known: ExpectedCluster, *, at: datetime) -> ExpectedCluster:
 
 
 def save_observation(report: StatusReport, root: Path) -> None:
-    """Save that the cluster has run, and its members and highest counters if they have changed."""
+    """Save the cluster's members and highest counters, if they have changed."""
     store = Store(root, report.known.cluster.name)
-    remember_running(store, {p.status.cluster_id for p in report.view.probes if p.status})
     if (observation := report.observation()) is None:
         return
     # Do not wait long for the store's lock: the next status check saves the same values.

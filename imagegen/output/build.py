@@ -24,7 +24,7 @@ from imagegen.inputs.options import Options
 from imagegen.output.artifacts import (
     FileChanges,
 )
-from imagegen.output.changes import Change, ChangeEffect, compare_member, note_other_version
+from imagegen.output.changes import Change, ChangeEffect
 from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
 from imagegen.output.existing_machines import check_existing_machines
@@ -44,6 +44,7 @@ from imagegen.output.store_guard import (
     report_new_store,
     warn_of_shared_addresses,
 )
+from imagegen.output.version_changes import OTHER_VERSION, list_spec_changes, note_other_version
 from imagegen.store.identity import build_record
 from imagegen.store.last_build import Choices, LastBuild
 from imagegen.store.program_faults import check_member_programs
@@ -69,10 +70,16 @@ class BuiltCluster(ResultWithProblems):
     seed_changes: tuple[Change, ...] = ()
 
     @property
+    def is_upgrade(self) -> bool:
+        """Tell whether another version of imagegen has made the last build."""
+        return any(problem.kind == OTHER_VERSION for problem in self.problems)
+
+    @property
     def is_correction(self) -> bool:
         """Tell whether the seeds have changed, but their machines and their files are the same."""
         effects = {change.effect for change in self.seed_changes}
-        return bool(effects) and ChangeEffect.FIRST_BOOT not in effects and not self.changes.added
+        has_changed = bool(effects) or self.is_upgrade
+        return has_changed and ChangeEffect.FIRST_BOOT not in effects and not self.changes.added
 
 
 @frozen
@@ -121,6 +128,8 @@ def open_for_build(loaded: LoadedSpec, options: Options) -> AbstractContextManag
     """Open a session that may create the store."""
     if Store(options.pki, loaded.spec.cluster).is_empty:  # do not leave its directory behind
         raise_errors(check_exposed_keys(loaded.spec, options, Choices()))
+        if not options.existing_store:
+            raise_errors(loaded.missing_secrets)
     return open_session(loaded, options, may_create=True)
 
 
@@ -132,11 +141,12 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
     plan = plan_build(session, keeps_machines=keeps_machines)
     is_first, seed_changes = not session.existing, tuple(_compare_seeds(session, plan))
     packaged, problems = plan.packaged, (*plan.problems, *move_orphaned_output(session))
-    if seed_changes:
-        problems += tuple(note_other_version(session.last_build))
-    if session.loaded.site_errors:  # only a restore gets this far, and it does not need seeds
+    if not session.options.new_cluster:
+        problems += tuple(note_other_version(plan.prepared.cluster, session.last_build))
+    lacks_files = bool(session.loaded.site_errors or session.loaded.missing_secrets)
+    if lacks_files:  # only a restore gets this far, and it does not need seeds
         problems += (_warn_of_old_seeds(session),)
-    changes = plan.commit(session, writes_files=not session.loaded.site_errors)
+    changes = plan.commit(session, writes_files=not lacks_files)
     if is_first and not session.options.dry_run:  # the file system may have ignored the keys' modes
         problems += session.store.load_existing().warnings
     return BuiltCluster(
@@ -153,16 +163,16 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
 
 
 def _warn_of_old_seeds(session: Session) -> Problem:
-    message = "did not get new seeds, because a file of extra_user_data is missing or faulty"
+    message = "did not get new seeds, because a file that the spec names is missing or faulty"
     hint = "Correct that file, then run: imagegen build SPEC --force"
     return create_warning(str(session.directory), message, hint)
 
 
 def _compare_seeds(session: Session, plan: BuildPlan) -> Iterator[Change]:
     last = session.last_build
-    for name, member in plan.packaged.built.items():
-        if member.seed and last.get_seed(name) and not session.options.new_cluster:
-            yield from compare_member(plan.prepared.cluster, name, last, member.seed)
+    if not session.options.new_cluster:
+        changes = list_spec_changes(plan.prepared.cluster, last, plan.packaged)
+        yield from (change for change in changes if last.get_seed(change.member))
 
 
 def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
@@ -171,6 +181,8 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
     This decides whether a new cluster may replace the one in the store.
     """
     loaded, options, stored = session.loaded, session.options, session.existing
+    if not keeps_machines:
+        raise_errors(session.find_missing_secrets())
     previous = read_manifest(session.directory)
     check_store_matches(previous, session.store, options)
     prepared = prepare_with_store(session, options, stored)

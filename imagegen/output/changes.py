@@ -16,8 +16,6 @@ from dataclasses import asdict, replace
 from enum import StrEnum
 from typing import Any
 
-from imagegen._version import __version__
-from imagegen.base.problems import Problem, create_note
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
 from imagegen.base.yaml import load_trusted_yaml
@@ -32,7 +30,6 @@ from imagegen.store.last_build import LastBuild, SeedSummary
 
 #: Maximum number of lines in the diff of a text.
 MAX_DIFF_LINES = 40
-OTHER_VERSION = "other-version"
 
 
 class ChangeEffect(StrEnum):
@@ -94,17 +91,6 @@ _INSTALLATION = (
     *(guest.INSTALL_SCRIPT, guest.ETCD_UNIT, guest.ETCD_DROPIN, guest.PURGE_GUARD),
     *("first boot's install", "user-data bootcmd"),
 )
-
-
-def note_other_version(last: LastBuild) -> Iterator[Problem]:
-    """Report that the seeds can differ from the last ones although the spec has not changed."""
-    if last.imagegen_version != __version__:
-        version = last.imagegen_version or "0.6.0 or earlier"
-        message = (
-            f"another version of imagegen ({version}) made the last build, so the seeds differ"
-            " even with the same spec"
-        )
-        yield create_note("", message, "See `imagegen docs upgrade-imagegen`", kind=OTHER_VERSION)
 
 
 def compare_member(

@@ -9,11 +9,12 @@ from typing import Any
 from imagegen.base.paths import is_dir
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.values import frozen
+from imagegen.documents.backup_files import list_missing_secrets
 from imagegen.documents.output_names import CLIENT
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.output.artifacts import FileChanges, compare_files
-from imagegen.output.changes import Change, compare_client_files, compare_member, note_other_version
+from imagegen.output.changes import Change, compare_client_files
 from imagegen.output.manifest import read_manifest
 from imagegen.output.packaging import assemble_output, package_members
 from imagegen.output.prepare import prepare_with_store
@@ -21,6 +22,7 @@ from imagegen.output.session import Session
 from imagegen.output.stale_seeds import NOT_BUILT, check_draft
 from imagegen.output.store_guard import check_store_matches
 from imagegen.output.terraform_module import list_managed_members
+from imagegen.output.version_changes import list_spec_changes, note_other_version
 from imagegen.pki.pem import KEY_ENDING
 
 
@@ -39,7 +41,7 @@ class Comparison:
     uses_terraform: bool = False
     #: What the spec of a draft asks for, but a build does not provide.
     obstacles: tuple[Problem, ...] = ()
-    #: Why there can be differences although the spec has not changed.
+    #: What was not compared.
     notes: tuple[Problem, ...] = ()
 
     def __bool__(self) -> bool:
@@ -55,14 +57,16 @@ class Comparison:
         }
 
 
-def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
+def compare_cluster(
+    loaded: LoadedSpec, options: Options, *, ignore_output: bool = False
+) -> Comparison:
     """Return what a build would change if it had the same options as the last build.
 
     Nothing is written. Certificates that a build would reissue are signed in memory, and differ in
-    every run.
+    every run. With ``ignore_output``, only the store's record of the last build is compared.
     """
     options = replace(options, reissue=True, for_running_cluster=True, replace_machines=True)
-    session = Session(loaded, options)
+    session = Session(loaded.skip_missing_secrets(), options)
     stored, last, directory = session.stored, session.last_build, session.directory
     if not last.members and not is_dir(directory):
         raise ImagegenError(
@@ -75,22 +79,27 @@ def compare_cluster(loaded: LoadedSpec, options: Options) -> Comparison:
     previous = read_manifest(directory)
     check_store_matches(previous, session.store, options)
     prepared = prepare_with_store(session, options, stored)
-    files, build = assemble_output(prepared, package_members(prepared, session), previous, session)
-    changes = [
-        change
-        for name, member in build.members.items()
-        if member.seed
-        for change in compare_member(prepared.cluster, name, last, member.seed)
-    ]
+    packaged = package_members(prepared, session)
+    files, build = assemble_output(prepared, packaged, previous, session)
+    changes = (
+        *list_spec_changes(prepared.cluster, last, packaged),
+        *compare_client_files(last.client_files, build.client_files),
+    )
+    unknown = list_missing_secrets(replace(prepared.cluster, backup_secrets=loaded.backup_secrets))
+    written = FileChanges()
+    if not (ignore_output or unknown):
+        written = compare_files(files.artifacts, directory, files.obsolete)
+        if not written:  # a frozen store has no record of the build that has written these files
+            changes = ()
     removed = last.client_files.keys() - build.client_files.keys()
     clients = (re.fullmatch(f"{CLIENT}/([^/]+){KEY_ENDING}", name) for name in removed)
     problems = check_draft(session, prepared.cluster, for_seeds=True)
     return Comparison(
-        changes=(*changes, *compare_client_files(last.client_files, build.client_files)),
+        changes=tuple(change for change in changes if change.what not in unknown),
         removed_members=tuple(sorted(last.members.keys() - build.members.keys())),
         removed_clients=tuple(sorted(match[1] for match in clients if match)),
-        files=compare_files(files.artifacts, directory, files.obsolete),
+        files=written,
         uses_terraform=bool(list_managed_members(session)),
         obstacles=tuple(problem for problem in problems if problem.kind == NOT_BUILT),
-        notes=tuple(note_other_version(last)),
+        notes=(*note_other_version(prepared.cluster, last), *loaded.note_missing_secrets()),
     )

@@ -7,17 +7,24 @@ another name for its NIC, its firewall rules could stop working.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
+from imagegen.base.problems import Problem, Severity
 from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.cluster.identity import is_instance_id_of
 from imagegen.documents.network_config import identifies_by_mac
+from imagegen.output.forms import TargetPackage
+from imagegen.output.session import Session
+from imagegen.specification.checks.nic_names import IDENTIFY_NIC, lacks_nic_name
 from imagegen.specification.nics import find_addresses, iterate_values, list_avoidable_names
 from imagegen.store.last_build import LastBuild, SeedSummary
 from imagegen.store.migration import is_older
 from imagegen.store.record import ClusterRecord
+from imagegen.targets.target import NetworkCoverage
 
+UNNAMED_NIC = "unnamed-nic"
 #: The first version whose seeds set the DHCP identifier.
 _FIRST_WITH_IDENTIFIER = "0.6.0"
 #: The first version whose seeds can select a NIC by its MAC address without renaming it.
@@ -42,6 +49,25 @@ def keep_networks(cluster: Cluster, record: ClusterRecord, last: LastBuild) -> C
         with_renamed_nics=frozenset(with_renamed_nics),
     )
     return replace(cluster, identity=identity)
+
+
+def find_unnamed_nics(session: Session, packages: Iterable[TargetPackage]) -> Iterator[Problem]:
+    """Report each new machine that gets a network-config which may not find its NIC."""
+    spec, options, names = session.spec, session.options, {}
+    keeps_machines = session.existing and (options.start or not options.new_cluster)
+    for package in packages:
+        cluster, member = package.documents.cluster, package.documents.member
+        if package.payload.network is NetworkCoverage.ALL and lacks_nic_name(spec, member.plan):
+            seed = session.last_build.get_seed(member.name)
+            names[member.name] = not keeps_machines or _is_new_machine(cluster, member, seed)
+    if new := [name for name, is_new in names.items() if is_new]:
+        yield Problem(
+            where=f"{session.loaded.path}: {', '.join(new)}",
+            what=f"requires `mac` or `interface`, because NIC names vary on {spec.distribution}",
+            hint=f"{IDENTIFY_NIC}. If your platform configures the network, remove `network`",
+            severity=Severity.WARNING if options.for_running_cluster else Severity.ERROR,
+            kind=UNNAMED_NIC,
+        )
 
 
 def _find_seed(record: ClusterRecord, last: LastBuild, name: str) -> SeedSummary | None:

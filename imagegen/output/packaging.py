@@ -39,6 +39,7 @@ from imagegen.output.client_files import (
 )
 from imagegen.output.existing_machines import check_existing_machines
 from imagegen.output.forms import TargetPackage, warn_of_missing_script
+from imagegen.output.kept_networks import find_unnamed_nics
 from imagegen.output.manifest import (
     build_manifest,
     describe_files,
@@ -50,7 +51,11 @@ from imagegen.output.manifest import (
 from imagegen.output.member_packager import MemberPackager
 from imagegen.output.monitoring import FILES, render_monitoring
 from imagegen.output.prepare import PreparedCluster
-from imagegen.output.seed_summary import summarize_client_files, summarize_seed
+from imagegen.output.seed_summary import (
+    summarize_client_files,
+    summarize_command_inputs,
+    summarize_seed,
+)
 from imagegen.output.session import OutputFiles, Session
 from imagegen.output.terraform_module import check_consent, check_module, list_missing_members
 from imagegen.specification.secrets import Secrets
@@ -67,6 +72,7 @@ class PackagedMembers:
     entries: list[dict[str, Any]]
     #: What the store remembers of each member, by name.
     built: dict[str, BuiltMember]
+    runcmd: dict[str, list[Any]] = field(repr=False)
     warnings: list[Problem]
     #: For machines whose seed does not contain the bundle.
     bundle_iso: Artifact | None
@@ -83,6 +89,7 @@ class _PackagedMember:
     files: dict[str, bytes] = field(repr=False)
     entry: dict[str, Any]
     seed: SeedSummary
+    runcmd: list[Any] = field(repr=False)
     packages: list[TargetPackage] = field(repr=False)
     size_problems: list[Problem]
 
@@ -92,7 +99,7 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
     cluster, templates = prepared.cluster, session.templates
     bundle = read_bundle(cluster.spec, prepared.directory)
     artifacts: list[Artifact] = []
-    entries, built = [], {}
+    entries, built, runcmd = [], {}, {}
     problems: list[Problem] = []
     packages: list[TargetPackage] = []
     for member in select_members(cluster, session):
@@ -105,17 +112,19 @@ def package_members(prepared: PreparedCluster, session: Session) -> PackagedMemb
         entries.append(packaged.entry)
         choices = record_choices(cluster.spec, own_options)
         built[member.name] = BuiltMember(choices=choices, seed=packaged.seed)
+        runcmd[member.name] = packaged.runcmd
         problems += packaged.size_problems
         packages += packaged.packages
     payloads = {package.target: package.payload for package in packages}
     without_programs = {package.target.name for package in packages if package.documents.programs}
-    problems = merge_size_problems(problems)
+    problems = [*merge_size_problems(problems), *find_unnamed_nics(session, packages)]
     raise_errors((*problems, *check_consent(session, cluster, built)))
     needs_bundle_iso = bundle and not all(target.makes_seed for target in payloads)
     return PackagedMembers(
         artifacts=artifacts,
         entries=entries,
         built=built,
+        runcmd=runcmd,
         warnings=[
             *problems,
             *warn_of_missing_script(packages),
@@ -174,10 +183,12 @@ def _package_member(
     entry["options"] = describe_options(cluster.spec, options)
     plain = packager.render(document_secrets)
     meta_data, user_data = map(load_trusted_yaml, (plain.meta_data, plain.user_data))
+    seed = summarize_seed(meta_data, plain.network_config, user_data)
     return _PackagedMember(
         files=files,
         entry=entry,
-        seed=summarize_seed(meta_data, plain.network_config, user_data),
+        seed=replace(seed, command_inputs=summarize_command_inputs(cluster.spec)),
+        runcmd=user_data.get("runcmd") or [],
         packages=packages,
         size_problems=problems,
     )

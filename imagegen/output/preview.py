@@ -42,7 +42,9 @@ def prepare_preview(session: Session, name: str) -> Sources:
             created=now,
             stamps={name: (PLACEHOLDER,)},
         ),
-        backup_secrets=dict.fromkeys(session.loaded.backup_secrets, f"{PLACEHOLDER}\n"),
+        backup_secrets=dict.fromkeys(
+            session.loaded.skip_missing_secrets().backup_secrets, f"{PLACEHOLDER}\n"
+        ),
     )
     if session.existing:
         cluster = keep_networks(cluster, session.existing.record, session.last_build)

@@ -13,9 +13,11 @@ from typing import Any
 
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
+from imagegen.documents.firstboot_config import compose_install_config
 from imagegen.documents.output_names import CLIENT
 from imagegen.media.encodings import WRITE_FILES, decode_file_content
 from imagegen.pki.model import Pki
+from imagegen.specification.model import Spec
 from imagegen.store.last_build import SeedSummary
 from imagegen.store.received import compute_digest
 
@@ -62,6 +64,19 @@ def summarize_client_files(files: Mapping[str, bytes], pki: Pki) -> dict[str, st
         for name, data in sorted(files.items())
         if name.startswith(f"{CLIENT}/")
     }
+
+
+def hide_value(value: object) -> str:
+    """Return what a summary has for a value that may be secret."""
+    return _summarize_value(value, is_public=False)
+
+
+def summarize_command_inputs(spec: Spec) -> str:
+    """Return a digest of the settings that may appear only among a seed's commands."""
+    site = spec.extra_user_data
+    return hide_value(
+        [site.get("bootcmd"), site.get("runcmd"), compose_install_config(spec.install)]
+    )
 
 
 def _summarize_value(value: object, *, is_public: bool = True) -> str:

@@ -15,6 +15,7 @@ from functools import partial
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import ExtensionOID, SignatureAlgorithmOID
 
 from imagegen.base.problems import Problem, create_warning
@@ -36,6 +37,15 @@ _SIGNATURES = {
     *(SignatureAlgorithmOID.ECDSA_WITH_SHA256, SignatureAlgorithmOID.ECDSA_WITH_SHA384),
     *(SignatureAlgorithmOID.ECDSA_WITH_SHA512, SignatureAlgorithmOID.ED25519),
 }
+#: The parameters of RSA-PSS that Go supports, as DER in hexadecimal: SHA-256, SHA-384 or SHA-512,
+#: MGF1 with the same digest, and a salt of the digest's size. cryptography does not expose them.
+_SHA2, _MGF1 = "06096086480165030402", "06092a864886f70d010108"
+_GO_PSS = re.compile(
+    "|".join(
+        f"{_SHA2}{digest}(0500)?a1..30..{_MGF1}30..{_SHA2}{digest}(0500)?a2030201{size:02x}"
+        for digest, size in (("01", 32), ("02", 48), ("03", 64))
+    )
+)
 #: Critical extensions that Go and OpenSSL support. They reject certificates with other ones.
 _SUPPORTED_EXTENSIONS = {
     *(ExtensionOID.KEY_USAGE, ExtensionOID.BASIC_CONSTRAINTS, ExtensionOID.EXTENDED_KEY_USAGE),
@@ -111,6 +121,14 @@ def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:
         algorithm = "RSASSA-PSS" if is_pss else get_key_algorithm(key)
         message = f"has a key that etcd cannot read ({algorithm})"
         yield make_error(message, "use RSA, ECDSA or Ed25519")
+    elif isinstance(key, ec.EllipticCurvePublicKey) and not _has_usual_encoding(certificate, key):
+        yield make_error(
+            "has a key with explicit curve parameters or a compressed point, which etcd cannot"
+            " read",
+            "create the key with `-pkeyopt ec_param_enc:named_curve`, or convert it with"
+            " `openssl ec -param_enc named_curve -conv_form uncompressed`. Then issue the"
+            " certificate again",
+        )
     yield from _check_alternative_names(certificate)
     for extension in certificate.extensions:
         oid = extension.oid
@@ -129,6 +147,13 @@ def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:
             message = f"has the critical extension {name}, which etcd does not support"
             hint = "reissue it without that extension, or mark the extension as non-critical"
             yield make_error(message, hint)
+
+
+def _has_usual_encoding(certificate: x509.Certificate, key: ec.EllipticCurvePublicKey) -> bool:
+    """Tell whether a certificate names its key's curve, and has both coordinates of the point."""
+    fresh = key.public_numbers().public_key()  # the certificate's key remembers its encoding
+    usual = fresh.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return usual in certificate.tbs_certificate_bytes
 
 
 def check_release_support(certificate: x509.Certificate, spec: Spec) -> Iterator[Problem]:
@@ -206,6 +231,11 @@ def check_signature_algorithm(certificate: x509.Certificate) -> Iterator[Problem
         name = digest.name.upper() if digest else oid.dotted_string
         hint = "reissue it with SHA-256, from a CA with an RSA or ECDSA key"
         yield make_error(f"is signed with {name}, which etcd rejects", hint)
+    elif oid == SignatureAlgorithmOID.RSASSA_PSS and not _GO_PSS.search(
+        certificate.tbs_certificate_bytes.hex()
+    ):
+        hint = "reissue it with `-sha256 -sigopt rsa_pss_saltlen:digest`, or without PSS"
+        yield make_error("is signed with RSA-PSS parameters that etcd rejects", hint)
 
 
 def list_missing_usages(

@@ -143,6 +143,11 @@ def explain_copied_text(text: str, line: int, source: str) -> TextFault | None:
     for pattern, name, hint in _FORMATS:
         if re.search(pattern, text):
             return TextFault(0, 0, f"is {name}, not a spec", hint.format(source=quote(source)))
+    return find_copied_characters(text, line)
+
+
+def find_copied_characters(text: str, line: int) -> TextFault | None:
+    """Return the character or the code fence, up to ``line``, that keeps a text from being YAML."""
     if control := _CONTROL.search(text):
         before = text[: control.start()].split("\n")
         message = f"contains U+{ord(control[0]):04X}, a control character that YAML does not allow"
@@ -152,9 +157,9 @@ def explain_copied_text(text: str, line: int, source: str) -> TextFault | None:
         # An indented fence on an earlier line may be part of a text in extra_user_data.
         if (content.strip() if number == line else content).startswith(("```", "~~~")):
             message = (
-                f"{content.strip()[:20]} is a Markdown code fence, which is not part of the spec"
+                f"{content.strip()[:20]} is a Markdown code fence, which is not part of the YAML"
             )
-            return TextFault(number, 0, message, "delete the fence lines before and after the spec")
+            return TextFault(number, 0, message, "delete the fence lines before and after the YAML")
     if text.isascii() or not _is_mapping(replace_lookalikes(text)):
         return None
     for number, content in reversed([*enumerate(lines)]):

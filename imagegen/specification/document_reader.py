@@ -11,7 +11,7 @@ import yaml
 
 from imagegen.base.problems import Problem, ProblemsError
 from imagegen.base.yaml import LOADER, is_nested_too_deeply
-from imagegen.specification.copied_text import explain_copied_text
+from imagegen.specification.copied_text import explain_copied_text, find_copied_characters
 from imagegen.specification.suggestions import explain_yaml_error, find_missing_dash, suggest_dash
 
 #: Text that may be a key or a password.
@@ -85,11 +85,21 @@ def compose_named_yaml(text: str, name: str) -> yaml.Node | None:
         node: yaml.Node | None = yaml.compose(stream, Loader=LOADER)
     except (yaml.YAMLError, ValueError) as error:
         mark = getattr(error, "problem_mark", None)
+        _check_copied_characters(text, mark.line if mark else 0, name)
         message = getattr(error, "problem", None) or str(error)
         hint = explain_yaml_error(message, text[mark.index :][:1] if mark else "")
         position = (mark.line, mark.column) if mark else None
         raise _create_error(f"invalid YAML: {message}", hint, name, position=position) from None
+    if isinstance(node, yaml.ScalarNode):
+        _check_copied_characters(text, node.end_mark.line, name)
     return node
+
+
+def _check_copied_characters(text: str, line: int, name: str) -> None:
+    """Raise ProblemsError without an excerpt, because a named file may have passwords."""
+    if fault := find_copied_characters(text, line):
+        position = (fault.line, fault.column)
+        raise _create_error(fault.what, fault.hint, name, position=position) from None
 
 
 def _check_copied_text(text: str, line: int, source: str) -> None:

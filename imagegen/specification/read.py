@@ -136,7 +136,10 @@ def read_spec(text: str, *, source: str, reads_files: bool = True) -> tuple[Spec
         reader.report_error(("format",), message, f"upgrade imagegen, or use format {FORMAT}")
         raise_errors(reader.problems)
     for name in parts.empty_names:
-        hint = "restore its content, or remove it from the spec"
+        hint = (
+            "restore its content, or remove it from the spec. If it is empty on purpose, write"
+            " `#cloud-config` and a comment line into it"
+        )
         reader.add_problem(create_warning((SETTING,), f"{name} is empty", hint))
     # The members share some settings, whose problems are the same for each of them.
     for problem in dict.fromkeys(problem for check in CHECKS for problem in check(reader.draft)):

@@ -118,6 +118,8 @@ class SpecReader:
             what = "has several lines"  # not shown, because they are probably secrets
         elif _has_foreign_comment(kind, node):
             hint = COMMENT_HINT
+        elif _means_off(node, kind) and _is_optional(self._root, path):
+            hint = "remove this setting if you do not need it"
         else:
             hint = self._rewrite(path, node) or hint
         self.report_error(path, what, hint)
@@ -577,6 +579,25 @@ def _explain_pem(kind: SettingType[Any], path: Path) -> tuple[str, str]:
         f"decode the text if it is base64, save it as a file next to the spec{mode}, and write"
         f" `{path[-1]}: {name}.pem`"
     )
+
+
+def _means_off(node: yaml.Node, kind: SettingType[Any]) -> bool:
+    """Tell whether an invalid value is one with which other tools turn a setting off."""
+    words = ("", "0", "0s", "0m", "0h") if isinstance(kind, ParsedSetting) else ("",)
+    return isinstance(node, yaml.ScalarNode) and node.value in words
+
+
+def _is_optional(kind: SettingType[Any] | None, path: Path) -> bool:
+    """Tell whether the setting at a path may be left out."""
+    is_optional = False
+    for part in path:
+        if isinstance(kind, Section) and (setting := kind.settings.get(str(part))):
+            is_optional, kind = not setting["required"], setting["kind"]
+        elif isinstance(kind, ListOf):
+            is_optional, kind = False, kind.item
+        else:
+            return isinstance(kind, MappingOf)
+    return is_optional
 
 
 def _has_foreign_comment(kind: SettingType[Any], node: yaml.Node) -> bool:

@@ -41,6 +41,8 @@ class SeedSummary:
     #: The entries of ``write_files`` by their paths: their contents, and all other fields.
     files: Mapping[str, str]
     attributes: Mapping[str, str]
+    #: The digest of what the spec adds to `bootcmd` and `runcmd`. Empty for 0.7.0 or earlier.
+    command_inputs: str = ""
 
     @property
     def instance_id(self) -> str:

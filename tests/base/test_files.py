@@ -12,6 +12,7 @@ import pytest
 from imagegen.base.files import (
     create_file,
     get_temporary_path,
+    has_modes,
     make_private_directory,
     replace_file,
     take_lock,
@@ -101,3 +102,16 @@ def test_a_lock_is_exclusive_and_waiting_for_it_has_a_limit(tmp_path):
     threading.Timer(0.1, os.close, [first]).start()
     assert take_lock(second, wait=30)
     os.close(second)
+
+
+def test_a_windows_drive_in_wsl_has_no_modes(tmp_path, monkeypatch):
+    fstat = os.fstat
+
+    def examine(descriptor):
+        status = fstat(descriptor)
+        if not status.st_nlink:
+            raise FileNotFoundError
+        return os.stat_result((status.st_mode | 0o777, *status[1:]))
+
+    monkeypatch.setattr(os, "fstat", examine)
+    assert not has_modes(tmp_path)

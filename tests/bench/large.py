@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from statistics import median_low
 from tempfile import TemporaryDirectory
+from urllib.parse import urlsplit
 
 import yaml
 
@@ -41,9 +42,11 @@ class Bench:
     def __init__(self, cluster: NamespaceCluster, folder: Path) -> None:
         self.cluster, self.folder, self.ssh = cluster, folder, Ssh(cluster, folder / "ssh")
         (cluster.members[0].folder / "var/tmp").chmod(0o1777)
+        self.revision = 1
 
     def fill(self, megabytes: int) -> None:
         (self.folder / "value").write_bytes(os.urandom(VALUE_SIZE))
+        self.revision += megabytes
         put = f"etcdctl put key-$n <{self.folder}/value"
         for first in range(0, megabytes, 100):  # the harness gives each script only 30 seconds
             loop = f"for n in $(seq {first + 1} {min(first + 100, megabytes)}); do {put}; done"
@@ -62,8 +65,16 @@ class Bench:
         etcdctl = shlex.join(
             (require_program(f"etcdctl-{ETCD}"), "--command-timeout=15m", *arguments)
         )
-        script, started = f"set -a; . ./etcdctl.env; {etcdctl}", time.monotonic()
-        with self.ssh.start("sh", "-c", script, cwd=self.cluster.client) as process:
+        return self.time_shell("-c", f"set -a; . ./etcdctl.env; {etcdctl}")
+
+    def time_restore_by_hand(self, file: Path) -> float:
+        script = Path(__file__).with_name("restore-by-hand.sh")
+        host = urlsplit(self.cluster.members[0].client_url).hostname
+        return self.time_shell(str(script), host, str(file), require_program(f"etcdctl-{ETCD}"))
+
+    def time_shell(self, *arguments: str) -> float:
+        started = time.monotonic()
+        with self.ssh.start("sh", *arguments, cwd=self.cluster.client) as process:
             output = process.communicate()[0]
         assert process.returncode == 0, output
         return time.monotonic() - started
@@ -77,7 +88,7 @@ class Bench:
         return seconds
 
     def measure(self, turns: int) -> Iterator[tuple[str, tuple[float, int], float]]:
-        """Yield each command with its figures, and the seconds of etcd's own tool."""
+        """Yield each command with its figures, and the seconds with etcd's own tools."""
         file, own, theirs = self.folder / "saved.db", [], []
         for _ in range(turns):
             theirs.append(self.time_etcdctl("snapshot", "save", str(file)))
@@ -85,13 +96,19 @@ class Bench:
             own.append(self.time_imagegen("snapshot", "save", "cluster.yaml", file.name))
             file.rename(self.folder / "kept.db")
         yield "snapshot save", median_low(own), median_low(theirs)
-        yield "reclaim", self.time_imagegen("reclaim", "cluster.yaml"), self.time_etcdctl("defrag")
+        # Each of the two gets a new revision to compact.
+        self.fill(1)
+        by_hand = self.time_etcdctl("compact", "--physical", str(self.revision))
+        by_hand += self.time_etcdctl("defrag")
+        self.fill(1)
+        yield "reclaim", self.time_imagegen("reclaim", "cluster.yaml"), by_hand
         unpacking, name = self.time_etcdutl(self.folder / "kept.db"), self.cluster.names[0]
         rescue = ("snapshot", "rescue", "cluster.yaml", file.name, "--from", name, "--ssh")
         yield "snapshot rescue --ssh", self.time_imagegen(*rescue), unpacking
         file.unlink()
         restore = ("snapshot", "restore", "cluster.yaml", "kept.db", "--ssh", "--yes")
-        yield "snapshot restore --ssh", self.time_imagegen(*restore), unpacking
+        figures = self.time_imagegen(*restore)
+        yield "snapshot restore --ssh", figures, self.time_restore_by_hand(self.folder / "kept.db")
 
 
 def main() -> None:
@@ -105,7 +122,7 @@ def main() -> None:
                 bench = Bench(cluster, folder)
                 bench.fill(megabytes)
                 for command, (seconds, memory), tool in bench.measure(turns=3):
-                    figures = f"{seconds:.1f} s, {memory} MiB; etcd's tool: {tool:.1f} s"
+                    figures = f"{seconds:.1f} s, {memory} MiB; by hand: {tool:.1f} s"
                     print(f"{megabytes} MB, {command}: {figures}", flush=True)
 
 

@@ -145,6 +145,7 @@ def test_a_faulty_signer_changes_nothing(project, script, error, monkeypatch):
 
 @pytest.mark.parametrize("company", ["ecdsa-p256", "rsa-2048", "ed25519"], indirect=True)
 def test_the_signature_of_every_kind_of_key_is_verified(project):
+    require_program("openssl")
     project.succeed("build cluster.yaml")
     use_signer(project, f"exec <ca.pem\n{SIGN}")  # the right key signs other data
     error = project.refuse("certs revoke cluster.yaml --client app --ca-signer ./signer")

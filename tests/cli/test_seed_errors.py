@@ -37,11 +37,6 @@ ACCEPTED_BEFORE = {
         "would have full access",
         True,
     ),
-    "unknown NIC": (
-        "distribution: rhel-10\nnetwork: {prefix: 24}\ninstall: {mode: preinstalled}",
-        "0]: requires `mac`",
-        True,
-    ),
     "network route": (ROUTE % "10.1.0.0", "prefix length", False),
     "command": ("extra_user_data: {runcmd: [echo it's ready]}", "sh cannot parse", False),
     "mode": ("extra_user_data: {write_files: [{path: /a, permissions: 755}]}", "octal", False),

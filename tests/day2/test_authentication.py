@@ -181,6 +181,11 @@ def test_the_operator_keeps_the_role_root() -> None:
 
 
 def test_an_unsafe_release_is_an_error_only_before_authentication_is_enabled() -> None:
-    [error] = _check_versions({"a": "3.6.13", "b": "3.6.14"}, is_enabled=False)
+    [error] = _check_versions({"a": "3.6.13", "b": "3.6.18"}, is_enabled=False)
     [warning] = _check_versions({"a": "3.5.16"}, is_enabled=True)
     assert (error.where, error.severity, warning.severity) == ("a", "error", "warning")
+
+
+def test_a_release_that_was_called_safe_is_not_locked_out() -> None:
+    [warning] = _check_versions({"a": "3.6.17"}, is_enabled=False)
+    assert (warning.severity, "3.6.18" in warning.hint) == ("warning", True)

@@ -100,11 +100,11 @@ def test_the_table_excludes_releases_that_must_not_run():
 @pytest.mark.parametrize(
     ("version", "fixed"),
     [
-        ("3.4.23", "3.5.36"),
-        ("3.5.16", "3.5.36"),
-        ("3.5.36", "3.5.36"),
-        ("3.6.0", "3.6.15"),
-        ("3.7.0", "3.7.2"),
+        ("3.4.23", "3.5.37"),
+        ("3.5.16", "3.5.37"),
+        ("3.5.37", "3.5.37"),
+        ("3.6.0", "3.6.18"),
+        ("3.7.0", "3.7.5"),
         ("3.8.2", "3.8.2"),
     ],
 )
@@ -131,20 +131,28 @@ def test_one_warning_lists_all_missing_fixes():
     [problem] = check("3.5.16", where="c.yaml: install.release.version")
     assert problem.severity is Severity.WARNING
     assert problem.where == "c.yaml: install.release.version"
-    assert problem.hint == "use 3.5.36 or newer"
+    assert problem.hint == "use 3.5.37 or newer"
     for advisory in ADVISORIES:
         assert problem.what.count(advisory.name) == (advisory is not CRL_IGNORED)
         assert problem.what.count(advisory.effect) == (advisory is not CRL_IGNORED)
 
 
 def test_releases_with_all_fixes_have_no_warnings():
-    for text in ("3.5.36", "3.6.15", "3.6.17", "3.7.2", "3.7.4", "3.8.0"):
+    for text in ("3.5.37", "3.6.18", "3.7.5", "3.8.0"):
         assert check(text) == []
+
+
+@pytest.mark.parametrize("version", ["3.5.36", "3.6.17", "3.7.4"])
+def test_recent_advisories_fail_no_strict_check(version):
+    [note] = check(version)
+    assert note.severity is Severity.NOTE
+    assert "power cut" in note.what
+    assert ("can read all keys" in note.what) == (version != "3.7.4")
 
 
 def test_ended_support_is_a_separate_warning():
     [lacks, ended] = check("3.4.45")
-    assert "3.5.36" in lacks.what
+    assert "3.5.37" in lacks.what
     assert ended.severity is Severity.WARNING
     assert "2026-06-01" in ended.what
     assert "3.5" in ended.hint
@@ -158,12 +166,12 @@ def test_a_package_gets_one_note():
     assert "3.4.23" in note.what
     assert all(advisory.name in note.what for advisory in list_missing_fixes(Version(3, 4, 23)))
     assert "https://tracker.example.org" in note.hint
-    assert check("3.5.36", tracker="https://tracker.example.org") == []
+    assert check("3.5.37", tracker="https://tracker.example.org") == []
 
 
 def test_an_outdated_table_is_reported_as_a_note():
     """Report it after 180 days, whichever release was checked."""
-    for text, options in (("3.5.36", {}), ("3.5.36", {"tracker": "t"})):
+    for text, options in (("3.5.37", {}), ("3.5.37", {"tracker": "t"})):
         assert check(text, now=NOW + STALE_AFTER, **options) == []
         [note] = check(text, now=NOW + STALE_AFTER + timedelta(days=1), **options)
         assert note.severity is Severity.NOTE

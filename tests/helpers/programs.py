@@ -15,7 +15,8 @@ PYTHON_SHEBANG = f'#!/bin/sh\n"exec" "{sys.executable}" "$0" "$@"'
 #: The markers of the suites other than `make test` and `make test-programs`.
 OWN_SUITES = ("clients", "crashes", "etcd", "kubernetes")
 
-#: Programs whose versions do not differ in what the tests use.
+#: Programs whose versions do not differ in what the tests use. conftest.py skips the
+#: exceptions, bash 3 and LibreSSL.
 _STABLE = {
     *("awk", "base64", "bash", "cat", "chmod", "cp", "dash", "grep", "gzip", "ln", "mkdir", "mv"),
     *("find", "printf", "readlink", "rm", "rmdir", "sed", "sh", "sha256sum", "sort"),

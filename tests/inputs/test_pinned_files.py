@@ -63,7 +63,9 @@ def test_facts_of_a_pinned_file(tmp_path):
     """The digest equals that of sha256sum. Version and CPU are those of the file."""
     path = make_archive(tmp_path, architecture="arm64")
     pinned = pin_file(path)
-    output = subprocess.run(["sha256sum", path], capture_output=True, text=True, check=True).stdout
+    output = subprocess.run(
+        [require_program("sha256sum"), path], capture_output=True, text=True, check=True
+    ).stdout
     assert pinned.sha256 == output.split()[0]
     assert (pinned.version, pinned.architecture) == ("3.5.33", "arm64")
     assert pin_file(make_package(tmp_path)).version is None

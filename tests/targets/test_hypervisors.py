@@ -37,7 +37,14 @@ from imagegen.targets.capabilities import check_capabilities
 from imagegen.targets.limits import check_size
 from imagegen.targets.target import Payload, load_target
 from imagegen.targets.vsphere import add_redaction
-from tests.conftest import EXAMPLES, ROOT, make_cluster, require_namespace, require_program
+from tests.conftest import (
+    EXAMPLES,
+    ROOT,
+    make_cluster,
+    require_current_bash,
+    require_namespace,
+    require_program,
+)
 from tests.helpers.cloud_init import VERSIONS, run_in
 from tests.helpers.programs import PYTHON_SHEBANG
 from tests.helpers.quotations import not_prose
@@ -749,6 +756,7 @@ _MACHINES = {
 def try_create_script(
     node: NodeDocuments, work: Path, **env: str
 ) -> subprocess.CompletedProcess[str]:
+    require_current_bash()
     folder = write_member(work / "out", "proxmox", node)
     (work / "image.qcow2").touch()
     bin_ = write_program(work / "bin", "qm", _QM).parent

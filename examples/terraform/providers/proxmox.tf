@@ -8,7 +8,8 @@
 terraform {
   required_providers {
     proxmox = {
-      source = "bpg/proxmox"
+      source  = "bpg/proxmox"
+      version = "< 1.0" # that version is to rename the resource types
     }
   }
 }

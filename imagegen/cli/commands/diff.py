@@ -23,7 +23,6 @@ from imagegen.documents.output_names import MANIFEST
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.client import SystemClock
-from imagegen.output.artifacts import FileChanges
 from imagegen.output.comparison import Comparison, compare_cluster
 from imagegen.output.session import Session
 from imagegen.store.renamed import check_not_renamed
@@ -84,14 +83,13 @@ def diff(
         select_output(output := output.parent)
         options = replace(options, output=output)
     print_problems(loaded.problems)
-    comparison = compare_cluster(loaded, options)
-    if ignore_output:
-        comparison = replace(comparison, files=FileChanges())
+    comparison = compare_cluster(loaded, options, ignore_output=ignore_output)
+    print_problems(comparison.notes)
     if as_json:
         print(json.dumps(comparison.to_json(), indent=2))
     elif comparison:
         _print_comparison(comparison, len(loaded.spec.members))
-    elif ignore_output:
+    elif ignore_output or loaded.missing_secrets:
         print_message(f"{spec}: no change since the last build")
     else:
         print_message(f"{output / loaded.spec.cluster}: a build would change nothing")
@@ -120,7 +118,7 @@ def _compare_members(
 
 
 def _print_comparison(comparison: Comparison, members: int) -> None:
-    print_problems((*comparison.obstacles, *comparison.notes))
+    print_problems(comparison.obstacles)
     for name in comparison.removed_members:
         print_message(f"{name}: no longer a member; `imagegen build --force` removes its files")
     print_changes(comparison.changes, members, uses_terraform=comparison.uses_terraform)

@@ -161,7 +161,8 @@ def _print_result(
     elif result.built is None:
         print_message(f"{name}: already a voting member; nothing to do")
     elif not result.promoted and wait:
-        hint = "check the machine's console, then run the same command again"
+        hint = "find the cause with `imagegen status SPEC --ssh`, or on the machine's console"
+        hint += ". Then run the same command again"
         raise ImagegenError(f"could not be promoted within {wait}", where=name, hint=hint)
     elif not result.promoted:
         _print_steps(result, loaded, options, is_waiting=False)

@@ -22,8 +22,6 @@ from imagegen.day2.rollout.ssh import describe_owner
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.rescues import list_rescues
 from imagegen.inputs.snapshot import read_storage_version
-from imagegen.store.former_members import remember_running
-from imagegen.store.store import Store
 
 SnapshotFile = Annotated[Path, typer.Argument(metavar="FILE", help="File to write.")]
 
@@ -62,7 +60,6 @@ def save(
             say=partial(print_message, file=sys.stderr),
         )
     status, url = saved.source.status, saved.source.url
-    remember_running(Store(pki, parsed.cluster), [status.cluster_id])
     cluster_id = format_id(status.cluster_id)
     names = ", ".join(saved.source.members) + (" (as recorded)" if saved.source.as_recorded else "")
     print_message(f"wrote {file}: {saved.snapshot.size} bytes, SHA-256 {saved.snapshot.sha256}")

@@ -18,7 +18,7 @@ from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.access import choose_caller, reach_cluster
-from imagegen.cli.display.output import format_table, print_message, print_problems
+from imagegen.cli.display.output import format_table, print_message, print_notes, print_problems
 from imagegen.cli.display.progress import show_waiting
 from imagegen.cli.hints import select_spec
 from imagegen.cli.inputs import OUT, PKI, parse_duration, read_spec
@@ -41,6 +41,7 @@ from imagegen.live.findings.performance import format_duration, format_size, get
 from imagegen.live.hash_check import HASHED_SIZE
 from imagegen.live.probe import MemberProbe
 from imagegen.live.report import StatusReport, accept_loss, count_days_left, save_observation
+from imagegen.store.access import find_obstacle
 
 #: Seconds between two checks while waiting.
 CHECK_INTERVAL = 2.0
@@ -192,7 +193,9 @@ def _save_observation(report: StatusReport, pki: Path) -> None:
     try:
         save_observation(report, pki)
     except ImagegenError as error:
-        print_message(f"warning: cannot save this status in the store: {error}", file=sys.stderr)
+        problem = error.problems[0]
+        reason = "is read-only" if find_obstacle(report.known.store_path) else problem.what
+        print_notes([f"cannot save this status for the next check: {problem.where}: {reason}"])
 
 
 def _list_first_boot_lines(report: StatusReport) -> list[str]:
@@ -217,7 +220,7 @@ def print_report(report: StatusReport, *, verbose: bool = False) -> None:
     others = [item for item in findings if item.kind not in ("unreachable", "quorum-unknown")]
     states = {report.state_of(probe) for probe in report.view.probes}
     notes = [note for note in report.notes if verbose or not note.summary]
-    if not verbose and states == {"unreachable"}:
+    if not verbose and states == {"unreachable"} and not report.machines.diagnoses:
         _print_unreachable(report)
         print_problems((*others, *notes), file=sys.stdout)
         return

@@ -20,9 +20,9 @@ from pathlib import Path
 from threading import Timer
 from typing import IO
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.base.values import frozen
-from imagegen.documents.backup_files import compose_sftp_command
+from imagegen.documents.backup_files import GET_FILE_BACK, compose_sftp_command
 from imagegen.documents.env_file import parse_env
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.load import LoadedSpec, load_spec
@@ -185,6 +185,7 @@ def _run_restic(
     if section is None:
         raise ImagegenError("the spec has no `backup` section", where=str(loaded.path))
     program = shutil.which("restic", path=environment.get("PATH"))
+    raise_errors(replace(problem, hint=GET_FILE_BACK) for problem in loaded.missing_secrets)
     if program is None:
         raise ImagegenError("restic is not installed", hint="install the package restic")
     command = [program, "--no-lock", *arguments]

@@ -7,6 +7,7 @@ would keep serving clients under the old IDs, and no seed built later would matc
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -18,7 +19,7 @@ from imagegen.live.access.direct import Dialer
 from imagegen.live.client import Caller, CallerFactory
 from imagegen.live.errors import NO_ROUTE_HINT
 from imagegen.live.handshake import fetch_all_certificates
-from imagegen.live.probe import parse_peer_response
+from imagegen.live.probe import MemberProbe, parse_peer_response, probe_client_port
 from imagegen.pki import pem
 from imagegen.pki.chain import is_issued_by
 from imagegen.pki.model import Pki, Role
@@ -93,6 +94,16 @@ def check_old_cluster_stopped(
             problems.append(
                 Problem(where=name, what=message, hint=STOP_FIRST, kind="old-cluster-running")
             )
+    if problems and stored:  # the answers prove that this cluster has run
+        caller = who(store.path)
+        peer_urls = {member.peer_url for member in stored.record.current_members.values()}
+        probes = (
+            MemberProbe(name=name, client_url=url)
+            for name, url in urls
+            if served[url] and url not in peer_urls
+        )
+        tasks = [partial(probe_client_port, caller, probe) for probe in probes]
+        caller.clock.run_concurrently(tasks, within=5 * caller.timeout)
     raise_errors(problems)
     notes = []
     if without_data:

@@ -26,9 +26,11 @@ from imagegen.live.former_members import find_former_members
 from imagegen.live.hash_check import hash_members
 from imagegen.live.messages import Status
 from imagegen.live.probe import probe_members
+from imagegen.live.sightings import record_sightings
 from imagegen.specification.model import Spec
 from imagegen.store.former_members import find_generation
 from imagegen.store.runs import read_runs
+from imagegen.store.store import Store
 
 
 @frozen
@@ -172,7 +174,8 @@ def save_snapshot(
     authentication is enabled, this needs a user with the root role. ``say`` receives the progress
     of a long transfer.
     """
-    source = choose_source(spec, pki, name=name, who=who)
+    with record_sightings(Store(pki, spec.cluster), who) as recording:
+        source = choose_source(spec, pki, name=name, who=recording)
     caller = who(pki / spec.cluster)
     snapshot = download_snapshot(caller, source.url, file, size=source.status.db_size, say=say)
     return SavedSnapshot(snapshot=snapshot, source=source)

@@ -16,6 +16,7 @@ from imagegen.day2.drift.difference import APPLY, CATCH_UP, Difference, Differen
 from imagegen.day2.drift.etcd_process import compare_services, compare_settings
 from imagegen.day2.drift.reports import IDLE_PACKAGE, MemberState, Survey
 from imagegen.documents import guest
+from imagegen.documents.backup_files import list_missing_secrets
 from imagegen.documents.contents import Sources, render_etcd_dropin, render_settings
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.member_files import (
@@ -27,6 +28,7 @@ from imagegen.documents.member_files import (
     render_member_files,
 )
 from imagegen.documents.readback import parse_unit
+from imagegen.etcd.ids import format_id
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.disks import check_free_space
 from imagegen.live.old_store import judge_store
@@ -88,10 +90,11 @@ def compare_members(session: Session, survey: Survey) -> MemberComparison:
         repaired = (item.subject for item in found if item.remedy == APPLY)
         changes = {name: pair.settings.get(name, "") for name in repaired}
         hazards += state.find_hazards(member.name, changes)
-        differences += found
+        differences += (*_compare_cluster_id(pair), *found)
     problems = (
         *soften_errors((*prepared.problems, *hazards)),
         *note_skipped_members(prepared.cluster),
+        *session.loaded.note_missing_secrets(),
         *_check_disks(survey.states),
     )
     return MemberComparison(differences=tuple(differences), survey=survey, problems=problems)
@@ -117,6 +120,16 @@ def _blame_store(pair: MemberPair, sign: Problem, found: list[Difference]) -> li
     return [first, *(replace(item, remedy=CATCH_UP) for item in found)]
 
 
+def _compare_cluster_id(pair: MemberPair) -> Iterator[Difference]:
+    cluster, ids = pair.sources.cluster, pair.state.report["ids"]
+    if ids and ids[1] != cluster.cluster_id:
+        what = (
+            f"has the data of cluster {format_id(ids[1])}, not of {format_id(cluster.cluster_id)}"
+        )
+        remedy = "follow the hints of `imagegen status SPEC`"
+        yield pair.differ(DifferenceKind.CLUSTER, cluster.data_directory, what, remedy)
+
+
 def _check_disks(states: Mapping[str, MemberState]) -> Iterator[Problem]:
     for name, state in states.items():
         if (free := state.report["free_space"]) is not None:
@@ -139,8 +152,10 @@ def compare_member(pair: MemberPair, fetched: Container[str] = ()) -> Iterator[D
 
     The content of the ``fetched`` paths is left to the member's timer.
     """
+    unknown = list_missing_secrets(pair.sources.cluster)
     files = render_member_files(
-        pair.sources, lambda file: file.requires is not Requires.NEW_MACHINE
+        pair.sources,
+        lambda file: file.requires is not Requires.NEW_MACHINE and file.path not in unknown,
     )
     yield from compare_settings(pair)
     yield from compare_services(pair)
@@ -227,6 +242,7 @@ def _check_permissions(pair: MemberPair, item: RenderedFile) -> Iterator[Differe
 
 def _find_unwanted_files(pair: MemberPair, files: Sequence[RenderedFile]) -> Iterator[Difference]:
     wanted, present = {item.path for item in files}, pair.state.report["files"]
+    wanted.update(list_missing_secrets(pair.sources.cluster))
     for file in list_member_files(pair.sources.cluster):
         if file.section in TIMER_SECTIONS and file.path in present.keys() - wanted:
             what = f"is on the member, but `{file.section}` in the spec does not ask for it"

@@ -20,6 +20,7 @@ class DifferenceKind(StrEnum):
     """What differs. `imagegen schema diff-members` describes each kind."""
 
     OLD_STORE = "old-store"
+    CLUSTER = "cluster"
     SETTING = "setting"
     UNKNOWN_SETTING = "unknown-setting"
     ARGUMENTS = "arguments"

@@ -214,6 +214,7 @@ def _join(request: MemberRequest, wait: float, wrote: Callable[[JoinResult], obj
     """Take all remaining steps until the member is in the cluster and can vote."""
     raise_errors(request.loaded.site_errors)
     with request.open() as session:
+        raise_errors(session.find_missing_secrets())
         plan = _change_members(request, session)
     if request.options.dry_run:
         return JoinResult(plan=plan)

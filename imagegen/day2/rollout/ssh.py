@@ -72,7 +72,7 @@ cd "$folder"
 tar --extract --no-same-owner --touch
 : >log  # tail must find it, even if it starts before the command
 env COMMAND >>log 2>&1 &
-tail --lines=+1 --follow --pid=$! log || :
+tail --lines=+1 --follow --sleep-interval=0.1 --pid=$! log || :
 wait $!
 """
 

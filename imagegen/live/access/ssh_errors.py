@@ -8,6 +8,7 @@ from imagegen.base.problems import ImagegenError
 from imagegen.live.access.ssh_login import SshLogin
 
 _KEY_CHANGED = "HOST IDENTIFICATION HAS CHANGED"
+NEW_HOST_KEY = "its host key has changed"
 _KEY_UNKNOWN = "Host key verification failed"
 _NAME_UNKNOWN = "Could not resolve hostname"
 _DENIALS = ("Permission denied", "Too many authentication failures")
@@ -27,8 +28,8 @@ _ALLOW_SUDO = "Allow {user} to run sudo, or change ssh.user in the spec"
 _TRY_LOGIN = "Check that `{login}` works"
 #: Messages that waiting does not fix, and what to do about them. The first match counts.
 _HINTS = {
-    _KEY_CHANGED: "If this machine was replaced, remove its old host key with `ssh-keygen -R"
-    " {known_host}`, then log in with `{login}` and verify the new key",
+    _KEY_CHANGED: "If this machine was replaced or has a new seed, remove its old host key with"
+    " `ssh-keygen -R {known_host}`, then log in with `{login}` and verify the new key",
     _KEY_UNKNOWN: "Log in once with `{login}`, and verify the host key",
     _NAME_UNKNOWN: "Correct this name in the spec or in ssh's configuration",
     "Bad configuration option": _TRY_LOGIN,
@@ -66,7 +67,7 @@ def suggest_remedy(output: str, login: SshLogin, *, is_jump_host: bool = False) 
 def find_reason(output: str) -> str:
     """Return the line of an output that has the cause, without control characters."""
     if _KEY_CHANGED in output:
-        return "its host key has changed"
+        return NEW_HOST_KEY
     lines = [line for line in map(str.strip, output.splitlines()) if line]
     causes = [line for line in lines if not line.startswith(_EFFECTS)]
     reason = (causes or lines or ["ssh exited"])[-1]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from imagegen.specification.distributions import EARLY_DHCP, KEEPS_ETH0
-from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
-from imagegen.specification.model import MemberSpec, NetworkSpec
+from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.model import MemberSpec, NetworkSpec, Spec
 from imagegen.specification.network_renderers import Renderer
 from imagegen.specification.nics import (
     allows_netplan_form,
@@ -16,14 +16,13 @@ from imagegen.specification.nics import (
 )
 from imagegen.specification.yaml_nodes import Path
 
-_IDENTIFY = 'identify the NIC with `interface` or a quoted `mac`, such as "52:54:00:12:34:56"'
+IDENTIFY_NIC = 'identify the NIC with `interface` or a quoted `mac`, such as "52:54:00:12:34:56"'
 
 
 def check_first_nic(draft: Draft) -> Iterator[SettingProblem]:
     """Check that the image finds the first NIC of each member without `mac` and `interface`."""
     network, distribution = draft.get(NetworkSpec, "network"), draft.get(str, "distribution")
     is_static = network and network.prefix and not network.dhcp
-    has_netplan = Renderer.NETPLAN in list_renderers(distribution, network)
     for path, member in _iterate_configured_members(draft):
         if member.mac or member.interface:
             continue
@@ -32,16 +31,18 @@ def check_first_nic(draft: Draft) -> Iterator[SettingProblem]:
             message = (
                 "requires `mac` or `interface`, unless the member has a single NIC and uses netplan"
             )
-            yield SettingProblem(path, message, _IDENTIFY)
-        elif distribution in KEEPS_ETH0:
-            continue
-        elif not is_for_any_nic:
+            yield SettingProblem(path, message, IDENTIFY_NIC)
+        elif not is_for_any_nic and distribution not in KEEPS_ETH0:
             message = "has neither `mac` nor `interface`, so its first NIC must be named eth0"
-            yield create_warning(path, message, _IDENTIFY)
-        elif not has_netplan:
-            message = f"requires `mac` or `interface`, because NIC names vary on {distribution}"
-            hint = f"{_IDENTIFY}. If your platform configures the network, remove `network`"
-            yield create_seed_error(path, message, hint)
+            yield create_warning(path, message, IDENTIFY_NIC)
+
+
+def lacks_nic_name(spec: Spec, member: MemberSpec) -> bool:
+    """Tell whether a member's network-config has a pattern for its NIC that the image ignores."""
+    has_netplan = Renderer.NETPLAN in list_renderers(spec.distribution, spec.network)
+    if has_netplan or spec.distribution in KEEPS_ETH0 or member.network_config or not spec.network:
+        return False
+    return not (member.mac or member.interface) and matches_any_nic(spec.network, member)
 
 
 def check_renamed_nics(draft: Draft) -> Iterator[SettingProblem]:

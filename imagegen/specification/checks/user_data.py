@@ -194,13 +194,18 @@ def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
 
 
 def check_placeholders(draft: Draft) -> Iterator[SettingProblem]:
-    """Check the names of imagegen's placeholders."""
+    """Check the names and the places of imagegen's placeholders."""
     for path, node in draft.places.items():
-        if path[:1] != ("extra_user_data",) or not isinstance(node.value, str):
+        if not isinstance(node.value, str):
             continue
-        for match in PLACEHOLDER.finditer(node.value):
-            if not match["escape"] and match["name"] not in NAMES:
-                yield create_seed_error(path, f"{match[0]} is unknown", PLACEHOLDER_HINT)
+        is_site_config = path[:1] == ("extra_user_data",)
+        for match in (match for match in PLACEHOLDER.finditer(node.value) if not match["escape"]):
+            if not is_site_config and path[:2] != ("etcd", "settings"):
+                hint = "write the value: placeholders work in extra_user_data and etcd.settings"
+                yield create_warning(path, f"{match[0]} is not filled in", hint)
+            elif match["name"] not in NAMES:
+                report = create_seed_error if is_site_config else create_warning
+                yield report(path, f"{match[0]} is unknown", PLACEHOLDER_HINT)
 
 
 def check_pasted_headers(draft: Draft) -> Iterator[SettingProblem]:

@@ -42,6 +42,7 @@ _OTHER_FORMATS = (
         "write it as a cloud-config; commands for every boot belong in `bootcmd`",
     ),
 )
+_LISTS = ("bootcmd", "mounts", "packages", "runcmd", "ssh_authorized_keys", "users", "write_files")
 #: Lists that are a single value, so that a later one replaces an earlier one.
 _WHOLE_LISTS = re.compile(r"mount_default_fields|condition|exec_args|cloud_\w+_modules")
 
@@ -66,13 +67,13 @@ class PartReader:
 
     def _combine(self, node: yaml.Node) -> yaml.Node:
         if isinstance(node, yaml.MappingNode):
-            return _convert_binary_files(node)
+            return _convert_part(node)
         if isinstance(node, yaml.ScalarNode) and not _is_file_name(node):
             _check_format(node.value, self._locate(node))
             return node  # the spec's reader explains what is wrong with it
         merged: yaml.Node = _create_mapping([], node)
         for part in self._read_parts(node):
-            converted = _convert_binary_files(part)
+            converted = _convert_part(part)
             # Merging would hide duplicate keys, and follow aliases without a limit.
             reader = SpecReader(self._source)
             reader.read(AnyValue(), converted, (SETTING,))
@@ -103,7 +104,7 @@ class PartReader:
             data = read_small_file(path)
             text = data.decode(detect_encoding(data)).replace("\r\n", "\n")
         except OSError as error:
-            hint = "name a cloud-config or a script, relative to the spec"
+            hint = "get this file back, or correct its name, which is relative to the spec"
             raise self._create_error(item, f"cannot read {path}: {error.strerror}", hint) from None
         except ValueError:
             hint = "decompress it if necessary, and save it as UTF-8"
@@ -169,6 +170,14 @@ def _wrap_script(text: str, path: Path, number: int) -> yaml.Node:
     file = {"path": script, "permissions": "0700", "content": text}
     start = yaml.Mark(str(path), 0, 0, 0, None, 0)
     return _create_node({"write_files": [file], "runcmd": [command]}, start)
+
+
+def _convert_part(part: yaml.Node) -> yaml.Node:
+    """Return a cloud-config in the forms that can be merged. Some tools write `{}` for `[]`."""
+    for index, (key, value) in enumerate(part.value):
+        if str(key.value) in _LISTS and isinstance(value, yaml.MappingNode) and not value.value:
+            part.value[index] = key, yaml.SequenceNode(_LIST, [], value.start_mark, value.end_mark)
+    return _convert_binary_files(part)
 
 
 def _convert_binary_files(part: yaml.Node) -> yaml.Node:

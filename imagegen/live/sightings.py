@@ -1,0 +1,21 @@
+"""Save the proof that a cluster has run, wherever one of its members has answered."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+
+from imagegen.live.client import CallerFactory
+from imagegen.store.former_members import remember_running
+from imagegen.store.store import Store
+
+
+@contextmanager
+def record_sightings(store: Store, who: CallerFactory) -> Iterator[CallerFactory]:
+    """Yield a factory for clients, and save which clusters they reach, even after an error."""
+    cluster_ids: set[int] = set()
+    try:
+        yield lambda path: replace(who(path), note_cluster=cluster_ids.add)
+    finally:
+        remember_running(store, sorted(cluster_ids))

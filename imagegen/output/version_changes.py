@@ -1,0 +1,73 @@
+"""Tell the changes that come from a spec from those that a new version of imagegen brings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from imagegen._version import __version__
+from imagegen.base.problems import Problem, create_note
+from imagegen.cluster.cluster import Cluster
+from imagegen.compatibility.older_commands import list_older_forms
+from imagegen.documents import guest
+from imagegen.output.changes import Change, compare_member
+from imagegen.output.packaging import PackagedMembers
+from imagegen.output.seed_summary import hide_value
+from imagegen.store.last_build import LastBuild, SeedSummary
+
+OTHER_VERSION = "other-version"
+#: Each setting that changes one of these also changes something else.
+_MACHINERY = (
+    *(guest.PROGRAM, guest.BACKUP_PROGRAM, guest.RENEWAL_PROGRAM, guest.LOADER),
+    *(guest.LOADER_DROPIN, guest.INSTALL_SCRIPT, guest.START_SCRIPT, guest.UNINSTALL_SCRIPT),
+    *(guest.SEED_DROPIN, guest.PURGE_GUARD, "first boot's site_log", "first boot's site_seconds"),
+)
+_BOOTCMD, _RUNCMD = "user-data bootcmd", "user-data runcmd"
+
+
+def is_of_other_version(last: LastBuild) -> bool:
+    """Tell whether there is a last build, and another version of imagegen has made it."""
+    return bool(last.members) and last.imagegen_version != __version__
+
+
+def list_spec_changes(
+    cluster: Cluster, last: LastBuild, packaged: PackagedMembers
+) -> Iterator[Change]:
+    """Compare the members' seeds with the last ones, apart from what only the version changes."""
+    site_count = len(cluster.spec.extra_user_data.get("runcmd") or ())
+    for name, member in packaged.built.items():
+        if not (new := member.seed):
+            continue
+        skipped: tuple[str, ...] = ()
+        if is_of_other_version(last) and (old := last.get_seed(name)):
+            older_forms = list_older_forms(packaged.runcmd[name], site_count)
+            skipped = (*_MACHINERY, *_list_same_commands(old, new, older_forms))
+        changes = compare_member(cluster, name, last, new)
+        yield from (change for change in changes if change.what not in skipped)
+
+
+def _list_same_commands(
+    old: SeedSummary, new: SeedSummary, older_forms: Iterator[object]
+) -> tuple[str, ...]:
+    """Return the lists of commands to which the spec adds the same as before, as far as known."""
+    if old.command_inputs:
+        return (_BOOTCMD, _RUNCMD) if old.command_inputs == new.command_inputs else ()
+    has_same_runcmd = old.user_data.get("runcmd", "") in map(hide_value, older_forms)
+    return (_BOOTCMD, _RUNCMD) if has_same_runcmd else (_BOOTCMD,)
+
+
+def note_other_version(cluster: Cluster, last: LastBuild) -> Iterator[Problem]:
+    """Report that the seeds differ from the last ones even if the spec has not changed."""
+    if not is_of_other_version(last):
+        return
+    message = (
+        f"another version of imagegen ({last.imagegen_version or '0.6.0 or earlier'}) made the last"
+        " build, so the seeds differ even with the same spec"
+    )
+    is_recorded = all(item.seed and item.seed.command_inputs for item in last.members.values())
+    if cluster.spec.extra_user_data.get("bootcmd") and not is_recorded:
+        message += ". It is unknown whether your `bootcmd` has changed"
+    hint = (
+        "Read `imagegen docs upgrade-imagegen`. Then update running members, and the store:"
+        "\n  imagegen apply SPEC --ssh\n  imagegen build SPEC --force"
+    )
+    yield create_note("", message, hint, kind=OTHER_VERSION)
