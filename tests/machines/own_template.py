@@ -93,7 +93,7 @@ def from_installer(testbed: Testbed) -> str:
     operator = prepare_ssh(folder)
     with serve_mirror(testbed.network):
         image = bake_installed_disk(testbed, folder)
-    spec = example(3, distribution="debian-12", install=PREINSTALLED)
+    spec = example(3, distribution="debian-13", install=PREINSTALLED)
     spec |= {"ssh_authorized_keys": [operator], "ssh": {"user": "debian"}}
     spec["network"]["renderer"] = "ifupdown"
     for member in spec["members"]:
@@ -109,7 +109,7 @@ def from_installer(testbed: Testbed) -> str:
         cluster.power_on(seed=0, stagger=0)
         cluster.wait_until_serving()
         for member in cluster.members:
-            member.machine.wait_for_line("login:|Debian GNU/Linux 12 .* ttyS0", 600)
+            member.machine.wait_for_line("login:|Debian GNU/Linux 13 .* ttyS0", 600)
         drill.check_membership(cluster)
         drill.check_reads(cluster, "rebooted")
         address = spec["members"][0]["address"]

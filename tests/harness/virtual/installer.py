@@ -1,4 +1,4 @@
-"""Create a disk with Debian 12's own installer, as people's Packer templates do."""
+"""Create a disk with Debian 13's own installer, as people's Packer templates do."""
 
 import socket
 import subprocess
@@ -14,8 +14,8 @@ from threading import Thread
 
 from imagegen.lab.debian_image import find_mirror
 from imagegen.lab.virtualization import KERNEL_ARGUMENTS
-from tests.harness.virtual.host import BootError, install_packages, wait_for
-from tests.harness.virtual.image import BOOKWORM, Image, get_cache_directory, get_cached
+from tests.harness.virtual.host import BootError, run, wait_for
+from tests.harness.virtual.image import TRIXIE, Image, get_cache_directory, get_cached
 from tests.harness.virtual.network import HOST, Network, end
 from tests.harness.virtual.testbed import Testbed
 
@@ -23,8 +23,8 @@ PRESEED = Path(__file__).with_name("preseed.cfg")
 #: As in the preseed.
 USER, PASSWORD, MIRROR_PORT = "builder", "build's-pa$$word", 3142
 
-_PACKAGE = "debian-installer-12-netboot-amd64"
-_NETBOOT = Path("/usr/lib/debian-installer/images/12/amd64/text/debian-installer/amd64")
+_PACKAGE = "debian-installer-13-netboot-amd64"
+_NETBOOT = "usr/lib/debian-installer/images/13/amd64/text/debian-installer/amd64"
 #: The installer gives the new system the arguments after the dashes.
 _ARGUMENTS = (
     f"auto=true priority=critical url=http://{HOST}:{MIRROR_PORT}/{PRESEED.name}"
@@ -52,6 +52,7 @@ class _Mirror(BaseHTTPRequestHandler):
             with urllib.request.urlopen(url, timeout=300) as answer:
                 content = answer.read()
         except urllib.error.HTTPError as error:
+            print(f"the mirror answers {error.code} for {self.path}", flush=True)
             self.send_error(error.code)
             return
         self.send_response(200)
@@ -86,22 +87,32 @@ def install_debian(testbed: Testbed) -> Image:
     """Return the installed disk, from the cache if possible. This needs :func:`serve_mirror`."""
     recipe = (PRESEED.read_text(), _ARGUMENTS)
     create = partial(_run_installer, testbed)
-    path = get_cached(get_cache_directory(), "installed-bookworm", recipe, create)
-    return Image(path, BOOKWORM, has_bootloader=True)
+    path = get_cached(get_cache_directory(), "installed-trixie", recipe, create)
+    return Image(path, TRIXIE, has_bootloader=True)
+
+
+def _unpack_installer(root: Path) -> Path:
+    """Return the folder with the installer's kernel. This machine may have another release."""
+    run(
+        *("mmdebstrap", "--mode=root", "--variant=extract", f"--include={_PACKAGE}"),
+        *(TRIXIE.codename, str(root), *TRIXIE.list_sources(find_mirror())),
+        timeout=1800,
+    )
+    return root / _NETBOOT
 
 
 def _run_installer(testbed: Testbed, folder: Path) -> None:
-    install_packages((_PACKAGE,))
-    image, console = Image(folder, BOOKWORM), testbed.work / "installer.log"
+    netboot = _unpack_installer(testbed.work / "netboot")
+    image, console = Image(folder, TRIXIE), testbed.work / "installer.log"
     with image.disk.open("wb") as disk:
         disk.truncate(6 << 30)
-    kind = BOOKWORM.architecture
+    kind = TRIXIE.architecture
     qemu = testbed.network.spawn(
         *("qemu-system-x86_64", "-machine", f"pc,accel={kind.accelerator}", "-cpu", kind.cpu),
         *("-smp", "2", "-m", "2048", "-display", "none", "-serial", "stdio", "-no-reboot"),
         *("-nic", "user,model=virtio-net-pci,ipv6=off"),
         *("-drive", f"if=virtio,format=raw,cache=unsafe,file={image.disk}"),
-        *("-kernel", f"{_NETBOOT}/linux", "-initrd", f"{_NETBOOT}/initrd.gz"),
+        *("-kernel", f"{netboot}/linux", "-initrd", f"{netboot}/initrd.gz"),
         *("-append", _ARGUMENTS),
         log=console,
     )
@@ -115,5 +126,5 @@ def _run_installer(testbed: Testbed, folder: Path) -> None:
         end(qemu)
     if qemu.returncode:
         raise BootError(
-            f"the installer has stopped:\n{console.read_text(errors='replace')[-3000:]}"
+            f"the installer has stopped:\n{console.read_text(errors='replace')[-1000:]}"
         )
