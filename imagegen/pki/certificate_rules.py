@@ -129,6 +129,8 @@ def check_readable(certificate: x509.Certificate) -> Iterator[Problem]:
             " `openssl ec -param_enc named_curve -conv_form uncompressed`. Then issue the"
             " certificate again",
         )
+    elif isinstance(key, rsa.RSAPublicKey) and key.public_numbers().e >= 2**31:
+        yield make_error("has an RSA exponent that is too large for etcd", "use the usual 65537")
     yield from _check_alternative_names(certificate)
     for extension in certificate.extensions:
         oid = extension.oid
@@ -166,6 +168,7 @@ def check_release_support(certificate: x509.Certificate, spec: Spec) -> Iterator
     if is_release and _REFUSE_NEGATIVE_SERIALS.includes(version) and certificate.serial_number < 0:
         yield make_error("has a negative serial number, which etcd rejects", "reissue it")
     if _SUPPORT_POLICIES.includes(version) if is_release else version.minor >= 5:
+        yield from _check_rules_of_go_1_24(certificate)
         return
     is_known = is_release or (spec.install.pinned_packages and spec.distribution in DISTRIBUTIONS)
     report = make_error if is_known else make_warning
@@ -177,6 +180,17 @@ def check_release_support(certificate: x509.Certificate, spec: Spec) -> Iterator
                 "install an etcd binary built with Go 1.24 or newer, such as Debian 13's package,"
                 " or use a CA without the extension",
             )
+
+
+def _check_rules_of_go_1_24(certificate: x509.Certificate) -> Iterator[Problem]:
+    key = certificate.public_key()
+    if isinstance(key, rsa.RSAPublicKey) and key.key_size < 1024:
+        message = f"has an RSA key with only {key.key_size} bits, which etcd rejects"
+        yield make_error(message, "use 2048 bits or more")
+    policies = get_extension(certificate, x509.CertificatePolicies) or ()
+    if len({policy.policy_identifier for policy in policies}) < len(policies):
+        hint = "reissue it with each entry of certificatePolicies once"
+        yield make_error("names a policy twice, which etcd rejects", hint)
 
 
 def _check_alternative_names(certificate: x509.Certificate) -> Iterator[Problem]:

@@ -79,7 +79,13 @@ def build(folder, role, case) -> Run:
 
 @pytest.mark.parametrize(
     ("role", "case", "hint"),
-    [("ca", "explicit", "named_curve"), ("leaf", "pss with long salt", "rsa_pss_saltlen")],
+    [
+        ("ca", "explicit", "named_curve"),
+        ("leaf", "pss with long salt", "rsa_pss_saltlen"),
+        ("ca", "rsa-512", "2048"),
+        ("ca", "repeated policy", "certificatePolicies"),
+        ("leaf", "large exponent", "65537"),
+    ],
 )
 def test_a_refusal_names_the_option_of_openssl(tmp_path, role, case, hint):
     require_program("openssl")
