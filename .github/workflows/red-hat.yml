@@ -16,9 +16,9 @@ jobs:
         version: [9, 10]
     env:
       VERSION: ${{ matrix.version }}
-      ETCD: v3.6.8
+      ETCD: v3.6.18
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - name: Install QEMU and imagegen
@@ -43,7 +43,7 @@ jobs:
           "$GITHUB_WORKSPACE/.ci/boot-red-hat" "almalinux-$VERSION" AlmaLinux-*.qcow2 \
             etcd-*.tar.gz -accel kvm
           grep -x 1 selinux.txt
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: console-almalinux-${{ matrix.version }}

@@ -4,15 +4,38 @@ on:
   push:
     tags: ["v*"]
 permissions:
-  contents: write
+  contents: read
 jobs:
-  release:
+  test:
+    uses: ./.github/workflows/test.yml
+  build:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
       - run: make dist
-      - name: Compare the tag with the version in the wheel
-        run: test -f "dist/imagegen-${GITHUB_REF_NAME#v}-py3-none-any.whl"
+      - name: Build an example with the wheel of the tag's version
+        working-directory: ${{ runner.temp }}
+        run: |
+          python3 -m venv wheel
+          wheel/bin/pip install "$GITHUB_WORKSPACE/dist/imagegen-${GITHUB_REF_NAME#v}-py3-none-any.whl"
+          wheel/bin/imagegen build "$GITHUB_WORKSPACE/examples/icc-etcd.yaml"
+          wheel/bin/imagegen check out
+      - uses: actions/upload-artifact@v7
+        with:
+          name: dist
+          path: dist
+  # Only this job may write, so it runs no action and no code of the repository.
+  publish:
+    needs: [test, build]
+    runs-on: ubuntu-24.04
+    permissions:
+      actions: read
+      contents: write
+    env:
+      GH_REPO: ${{ github.repository }}
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - run: gh run download "$GITHUB_RUN_ID" --name dist --dir dist
       - run: gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --generate-notes
-        env:
-          GH_TOKEN: ${{ github.token }}

@@ -1,6 +1,8 @@
-# Boot a cluster from Ubuntu's official cloud images every week.
-name: ubuntu
+# Boot a cluster from official cloud images: every week, and for each change of the seeds.
+name: boot
 on:
+  pull_request:
+    paths: [cloud_init_templates/**, imagegen/documents/**, imagegen/on_member/**]
   schedule:
     - cron: "23 4 * * 1"
   workflow_dispatch:
@@ -13,9 +15,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        distribution: [ubuntu-24.04, ubuntu-26.04]
+        distribution: [debian-12, debian-13, ubuntu-24.04, ubuntu-26.04]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - name: Install the lab's programs and imagegen
@@ -35,7 +37,7 @@ jobs:
           DISTRIBUTION: ${{ matrix.distribution }}
         run: |
           "$GITHUB_WORKSPACE/.ci/boot-image" "$DISTRIBUTION"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: consoles-${{ matrix.distribution }}
