@@ -7,12 +7,12 @@ import argparse
 import os
 import ssl
 import sys
+import time
 from collections.abc import Iterator
 from typing import Any
 
 import requests
 from pyVim.connect import SmartConnect
-from pyVim.task import WaitForTask
 from pyVmomi import vim, vmodl
 
 from imagegen import ImagegenError, MemberSeed, build_seeds
@@ -97,7 +97,11 @@ def create_vm(api: vim.ServiceInstance, datacenter: Any, host: Any, member: Memb
         upload_iso(api, name, content)
     place = vim.vm.RelocateSpec(host=host, pool=host.parent.resourcePool, datastore=datastore)
     clone = vim.vm.CloneSpec(location=place, config=config, powerOn=True)
-    WaitForTask(template.Clone(folder=datacenter.vmFolder, name=member.name, spec=clone))
+    task = template.Clone(folder=datacenter.vmFolder, name=member.name, spec=clone)
+    while task.info.state in ("queued", "running"):
+        time.sleep(1)
+    if task.info.error:
+        raise task.info.error
 
 
 def main() -> None:

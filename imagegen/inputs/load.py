@@ -83,9 +83,9 @@ class LoadedSpec(ResultWithProblems):
         for problem in self.missing_secrets:
             yield create_note(problem.where, f"was not compared: {problem.what}")
 
-    def skip_missing_secrets(self) -> LoadedSpec:
-        """Return a spec whose documents lack those files. No member may get these documents."""
-        skipped = {problem.where.removeprefix("backup."): "" for problem in self.missing_secrets}
+    def skip_missing_secrets(self, placeholder: str = "") -> LoadedSpec:
+        """Return a spec with a placeholder, or nothing, for those files. No member may get them."""
+        skipped = {item.where.removeprefix("backup."): placeholder for item in self.missing_secrets}
         return replace(self, backup_secrets={**self.backup_secrets, **skipped})
 
 

@@ -66,7 +66,7 @@ def compare_cluster(
     every run. With ``ignore_output``, only the store's record of the last build is compared.
     """
     options = replace(options, reissue=True, for_running_cluster=True, replace_machines=True)
-    session = Session(loaded.skip_missing_secrets(), options)
+    session = Session(loaded.skip_missing_secrets("unknown\n"), options)
     stored, last, directory = session.stored, session.last_build, session.directory
     if not last.members and not is_dir(directory):
         raise ImagegenError(

@@ -25,8 +25,8 @@ def folder(tmp_path):
 
 
 def test_a_warning_for_all_members_is_printed_once(folder):
-    edit(folder / "cluster.yaml", "prefix: 24", "version: 1, prefix: 24")
-    run = Run("build", "--target", "generic", "--secrets", "embed", cwd=folder)
+    edit(folder / "cluster.yaml", "prefix: 24, gateway: 192.0.2.1", "version: 1, dhcp: true")
+    run = Run("build", "--target", "generic", "--secrets", "external", cwd=folder)
     warnings = [re.sub(r"\d", "", line) for line in re.findall("(?m)^warning.*", run.err)]
     assert any("eth" in warning for warning in warnings)
     assert len(warnings) == len(set(warnings))
@@ -44,7 +44,7 @@ def test_code_in_a_hint_is_not_wrapped(monkeypatch, capsys):
 
 
 def test_a_repeated_build_only_names_the_page_with_the_lifecycle_lines(folder):
-    assert Run("build", "--target", "terraform", "--secrets", "embed", cwd=folder).status == 0
+    assert Run("build", "--target", "terraform", "--secrets", "external", cwd=folder).status == 0
     edit(folder / "cluster.yaml", "192.0.2.1}", "192.0.2.2}")
     status, output = run_on_terminal("build", cwd=folder, typed="yes\n")
     assert (status, "imagegen docs terraform" in output) == (0, True), output

@@ -1,5 +1,7 @@
 """A clone lacks the files that people keep out of git. Only the commands that use them fail."""
 
+import re
+
 import pytest
 
 from tests.harness.simulation.operator import APPLY, SSH, add_backups
@@ -7,13 +9,14 @@ from tests.helpers.command import all_commands, append, edit
 from tests.helpers.kinds import list_kinds
 
 SECRET, BASE = "word", "base.yaml"
+ERROR = re.compile(r"(?m)^error.*")
 BOTH = (SECRET, BASE)
 #: Each command, and the files that it needs.
 COMMANDS = {
     "build --force": BOTH,
     "render --member a": BOTH,
     "render --preview": (BASE,),
-    "check": BOTH,
+    "check": (BASE,),
     "diff --exit-code --ignore-output": (BASE,),
     "diff --exit-code --ssh": (),
     "status --ssh": (),
@@ -34,8 +37,8 @@ COMMANDS = {
     "member add larger.txt d": BOTH,
     "member replace cluster.yaml b --id ID": BOTH,
     "member remove cluster.yaml b --dry-run": (),
-    "member send-keys --ssh": (),
-    "member install --ssh --yes": BOTH,
+    "member send-keys --ssh --wait 1s": (),
+    "member install --ssh --yes": (BASE,),
     "snapshot save cluster.yaml new.db": (),
     "snapshot restore cluster.yaml saved.db --ssh --yes": (),
     "snapshot rescue cluster.yaml new.db --from a --before-restore --ssh": (),
@@ -43,11 +46,13 @@ COMMANDS = {
     "backup list": (SECRET,),
     "backup restore cluster.yaml new.db": (SECRET,),
     "store history": (),
-    "store use cluster.yaml 1": (),
-    "store passphrase": (),
+    "store use 1 cluster.yaml": (),
+    "store passphrase --remove": (),
     "store catch-up --ssh --yes": (),
     "store backup stores.tgz": (),
 }
+#: Simulated members cannot run these, so they get only as far as the login.
+NOT_SIMULATED = ("backup now", "member send-keys")
 #: These read no spec, or build seeds for a lab.
 OTHERS = (
     *("adopt", "docs", "init", "inspect", "lab", "packer", "pin", "schema", "store restore"),
@@ -74,6 +79,9 @@ def run_without(team, folder, command, *missing):
     clone = team.copy_to(folder)
     for name in missing:
         (clone.folder / name).unlink()
+    if command.startswith(NOT_SIMULATED):
+        for name in clone.names:
+            clone.power_off(name)
     member_id = f"{team['b'].server.member_id:x}"
     return clone, clone.try_imagegen(*command.replace("ID", member_id).split())
 
@@ -90,7 +98,7 @@ def test_a_command_does_not_miss_what_it_does_not_use(team, tmp_path, command):
         assert "Usage:" not in done.stderr
         _, complete = run_without(team, tmp_path / "complete", command)
         assert done.returncode == complete.returncode, done.stderr
-        assert done.stderr.partition("error")[2] == complete.stderr.partition("error")[2]
+        assert ERROR.findall(done.stderr) == ERROR.findall(complete.stderr) != []
 
 
 @pytest.mark.parametrize(

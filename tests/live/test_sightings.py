@@ -1,4 +1,4 @@
-"""Whoever reaches a member saves that its cluster has run, unless nothing may be saved."""
+"""A command that reaches a member saves that its cluster has run, unless nothing may be saved."""
 
 import pytest
 

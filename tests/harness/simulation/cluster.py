@@ -181,7 +181,8 @@ class SimulatedCluster(BaseCluster):
 
     def try_imagegen(self, *arguments: str, typed: str | None = None) -> CompletedProcess[str]:
         """Run a command in this process. With ``typed``, it has a terminal with this input."""
-        out, err = io.StringIO(), io.StringIO()
+        data, err = io.BytesIO(), io.StringIO()
+        out = io.TextIOWrapper(data, encoding="utf-8", write_through=True)
         with self._replace_network() as patch, redirect_stdout(out), redirect_stderr(err):
             patch.chdir(self.folder)
             patch.setattr("gc.freeze", lambda: None)
@@ -189,7 +190,7 @@ class SimulatedCluster(BaseCluster):
             patch.setattr(sys, "stdin", io.StringIO() if typed is None else _Terminal(typed))
             with pytest.raises(SystemExit) as end:
                 main()
-        return CompletedProcess(arguments, end.value.code, out.getvalue(), err.getvalue())
+        return CompletedProcess(arguments, end.value.code, data.getvalue().decode(), err.getvalue())
 
     @contextmanager
     def _replace_network(self) -> Iterator[pytest.MonkeyPatch]:

@@ -124,7 +124,7 @@ def _run_installer(testbed: Testbed, folder: Path) -> None:
         wait_for(has_stopped, what="Debian's installer", timeout=7200)
     finally:
         end(qemu)
-    if qemu.returncode:
+    if b"Power down" not in console.read_bytes():
         raise BootError(
             f"the installer has stopped:\n{console.read_text(errors='replace')[-1000:]}"
         )
