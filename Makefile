@@ -9,7 +9,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
   test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full test-clients \
   fuzz fuzz-short mutations bench boot-test docs lab-up lab-test boot-test-full packer-test packer-own-test boot-platforms boot-ubuntu \
-  boot-events boot-events-full boot-existing boot-hardened boot-red-hat boot-weekly lint audit airgap dist pins clean
+  boot-events boot-events-full boot-existing boot-hardened boot-red-hat boot-weekly lint audit airgap record-release dist pins clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 22
@@ -106,7 +106,7 @@ ETCD_CORE = \
   test_adopt.py::test_kubeadm_to_new_machines[3.5] \
   test_upgrade.py::test_member_by_member_and_back[3.7] \
   test_backup.py::test_a_new_cluster_from_a_proven_backup \
-  test_older.py::test_members_of_a_released_version[ef62288c] \
+  test_older.py::test_members_of_a_released_version[0.7.0] \
   test_renewal.py::test_a_ca_is_replaced_without_interruption[3.7-separate-client] \
   test_restore.py::test_scripts_are_interrupted_at_each_step \
   test_ssh.py::test_changed_setting \
@@ -136,7 +136,8 @@ fuzz-short: $(VENV)/.fuzz  ## fuzz each target for 40 seconds
 	$(BIN)/python -m tests.fuzz --seconds 40 specs isos fats certificates
 
 mutations: $(VENV)/.mutations  ## list planted bugs that `make test` misses; SEED=1 SIZE=100
-	$(BIN)/python -m tests.mutations --seed $(or $(SEED),1) --size $(or $(SIZE),100)
+	$(BIN)/python -m tests.mutations --seed $(or $(SEED),1) --size $(or $(SIZE),100) \
+	  $(if $(PACKAGES),--packages $(PACKAGES))
 
 docs: venv  ## write the generated pages in docs/
 	$(BIN)/python -m tests.docs
@@ -185,7 +186,7 @@ boot-hardened: venv  ## the same guest with a firewall and other rules of the CI
 boot-red-hat: venv  ## boot and change a cluster of Debian with the components of Rocky Linux; needs root and .ci/tools
 	$(BOOT) --release red-hat-like red-hat red-hat-recovery red-hat-weekly
 
-boot-weekly: venv  ## run the script of the weekly workflow for Ubuntu with that guest; needs root
+boot-weekly: venv  ## run the script of the weekly workflow with that guest; needs root
 	$(BOOT) --release ubuntu-like weekly
 
 PLATFORMS = $(BIN)/python -m tests.machines.platforms --release $(or $(RELEASE),trixie) \
@@ -278,7 +279,7 @@ lint: venv  ## check format, style and types
 	$(BIN)/mypy --strict packer/scripts/*.py
 	if command -v shellcheck >/dev/null; then shellcheck .ci/boot-image .ci/boot-red-hat .ci/clients .ci/fetch.sh .ci/packer-plugin .ci/signers \
 	  .ci/run .ci/test-as-nobody .ci/test-as-root .ci/tools examples/cfssl/*.sh imagegen/lab/*.sh packer/scripts/*.sh tests/harness/virtual/*.sh \
-	  tests/machines/platforms/*.sh; fi
+	  tests/bench/restore-by-hand.sh tests/machines/platforms/*.sh; fi
 	if command -v actionlint >/dev/null; then actionlint .github/workflows/*.yml; fi
 
 # pip-audit has its own environment, because imagegen does not depend on it.
@@ -286,6 +287,9 @@ audit: venv  ## check the dependencies for known vulnerabilities; needs access t
 	$(PYTHON) -m venv $(VENV)/audit
 	$(VENV)/audit/bin/pip install --quiet --disable-pip-version-check pip-audit
 	$(VENV)/audit/bin/pip-audit --strict .
+
+record-release: venv  ## keep what VERSION=0.8.0 writes and promises, from HEAD or COMMIT=
+	$(BIN)/python -m tests.releases $(VERSION) --commit $(or $(COMMIT),HEAD)
 
 dist: $(VENV)/.runs  ## build the wheel and the sdist in dist/, with their digests
 	rm -rf dist

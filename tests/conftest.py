@@ -20,6 +20,7 @@ from imagegen.cluster.identity import Identity
 from imagegen.specification.read import parse_spec
 from tests.helpers.network_guard import install_network_guard
 from tests.helpers.programs import OWN_SUITES, begin_test, check_program_is_allowed
+from tests.helpers.sampling import choose_sample
 
 pytest_plugins = [
     "tests.helpers.linux_only",
@@ -116,7 +117,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for unordered in cases.values():
         ordered = sorted(unordered, key=lambda item: item.nodeid)
         [size] = ordered[0].get_closest_marker("sampled").args
-        sample = {ordered[number * len(ordered) // size] for number in range(size)}
+        parameters = [item.callspec.params for item in ordered]
+        sample = {ordered[index] for index in choose_sample(parameters, size)}
         for item in set(ordered) - sample:
             item.add_marker("slow")
             item.add_marker("programs")

@@ -24,7 +24,7 @@ from jinja2.sandbox import SandboxedEnvironment
 
 from imagegen.base.files import read_small_text
 from imagegen.base.package_files import TEMPLATES, export_files, find_shipped_directory
-from imagegen.base.paths import is_dir
+from imagegen.base.paths import exists, is_dir
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors, raise_errors
 from imagegen.base.yaml import format_yaml_scalar, format_yaml_word
 from imagegen.compatibility.release_0_7 import add_old_values
@@ -225,4 +225,6 @@ def _check_here_document(value: str) -> str:
 
 def export_templates(directory: Path) -> list[Path]:
     """Copy the shipped set into ``directory`` and return the new paths."""
-    return export_files({name: (_SHIPPED / name).read_bytes() for name in NAMES}, directory)
+    # The directory may have a README of the user.
+    names = NAMES if exists(directory / "README.md") else (*NAMES, "README.md")
+    return export_files({name: (_SHIPPED / name).read_bytes() for name in names}, directory)

@@ -1,8 +1,8 @@
 """Record what programs and scripts of users rely on, so that later versions keep it.
 
-    python tests/compatibility/record.py CHECKOUT tests/compatibility/VERSION
+    python tests/compatibility/record.py CHECKOUT FOLDER
 
-CHECKOUT is a directory with the source of that version.
+`make record-release` runs this. CHECKOUT is a directory with the source of that version.
 """
 
 from __future__ import annotations

@@ -13,10 +13,9 @@ from imagegen.base.problems import Severity
 from tests.compatibility import command_line, python_api
 from tests.conftest import EXAMPLES, NOW, ROOT
 from tests.helpers.command import Run
+from tests.releases.files import COMPATIBILITY, list_versions, read_release
 
-VERSIONS = sorted(
-    path for path in Path(__file__).parent.iterdir() if (path / "calls.json").exists()
-)
+VERSIONS = [COMPATIBILITY / version for version in list_versions(since="0.2.0")]
 
 
 @pytest.fixture(params=VERSIONS, ids=lambda path: path.name)
@@ -26,7 +25,7 @@ def version(request: pytest.FixtureRequest) -> Path:
 
 
 def read(version: Path, name: str) -> dict[str, Any]:
-    return dict(json.loads((version / f"{name}.json").read_text()))
+    return dict(json.loads(read_release(version)[f"{name}.json"]))
 
 
 @pytest.mark.sampled(1)

@@ -22,21 +22,20 @@ from imagegen.media.encodings import decode_file_content
 from tests.conftest import EXAMPLES, FROZEN, NOW, TEMPLATES
 from tests.documents.rendered import RENDERED, built, documents, files_of
 from tests.helpers.command import Run, append
+from tests.releases.files import list_versions, read_templates, write_templates
 
 GUARDED, PLAIN = "user-data.yaml.j2", "user-data-plain.yaml.j2"
 ALL_PROGRAMS = ("firstboot.py", *PROGRAMS)
-VERSIONS = sorted(Path(__file__).parent.glob("*/templates"))
+VERSIONS = list_versions(since="0.2.0")
 #: The versions that also exported the members' programs.
-WITH_PROGRAMS = [path for path in VERSIONS if (path / "firstboot.py").exists()]
-with_programs = pytest.mark.parametrize(
-    "exported", WITH_PROGRAMS, ids=lambda p: p.parent.name, indirect=True
-)
+WITH_PROGRAMS = [version for version in VERSIONS if "firstboot.py" in read_templates(version)]
+with_programs = pytest.mark.parametrize("exported", WITH_PROGRAMS, indirect=True)
 
 
-@pytest.fixture(params=VERSIONS, ids=lambda path: path.parent.name)
+@pytest.fixture(params=VERSIONS)
 def exported(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """Return the templates of an earlier version, each with a change, so that it is used."""
-    folder = shutil.copytree(request.param, tmp_path / "exported")
+    folder = write_templates(request.param, tmp_path / "exported")
     for path in folder.glob("*.j2"):
         path.write_text(path.read_text() + "{# changed #}")
     for path in folder.glob("*.py"):
@@ -112,15 +111,14 @@ def test_corrected_files_cause_no_warning_about_faults(tmp_path: Path) -> None:
     assert list(find_template_faults(Templates(tmp_path))) == []
 
 
-@pytest.mark.parametrize("released", VERSIONS, ids=lambda path: path.parent.name)
-def test_unchanged_templates_do_not_hold_back_fixes(released: Path) -> None:
-    """After a release, this fails until `released_templates` has the digests that it needs."""
-    assert not Templates(released).replacements
+@pytest.mark.parametrize("released", VERSIONS)
+def test_unchanged_templates_do_not_hold_back_fixes(released: str, tmp_path: Path) -> None:
+    assert not Templates(write_templates(released, tmp_path)).replacements
 
 
-@pytest.mark.parametrize("released", WITH_PROGRAMS, ids=lambda path: path.parent.name)
-def test_a_changed_program_does_not_keep_the_faults_of_the_others(released: Path) -> None:
-    texts = {path.name: path.read_text() for path in released.glob("*.*")}
+@pytest.mark.parametrize("released", WITH_PROGRAMS)
+def test_a_changed_program_does_not_keep_the_faults_of_the_others(released: str) -> None:
+    texts = read_templates(released)
     texts["etcd_log.py"] += "# changed\n"
     templates = Templates.from_texts(texts)
 
@@ -137,7 +135,9 @@ def test_check_warns_of_changed_programs(exported: Path, tmp_path: Path) -> None
 
 
 @pytest.mark.sampled(2)
-@pytest.mark.parametrize("exported", [p for p in VERSIONS if (p / PLAIN).exists()], indirect=True)
+@pytest.mark.parametrize(
+    "exported", [v for v in VERSIONS if PLAIN in read_templates(v)], indirect=True
+)
 @pytest.mark.parametrize("names", [[GUARDED], [PLAIN], [GUARDED, PLAIN]], ids=" ".join)
 @pytest.mark.parametrize("example", ["icc-etcd", "icc-etcd-plain"])
 def test_old_layouts_of_user_data_mean_the_same(exported: Path, names, example) -> None:

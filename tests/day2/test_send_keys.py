@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -113,3 +114,9 @@ def test_only_a_complete_key_is_installed(rollout, lost_bytes, tmp_path, monkeyp
         send_keys(rollout, wait=100)
         assert {path.read_bytes() for path in folder.iterdir()} == read_keys(rollout, "c-1")
         assert {path.stat().st_mode & 0o777 for path in folder.iterdir()} == {0o600}
+
+
+def test_a_dry_run_sends_nothing(rollout):
+    session = Session(rollout.loaded, replace(rollout.options, dry_run=True))
+    send_keys(Rollout(session, rollout.hosts, rollout.who, Observer()), wait=100)
+    assert not any(machine.received for machine in rollout.hosts.values())

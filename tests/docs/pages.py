@@ -10,8 +10,9 @@ from functools import partial
 from pathlib import Path
 
 from imagegen.specification.reference import format_spec_reference
-from tests.conftest import ROOT
+from tests.conftest import ROOT, TEMPLATES
 from tests.docs.cli_reference import write_cli_reference
+from tests.docs.template_variables import insert_variables
 from tests.docs.user_data import insert_bootcmd, insert_user_data
 
 #: Pages that `make docs` writes.
@@ -20,6 +21,7 @@ GENERATED: Mapping[str, Callable[[], str]] = {
     "docs/spec.md": format_spec_reference,
     "docs/seeds.md": partial(insert_bootcmd, ROOT / "docs/seeds.md"),
     "docs/concepts.md": partial(insert_user_data, ROOT / "docs/concepts.md"),
+    "cloud_init_templates/README.md": partial(insert_variables, TEMPLATES / "README.md"),
 }
 #: Folders of the repository; a path that begins with one of them must exist.
 _FOLDERS = ("docs", "examples", "packer", "tests", "imagegen", "cloud_init_templates", ".ci")

@@ -16,10 +16,11 @@ from imagegen.inspection.seed.write_files import decode_content
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Role
 from imagegen.pki.sign import update_crls
-from tests.conftest import NOW, ROOT, make_cluster, require_program
+from tests.conftest import NOW, make_cluster, require_program
 from tests.helpers.command import tree
 from tests.helpers.guest_root import GuestRoot
 from tests.helpers.releases import install_section
+from tests.releases.files import read_templates
 
 SPEC = "cluster: c\nmembers: [{name: a, address: 10.0.0.1, generation: 1}]\n"
 NEXT, OTHER = SPEC.replace("generation: 1", "generation: 2"), SPEC.replace("name: a", "name: b")
@@ -226,7 +227,7 @@ def test_a_seed_is_repeated_until_it_is_on_the_disk(machine, kind, script):
 
 
 def test_a_changed_bootcmd_of_0_7_0_still_removes_an_attempt_and_keeps_a_member(machine):
-    text = (ROOT / "tests/compatibility/0.7.0/templates/bootcmd.sh.j2").read_text()
+    text = read_templates("0.7.0")["bootcmd.sh.j2"]
     templates = Templates.from_texts({"bootcmd.sh.j2": f"{text}# changed\n"})
     machine.take(render(OTHER + "renewal: {}", templates=templates))
     machine.serve(seed := render(SPEC + PLAIN, templates=templates))

@@ -17,11 +17,12 @@ from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
 from imagegen.on_member.firstboot import system_obstacles
 from imagegen.pki.issue import issue_pki
-from tests.conftest import NOW, ROOT, make_cluster, require_program
+from tests.conftest import NOW, make_cluster, require_program
 from tests.documents.rendered import files_in
 from tests.helpers.command import tree
 from tests.helpers.guest_root import GuestRoot
 from tests.helpers.releases import install_section
+from tests.releases.files import read_templates
 
 #: Each process of the suite has its own address, because one test listens there.
 ADDRESS = f"127.9.{os.getpid() // 250 % 250}.{os.getpid() % 250 + 1}"
@@ -362,9 +363,19 @@ def test_the_removal_deletes_only_by_name(machine, node):
 
 
 def test_changed_templates_of_0_7_0_install_and_uninstall(machine, node):
-    exported = (ROOT / "tests/compatibility/0.7.0/templates").glob("*.j2")
-    templates = Templates.from_texts({p.name: p.read_text() + "{# changed #}" for p in exported})
+    exported = read_templates("0.7.0").items()
+    templates = Templates.from_texts({name: text + "{# changed #}" for name, text in exported})
     pki, before = issue_pki(node.cluster, stored=None, now=NOW).pki, machine.files
     assert machine.install(render_node(node.cluster, node.member, pki, templates)).stderr == ""
     assert machine.uninstall().stderr == ""
     assert machine.files["etc"] == before["etc"]
+
+
+def test_a_first_boot_that_waits_is_stopped_before_its_file_changes(machine, node):
+    machine.install(node)
+    machine.write(guest.RESULT, '{"state": "waiting"}')
+    machine.write(guest.ETCD_DEFAULTS, "# damaged\n")
+    gate = machine.write(guest.GATE, "")
+    assert machine.install(node).stderr == ""
+    assert "stop imagegen-firstboot.service" in machine.calls
+    assert not gate.exists()

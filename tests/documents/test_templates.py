@@ -146,7 +146,7 @@ def test_a_missing_directory_is_an_error(tmp_path):
 def test_export_is_the_shipped_set_and_overwrites_nothing(tmp_path):
     """Export templates that work unchanged, and do not overwrite files."""
     export_templates(tmp_path / "mine")
-    assert {path.name for path in (tmp_path / "mine").iterdir()} == set(NAMES)
+    assert {path.name for path in (tmp_path / "mine").iterdir()} == {*NAMES, "README.md"}
     Templates(tmp_path / "mine")
     with pytest.raises(ImagegenError, match="already exist"):
         export_templates(tmp_path / "mine")

@@ -9,7 +9,7 @@ import yaml
 
 from imagegen.documents import guest
 from imagegen.media.encodings import get_file_text
-from tests.fixtures.older import FIXTURES, VERSIONS
+from tests.fixtures.older import VERSIONS, read_user_data
 from tests.harness.loopback.members import Loopback
 from tests.harness.waiting import eventually
 
@@ -17,7 +17,7 @@ from tests.harness.waiting import eventually
 @pytest.fixture(params=VERSIONS)
 def older(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """Return the path of an earlier version's first-boot program."""
-    text = (FIXTURES / request.param / "lab/output/older/members/a/user-data").read_text()
+    text = read_user_data(request.param)
     [program] = [f for f in yaml.safe_load(text)["write_files"] if f["path"] == guest.PROGRAM]
     path = tmp_path / "older.py"
     path.write_text(get_file_text(program))

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT, require_program
+from tests.releases.files import COMMITS
 
 
 def git(folder, *arguments: str) -> str:
@@ -25,8 +26,9 @@ def commit_and_clone(folder: Path, clone: Path) -> Path:
     return clone
 
 
-def export(commit: str, folder: Path) -> Path:
-    """Return a new directory with the source of a commit."""
+def export(version: str, folder: Path) -> Path:
+    """Return a new directory with the source of a release, or of a commit."""
+    commit = COMMITS.get(version, version)
     (source := folder / "source").mkdir()
     command = f"{require_program('git')} archive {commit} | tar -x -C {source}"
     if subprocess.run(("sh", "-c", command), cwd=ROOT, check=False).returncode:

@@ -13,7 +13,7 @@ from tests.helpers.git import export
 
 from .drill import require
 
-RELEASE_0_6, RELEASE_0_7 = "d4ef3162", "ef62288c"
+RELEASE_0_6, RELEASE_0_7 = "0.6.0", "0.7.0"
 #: Each event is followed by a reboot, and happens to the machine that has had all earlier ones.
 EVENTS = {
     "cloud-init clean": "cloud-init clean --logs",

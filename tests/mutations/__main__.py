@@ -21,8 +21,8 @@ def _run_related_tests(sample: list[Mutant], package: str) -> list[Mutant]:
     survivors: list[Mutant] = []
     with TemporaryDirectory() as folder:
         checkout = Checkout(Path(folder))
-        for name, mutants in groupby(own, lambda mutant: Path(mutant.path).name):
-            tests = f"tests/{package}/test_{name}"
+        for path, mutants in groupby(own, lambda mutant: Path(mutant.path)):
+            tests = f"tests/{path.parent.relative_to('imagegen')}/test_{path.name}"
             if (ROOT / tests).exists():
                 survivors += find_survivors(checkout.run, list(mutants), [tests])
             else:
@@ -34,11 +34,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--size", type=int, required=True)
+    parser.add_argument("--packages", nargs="+", choices=PACKAGES, default=PACKAGES)
     arguments = parser.parse_args()
     if os.geteuid() == 0:
         parser.error("a mutant may write to the wrong path: run this as an ordinary user")
 
-    sample = draw_mutants(arguments.seed, arguments.size)
+    sample = draw_mutants(arguments.seed, arguments.size, arguments.packages)
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         survivors = sorted(chain(*pool.map(partial(_run_related_tests, sample), PACKAGES)))
     print(f"{len(survivors)} mutants are left for all tests", flush=True)

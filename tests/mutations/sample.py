@@ -1,7 +1,7 @@
 """Draw mutants with the operators of Cosmic Ray."""
 
 import random
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
 
 from cosmic_ray.ast import ast_nodes, get_ast
@@ -12,7 +12,10 @@ from cosmic_ray.plugins import get_operator
 from tests.conftest import ROOT
 from tests.mutations.mutant import Mutant
 
-PACKAGES = ("cluster", "pki", "documents", "media", "output", "on_member/firstboot")
+PACKAGES = (
+    *("cluster", "pki", "documents", "media", "output", "on_member/firstboot"),
+    *("day2", "live", "on_member/scripts"),
+)
 #: One likely mistake for each construct. Most other operators only cause a TypeError, such as
 #: `path ** "name"`, or change an annotation.
 _OPERATORS = (
@@ -41,9 +44,9 @@ _OPERATORS = (
 )
 
 
-def draw_mutants(seed: int, size: int) -> list[Mutant]:
+def draw_mutants(seed: int, size: int, packages: Sequence[str]) -> list[Mutant]:
     """Return a random sample, with at most one mutant on each line."""
-    places = list(_list_places())
+    places = list(_list_places(packages))
     random.Random(seed).shuffle(places)
     sample: list[Mutant] = []
     while places and len(sample) < size:
@@ -54,10 +57,10 @@ def draw_mutants(seed: int, size: int) -> list[Mutant]:
     return sorted(sample)
 
 
-def _list_places() -> Iterator[tuple[str, Operator, int]]:
+def _list_places(packages: Sequence[str]) -> Iterator[tuple[str, Operator, int]]:
     operators = [get_operator(f"core/{name}")() for name in _OPERATORS]
-    for package in PACKAGES:
-        for path in sorted(ROOT.glob(f"imagegen/{package}/*.py")):
+    for package in packages:
+        for path in sorted(ROOT.glob(f"imagegen/{package}/**/*.py")):
             nodes = list(ast_nodes(get_ast(path.read_text())))
             for operator in operators:
                 positions = [at for node in nodes for at in operator.mutation_positions(node)]

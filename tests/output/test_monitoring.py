@@ -241,6 +241,16 @@ def list_alerts(monitoring: Path) -> list[dict[str, Any]]:
     return [rule for group in groups for rule in group["rules"] if "alert" in rule]
 
 
+@pytest.mark.parametrize(
+    ("age", "left", "fires"), [(345, 20, True), (5, 20, False), (999, 22, False)]
+)
+def test_a_certificate_expires_in_its_last_weeks_and_its_last_quarter(monitoring, age, left, fires):
+    """This expression means the same in Python, so the test does not need Prometheus."""
+    [rule] = (rule for rule in list_alerts(monitoring) if rule["alert"] == "EtcdCertificateExpires")
+    values = {CERTIFICATE.format("before"): -age * DAY, CERTIFICATE.format("after"): left * DAY}
+    assert eval(rule["expr"], {"time": lambda: 0, **values}) is fires
+
+
 def test_each_metric_of_an_alert_has_an_alert_for_its_absence(monitoring):
     alerts = list_alerts(monitoring)
     watched = {alert["labels"].get("metric") for alert in alerts}

@@ -54,17 +54,17 @@ def test_the_next_version_notices_a_changed_bootcmd(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("commit", "spec"),
+    ("version", "spec"),
     [
-        pytest.param("d4ef3162", RHEL, id="unnamed NIC"),
-        pytest.param("d4ef3162", f"{SPEC}first_boot: plain\n", id="plain"),
-        pytest.param("ef62288c", f"{SPEC}first_boot: plain\n{RELEASE}", id="plain release"),
+        pytest.param("0.6.0", RHEL, id="unnamed NIC"),
+        pytest.param("0.6.0", f"{SPEC}first_boot: plain\n", id="plain"),
+        pytest.param("0.7.0", f"{SPEC}first_boot: plain\n{RELEASE}", id="plain release"),
     ],
 )
-def test_builds_of_the_released_programs(commit, spec, tmp_path):
+def test_builds_of_the_released_programs(version, spec, tmp_path):
     (tmp_path / "cluster.yaml").write_text(spec + SITE)
     build = (sys.executable, "-m", "imagegen", "build", "cluster.yaml", "--now", NOW)
-    subprocess.run(build, cwd=tmp_path, env={"PYTHONPATH": export(commit, tmp_path)}, check=True)
+    subprocess.run(build, cwd=tmp_path, env={"PYTHONPATH": export(version, tmp_path)}, check=True)
     assert Run(*DIFF, cwd=tmp_path).status == 0
     edit(tmp_path / "cluster.yaml", "late", "last")
     assert Run(*DIFF, cwd=tmp_path).status == 2

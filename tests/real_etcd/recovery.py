@@ -43,9 +43,9 @@ def format_spec(*numbers: int, prefix: str = "10.240.0.1") -> str:
     return yaml.safe_dump({"cluster": "demo", "members": members})
 
 
-def read_old_settings(documents: Path) -> str:
-    """Return /etc/default/etcd from a member's documents."""
-    files = yaml.safe_load((documents / "user-data").read_text())["write_files"]
+def read_old_settings(user_data: str) -> str:
+    """Return /etc/default/etcd from a member's user-data."""
+    files = yaml.safe_load(user_data)["write_files"]
     [settings] = (file["content"] for file in files if file["path"] == guest.ETCD_DEFAULTS)
     return str(settings)
 

@@ -23,6 +23,7 @@ from tests.helpers.git import export
 from tests.real_etcd.specs import spec_with
 from tests.real_etcd.typist import Typist
 from tests.real_etcd.upgrade import Upgrades
+from tests.releases.files import list_versions, write_templates
 
 pytestmark = [pytest.mark.etcd, pytest.mark.full]
 
@@ -77,15 +78,11 @@ def change_renew_and_upgrade(
     assert upgrades.versions() == [NEW, OLD, OLD]
 
 
-@pytest.mark.parametrize(
-    "commit",
-    ["457a81a", "ad013b90", "0efb2293", "ae87d2e8", "d4ef3162", "ef62288c"],
-    ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"],
-)
-def test_the_upgrade_steps_of_the_manual(commit, releases, tmp_path):
+@pytest.mark.parametrize("version", list_versions(since="0.2.0+457a81a"))
+def test_the_upgrade_steps_of_the_manual(version, releases, tmp_path):
     """The user has exported all templates, and has added a variable to one of them."""
     steps = read(Path("docs/upgrade-imagegen.md")).partition("\n## ")[0]
-    source, templates = export(commit, tmp_path), tmp_path / "templates"
+    source, templates = export(version, tmp_path), tmp_path / "templates"
     command = (sys.executable, "-m", "imagegen", "templates", "export", str(templates))
     subprocess.run(command, cwd=tmp_path, env={"PYTHONPATH": str(source)}, check=True)
     with (templates / "etcd.env.j2").open("a") as template:
@@ -109,16 +106,13 @@ def test_the_upgrade_steps_of_the_manual(commit, releases, tmp_path):
             assert "ETCD_MAX_TXN_OPS=200" in member.run("cat", guest.ETCD_DEFAULTS).stdout
 
 
-@pytest.mark.parametrize(
-    "commit",
-    ["bd5bcb3", "c0c1a19", "457a81a", "ad013b90", "0efb2293", "ae87d2e8", "d4ef3162", "ef62288c"],
-)
-def test_members_of_a_released_version(commit, releases, tmp_path):
-    with built_by(export(commit, tmp_path), tmp_path, releases) as cluster:
+@pytest.mark.parametrize("version", list_versions())
+def test_members_of_a_released_version(version, releases, tmp_path):
+    with built_by(export(version, tmp_path), tmp_path, releases) as cluster:
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
         current = f"#!/usr/bin/python3 -I\n# imagegen {__version__};"
         assert not program.read_text().startswith(current)
-        if commit in ("0efb2293", "ae87d2e8", "d4ef3162", "ef62288c"):  # with today's settings
+        if version in list_versions(since="0.4.0"):  # with today's settings
             processes = [member.etcd for member in cluster.members]
             cluster.imagegen("apply", "cluster.yaml")
             cluster.run_scripts("apply")
@@ -135,7 +129,7 @@ def test_members_with_exported_programs(version, releases, tmp_path):
         templates.mkdir()
         shutil.copy(FROZEN / "etcd_log.py", templates)
     else:
-        shutil.copytree(ROOT / "tests/compatibility" / version / "templates", templates)
+        write_templates(version, templates)
     for path in (*templates.glob("*.py"), *templates.glob("*.sh.j2")):
         append(path, "# changed\n")
 
@@ -148,8 +142,8 @@ def test_members_with_exported_programs(version, releases, tmp_path):
 @pytest.mark.parametrize("version", ["0.2.0", "0.2.0+457a81a"])
 def test_apply_replaces_the_programs_of_an_unchanged_export(version, releases, tmp_path):
     """imagegen 0.6.0 gave members these programs, and its store remembers them."""
-    option = f"--templates={ROOT / 'tests/compatibility' / version / 'templates'}"
-    with built_by(export("d4ef3162", tmp_path), tmp_path, releases, option) as cluster:
+    option = f"--templates={write_templates(version, tmp_path / 'templates')}"
+    with built_by(export("0.6.0", tmp_path), tmp_path, releases, option) as cluster:
         programs = [member.folder / guest.PROGRAM.lstrip("/") for member in cluster.members]
         assert all("with comments: firstboot.py" in path.read_text() for path in programs)
         Ssh(cluster, tmp_path / "ssh")

@@ -15,8 +15,8 @@ import yaml
 from imagegen.documents import guest
 from imagegen.inputs.snapshot import read_snapshot
 from imagegen.pki.sign import create_authority
-from tests.fixtures.older import FIXTURES
 from tests.fixtures.older import VERSIONS as RELEASES
+from tests.fixtures.older import read_user_data
 from tests.harness.namespaces.cluster import NamespaceCluster, booted, build, require_namespaces
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.versions import MAIN_VERSIONS, spec_for
@@ -134,7 +134,7 @@ def test_members_of_every_release_are_rescued(etcd, tmp_path):
         cluster.etcdctl("put", "key", "only on this disk")
         machine.stop()
         for release in RELEASES:
-            settings = read_old_settings(FIXTURES / release / "lab/output/older/members/a")
+            settings = read_old_settings(read_user_data(release))
             (machine.folder / guest.ETCD_DEFAULTS.lstrip("/")).write_text(settings)
             assert recovery.rescue(rescue).endswith("with revision 2\n")
             (tmp_path / "saved.db").unlink()

@@ -17,7 +17,7 @@ from imagegen.documents import guest
 from imagegen.documents.program import join_program
 from imagegen.pki.pem import parse_certificates
 from tests.conftest import EXAMPLES, require_program
-from tests.fixtures.older import FIXTURES, VERSIONS
+from tests.fixtures.older import VERSIONS, read_user_data
 from tests.harness.namespaces.cluster import (
     NamespaceCluster,
     build,
@@ -143,8 +143,7 @@ FILES = {
 @pytest.mark.parametrize("version", VERSIONS)
 def test_scripts_update_an_older_first_boot_program(etcd, version, tmp_path):
     """Update the program with any script; it continues to work with the old member.json."""
-    sent = FIXTURES / version / "lab/output/older/members/a/user-data"
-    written = yaml.safe_load(sent.read_text())["write_files"]
+    written = yaml.safe_load(read_user_data(version))["write_files"]
     files = {file["path"]: file["content"] for file in written}
     older_config = json.loads(files[guest.CONFIG])
     built = build(spec_for(etcd, (EXAMPLES / "smallest.yaml").read_text()), tmp_path)

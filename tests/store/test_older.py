@@ -48,6 +48,7 @@ from tests.fixtures.older import (
     write_old_backup,
 )
 from tests.helpers.command import Run, tree
+from tests.releases.files import read_release, write_tree
 
 #: What a build writes differently than each version did, as named by `imagegen diff`, and why.
 CHANGED = {
@@ -142,12 +143,13 @@ def test_no_private_key_is_in_a_fixture():
     assert [path.name for path in holding] == ["make.py"]  # it only mentions them
 
 
-@pytest.mark.parametrize(
-    "spec", [path for version in VERSIONS for path in (FIXTURES / version / "specs").iterdir()]
-)
-def test_old_examples_are_valid_specs(spec):
+@pytest.mark.parametrize("version", VERSIONS)
+def test_old_examples_are_valid_specs(version):
     """People have copied them, and together they use most settings."""
-    parse_spec(spec.read_text(), source=spec.name)
+    specs = read_release(FIXTURES / version, "specs/")
+    assert specs
+    for name, content in specs.items():
+        parse_spec(content.decode(), source=name)
 
 
 def test_old_store_loads_without_changes(older):
@@ -328,6 +330,6 @@ def test_create_the_next_fixture(tmp_path):
         assert (folder / layout / "keys.json").is_file()
     assert list((folder / "specs").iterdir())
     stored = {path.relative_to(folder) for path in folder.glob("*/store/**/*.pem")}
-    newest = FIXTURES / VERSIONS[-1]
+    newest = write_tree(tmp_path / "newest", read_release(FIXTURES / VERSIONS[-1]))
     expected = {path.relative_to(newest) for path in newest.glob("*/store/**/*.pem")}
     assert stored == expected

@@ -81,9 +81,9 @@ def adopt(
         ),
     ] = False,
     dry_run: parameters.DryRun = False,
-    output: Annotated[Path, typer.Option("-o", "--output", help="Spec to write.")] = Path(
-        "cluster.yaml"
-    ),
+    output: Annotated[
+        Path, typer.Option("-o", "--output", metavar="FILE", help="Spec to write.")
+    ] = Path("cluster.yaml"),
     pki: parameters.Pki = PKI,
     ca_passphrase_file: parameters.PassphraseFile = None,
 ) -> None:

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import json
 import shlex
+from unittest.mock import Mock
 
 import jsonschema
 import pytest
 
 from imagegen.base.package_files import load_schema
+from imagegen.day2.drift import reports
 from imagegen.day2.drift.difference import DifferenceKind
 from imagegen.documents import guest
 from imagegen.pki.sign import create_authority
 from tests.conftest import NOW
+from tests.harness.simulation.operator import add_backups
 from tests.helpers.command import edit, tree
 from tests.helpers.kinds import list_kinds
 from tests.helpers.schemas import forbid_more_fields
@@ -146,3 +149,15 @@ def test_a_full_disk_is_a_warning(simulated, command):
 def test_the_schema_describes_every_kind():
     fields = load_schema("day2/drift/differences")["properties"]["differences"]["items"]
     assert all(kind in fields["properties"]["kind"]["description"] for kind in DifferenceKind)
+
+
+def test_a_report_does_not_contain_secrets(simulated, monkeypatch):
+    add_backups(simulated)
+    simulated.imagegen("apply", "--ssh", "--yes")
+    spy = Mock(wraps=reports.MemberState)
+    monkeypatch.setattr(reports, "MemberState", spy)
+    simulated.imagegen("diff", "--ssh")
+    files = spy.call_args.kwargs["report"]["files"]
+    assert "content" in files["/etc/etcd/server.pem"]
+    for path in ("/etc/etcd/server-key.pem", guest.BACKUP_PASSWORD):
+        assert "content" not in files[path]

@@ -1,0 +1,1 @@
+"""The released versions, and how their files are stored."""
