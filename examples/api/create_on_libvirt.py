@@ -5,12 +5,14 @@ Needs libvirt-python. libvirt itself checks the hosts of qemu+tls:// and qemu+ss
 
 import argparse
 import io
+import os
 import sys
+from datetime import UTC, datetime
 from html import escape
 
 import libvirt
 
-from imagegen import ImagegenError, MemberSeed, build_seeds
+from imagegen import ImagegenError, MemberSeed, Options, build_seeds
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("spec")
@@ -45,6 +47,7 @@ def provide_disk(pool: libvirt.virStoragePool, name: str, size: int, image: str 
     """Return the path of a disk. One that exists is never overwritten, because it may have data."""
     xml = VOLUME.format(name=name, size=size, format="qcow2")
     if name in pool.listVolumes():
+        print(f"warning: using {name} of an earlier run, and not a new disk", file=sys.stderr)
         volume = pool.storageVolLookupByName(name)
     elif image:
         volume = pool.createXMLFrom(xml, pool.storageVolLookupByName(image))
@@ -71,10 +74,11 @@ def upload_iso(pool: libvirt.virStoragePool, name: str, content: bytes) -> str:
 def create_vm(host: libvirt.virConnect, member: MemberSeed) -> None:
     """Create a member's volumes and its VM, which starts now and with its host."""
     pool, size = host.storagePoolLookupByName(site.pool), member.disk_gib << 30
-    disks = [(provide_disk(pool, member.upload_name("qcow2"), size, site.image), "qcow2", "")]
+    disks = [(provide_disk(pool, f"{member.instance_id}.qcow2", size, site.image), "qcow2", "")]
     if member.has_data_disk:
         serial = f"<serial>{member.data_disk_serial or 'data'}</serial>"
-        disks.append((provide_disk(pool, member.upload_name("data.qcow2"), size), "qcow2", serial))
+        path = provide_disk(pool, f"{member.instance_id}.data.qcow2", size)
+        disks.append((path, "qcow2", serial))
     for name, content in member.isos.items():
         disks.append((upload_iso(pool, name, content), "raw", "<readonly/>"))
     devices = ""
@@ -96,7 +100,8 @@ def main() -> None:
     """Build the seeds, and create a VM for each member that lacks one."""
     hosts = [libvirt.open(uri) for uri in site.uris]
     existing = {vm.name() for host in hosts for vm in host.listAllDomains()}
-    seeds = build_seeds(site.spec, target="libvirt")
+    options = Options(now=datetime.now(UTC), passphrase=os.environb.get(b"IMAGEGEN_CA_PASSPHRASE"))
+    seeds = build_seeds(site.spec, options, target="libvirt", existing_vms=existing)
     for warning in seeds.warnings:
         print(warning, file=sys.stderr)
     for number, member in enumerate(seeds.members):
@@ -107,8 +112,8 @@ def main() -> None:
             sys.exit(f"error: {member.name} has {len(member.macs)} NICs; pass as many --networks")
         create_vm(hosts[number % len(hosts)], member)
         print(f"{member.name}: started", flush=True)
-        if member.needs_send_keys:
-            print(f"{member.name}: waits for `imagegen member send-keys`")
+        for step in member.waits_for:
+            print(f"{member.name}: waits for {step}")
 
 
 try:

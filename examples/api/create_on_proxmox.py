@@ -8,11 +8,12 @@ import io
 import os
 import re
 import sys
+from datetime import UTC, datetime
 
 from proxmoxer import ProxmoxAPI, ResourceException
 from proxmoxer.tools import Tasks
 
-from imagegen import ImagegenError, MemberSeed, build_seeds
+from imagegen import ImagegenError, MemberSeed, Options, build_seeds
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("spec")
@@ -46,7 +47,10 @@ def list_vms(api: ProxmoxAPI) -> dict[str, tuple[str, int]]:
     """Return the node and the ID of each VM by its name."""
     if "VM.Audit" not in api.access.permissions.get(path="/vms").get("/vms", {}):
         sys.exit("error: the token needs VM.Audit on /vms, to see which VMs exist")
-    online = [node["node"] for node in api.nodes.get() if node["status"] == "online"]
+    states = {node["node"]: node["status"] for node in api.nodes.get()}
+    online = {node for node, state in states.items() if state == "online"}
+    for node in states.keys() - online:
+        print(f"warning: {node} is offline; a member there counts as missing", file=sys.stderr)
     vms = [(node, vm) for node in {*online, *site.nodes} for vm in api.nodes(node).qemu.get()]
     if any(vm.get("lock") == "create" for _, vm in vms):
         sys.exit(
@@ -92,7 +96,8 @@ def main() -> None:
     """Build the seeds, and create a VM for each member that lacks one."""
     api = connect()
     vms = list_vms(api)
-    seeds = build_seeds(site.spec, target="nocloud-iso")
+    options = Options(now=datetime.now(UTC), passphrase=os.environb.get(b"IMAGEGEN_CA_PASSPHRASE"))
+    seeds = build_seeds(site.spec, options, target="nocloud-iso", existing_vms=vms)
     for warning in seeds.warnings:
         print(warning, file=sys.stderr)
     for number, member in enumerate(seeds.members):
@@ -102,12 +107,14 @@ def main() -> None:
         if len(site.bridges) < len(member.macs):
             sys.exit(f"error: {member.name} has {len(member.macs)} NICs; pass as many --bridges")
         # By this name, the next run finds a VM whose creation was interrupted.
-        draft, node = member.upload_name("unfinished"), site.nodes[number % len(site.nodes)]
+        draft, node = f"{member.instance_id}.unfinished", site.nodes[number % len(site.nodes)]
+        if draft in vms:
+            print(f"warning: {draft} keeps its settings; delete it for new ones", file=sys.stderr)
         node, vmid = vms.get(draft) or create_vm(api, node, member, draft)
         finish_vm(api, node, vmid, member)
         print(f"{member.name}: started as VM {vmid} on {node}", flush=True)
-        if member.needs_send_keys:
-            print(f"{member.name}: waits for `imagegen member send-keys`")
+        for step in member.waits_for:
+            print(f"{member.name}: waits for {step}")
 
 
 try:

@@ -9,13 +9,15 @@ import ssl
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime
 from typing import Any
 
 import requests
 from pyVim.connect import SmartConnect
 from pyVmomi import vim, vmodl
 
-from imagegen import ImagegenError, MemberSeed, build_seeds
+from imagegen import ImagegenError, MemberSeed, Options, build_seeds
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("spec")
@@ -26,6 +28,7 @@ parser.add_argument("--datastore", required=True)
 parser.add_argument("--template", required=True, help="with one disk, and the members' networks")
 parser.add_argument("--hosts", required=True, nargs="+", help="one for each member")
 site = parser.parse_args()
+FOLDER = f"[{site.datastore}] imagegen"
 Device, Change = vim.vm.device, vim.vm.device.VirtualDeviceSpec
 
 
@@ -41,9 +44,9 @@ def find(api: vim.ServiceInstance, parent: Any, kind: type, name: str) -> Any:
 
 
 def upload_iso(api: vim.ServiceInstance, name: str, content: bytes) -> None:
-    """Upload an ISO to the top of the datastore."""
+    """Upload an ISO to the folder in which remove-keys.sh looks for it."""
     requests.put(
-        f"https://{site.vcenter}/folder/{name}",
+        f"https://{site.vcenter}/folder/imagegen/{name}",
         params={"dcPath": site.datacenter, "dsName": site.datastore},
         headers={"Cookie": api._stub.cookie},
         data=content,
@@ -76,7 +79,7 @@ def list_changes(devices: list[Any], member: MemberSeed) -> Iterator[Change]:
     for index, name in enumerate(member.isos):
         drive = Device.VirtualCdrom(key=-2 - index)
         drive.controllerKey, drive.unitNumber = free[index]
-        drive.backing = Device.VirtualCdrom.IsoBackingInfo(fileName=f"[{site.datastore}] {name}")
+        drive.backing = Device.VirtualCdrom.IsoBackingInfo(fileName=f"{FOLDER}/{name}")
         drive.connectable = Device.VirtualDevice.ConnectInfo(startConnected=True)
         yield Change(operation="add", device=drive)
 
@@ -93,6 +96,8 @@ def create_vm(api: vim.ServiceInstance, datacenter: Any, host: Any, member: Memb
         extraConfig=[vim.option.OptionValue(key=k, value=v) for k, v in member.guestinfo.items()],
         vAppConfigRemoved=True,  # cloud-init before 25.1 would prefer it to guestinfo
     )
+    with suppress(vim.fault.FileAlreadyExists):
+        api.content.fileManager.MakeDirectory(FOLDER, datacenter, createParentDirectories=True)
     for name, content in member.isos.items():
         upload_iso(api, name, content)
     place = vim.vm.RelocateSpec(host=host, pool=host.parent.resourcePool, datastore=datastore)
@@ -112,7 +117,8 @@ def main() -> None:
     datacenter = find(api, api.content.rootFolder, vim.Datacenter, site.datacenter)
     hosts = [find(api, datacenter, vim.HostSystem, name) for name in site.hosts]
     existing = list_objects(api, datacenter, vim.VirtualMachine)
-    seeds = build_seeds(site.spec, target="vsphere")
+    options = Options(now=datetime.now(UTC), passphrase=os.environb.get(b"IMAGEGEN_CA_PASSPHRASE"))
+    seeds = build_seeds(site.spec, options, target="vsphere", existing_vms=existing)
     for warning in seeds.warnings:
         print(warning, file=sys.stderr)
     for number, member in enumerate(seeds.members):
@@ -121,8 +127,8 @@ def main() -> None:
             continue
         create_vm(api, datacenter, hosts[number % len(hosts)], member)
         print(f"{member.name}: started", flush=True)
-        if member.needs_send_keys:
-            print(f"{member.name}: waits for `imagegen member send-keys`")
+        for step in member.waits_for:
+            print(f"{member.name}: waits for {step}")
 
 
 try:

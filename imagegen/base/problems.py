@@ -7,6 +7,7 @@ CONTRIBUTING.md, "Errors"). Library code raises; only ``imagegen.cli.entry`` pri
 from __future__ import annotations
 
 import copyreg
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -14,6 +15,9 @@ from enum import StrEnum
 from pathlib import Path
 
 from imagegen.base.values import frozen
+
+#: The beginning of a message about an entry of a list, such as "members[0].mac: ".
+_LIST_ENTRY = re.compile(r"^(\w+\[\d+\]\S*): ")
 
 
 class Severity(StrEnum):
@@ -98,11 +102,15 @@ def merge_repeated(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     """Return one problem, with all places, for those that differ only in their place."""
     groups: dict[Problem, list[Problem]] = {}
     for problem in problems:
-        groups.setdefault(replace(problem, where="", excerpt=""), []).append(problem)
-    return tuple(
-        replace(group[0], where=", ".join(dict.fromkeys(problem.where for problem in group)))
-        for group in groups.values()
-    )
+        what = _LIST_ENTRY.sub("", problem.what)
+        groups.setdefault(replace(problem, where="", what=what, excerpt=""), []).append(problem)
+    return tuple(_merge(group, shared.what) for shared, group in groups.items())
+
+
+def _merge(group: list[Problem], what: str) -> Problem:
+    if entries := [entry for item in group for entry in _LIST_ENTRY.findall(item.what)]:
+        return replace(group[0], what=f"{', '.join(dict.fromkeys(entries))}: {what}")
+    return replace(group[0], where=", ".join(dict.fromkeys(item.where for item in group)))
 
 
 @frozen

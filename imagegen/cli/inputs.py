@@ -11,7 +11,7 @@ from pathlib import Path
 import typer
 
 from imagegen.base.files import SMALL_FILE, read_small_file
-from imagegen.base.problems import ImagegenError, Problem, explain_os_errors, merge_repeated
+from imagegen.base.problems import ImagegenError, Problem, explain_os_errors
 from imagegen.base.timestamps import parse_timestamp
 from imagegen.cli.display.output import print_problems
 from imagegen.cli.display.screen import SCREEN
@@ -103,11 +103,9 @@ def read_spec(path: Path, *, quiet: bool = False) -> Spec:
 
 def _warn_of_seed_errors(problems: Iterable[Problem]) -> None:
     print_problems(
-        merge_repeated(
-            replace(problem, what=f"{problem.what} (an error for `imagegen build`)")
-            for problem in problems
-            if problem.blocks_seeds
-        )
+        replace(problem, what=f"{problem.what} (an error for `imagegen build`)")
+        for problem in problems
+        if problem.blocks_seeds
     )
 
 

@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import field, replace
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
 
-from imagegen.base.problems import Problem, ResultWithProblems, create_warning, merge_repeated
+from imagegen.base.problems import (
+    ImagegenError,
+    Problem,
+    ResultWithProblems,
+    create_warning,
+    merge_repeated,
+)
 from imagegen.base.values import frozen
 from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial, size_machine
+from imagegen.documents import guest
+from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import BUNDLE_DISC, KEYS_DISC, SNAPSHOT_DISC
 from imagegen.inputs.load import load_specs
 from imagegen.inputs.options import DEFAULT_TARGETS, Options, resolve_secrets, resolve_targets
@@ -35,6 +43,8 @@ class MemberSeed:
     #: The target's files by their names, such as ``seed.iso`` or ``user-data.gz``.
     payload: Mapping[str, bytes] = field(repr=False)
     cluster: str = ""
+    #: Changes if the member is replaced, and with each new cluster or generation.
+    instance_id: str = ""
     #: The size of the machine. A data disk is as large as the root disk.
     cores: int = 0
     memory_mib: int = 0
@@ -48,8 +58,8 @@ class MemberSeed:
     isos: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     #: For target vsphere, the advanced settings of the VM.
     guestinfo: Mapping[str, str] = field(default_factory=dict, repr=False)
-    #: Whether first boot waits for `imagegen member send-keys`, even with all ISOs attached.
-    needs_send_keys: bool = False
+    #: What first boot waits for, even with all ISOs attached. These are texts for people.
+    waits_for: tuple[str, ...] = ()
 
     def upload_name(self, file: str) -> str:
         """Return a name for one of this member's files that is unique on a shared storage."""
@@ -66,14 +76,19 @@ class ClusterSeeds(ResultWithProblems):
 
 
 def build_seeds(
-    spec: Path | str, options: Options | None = None, *, target: str | None = None
+    spec: Path | str,
+    options: Options | None = None,
+    *,
+    target: str | None = None,
+    existing_vms: Container[str] = (),
 ) -> ClusterSeeds:
     """Return what `imagegen build SPEC --target TARGET` would write.
 
     Without ``target``, the only one in ``options.targets`` applies. Otherwise it is nocloud-iso,
     with a warning if a build would choose other targets.
 
-    Like that command, this creates or updates the store. It does not write to the output.
+    Like that command, this creates or updates the store. It does not write to the output. If a
+    member is among the names of ``existing_vms``, a missing store is an error.
     """
     options = options or Options(now=datetime.now(UTC))
     if target is None and options.targets and len(set(options.targets)) == 1:
@@ -81,6 +96,7 @@ def build_seeds(
     name = DEFAULT_TARGETS[0] if target is None else target
     chosen = load_target(name)
     [loaded] = load_specs([Path(spec)], options)
+    _check_store_of_vms(Session(loaded, options), existing_vms)
     ignored = [] if target else list(_warn_of_ignored_targets(Session(loaded, options)))
     for problem in ignored:
         warnings.warn(f"{problem.what}. {problem.hint}", stacklevel=2)
@@ -95,6 +111,17 @@ def build_seeds(
         files=files,
         problems=merge_repeated((*ignored, *orphaned, *plan.problems)),
     )
+
+
+def _check_store_of_vms(session: Session, existing_vms: Container[str]) -> None:
+    names = [member.name for member in session.spec.members if member.name in existing_vms]
+    if names and not session.existing:
+        raise ImagegenError(
+            f"this store is missing, although these VMs exist: {', '.join(names)}",
+            where=str(session.store.path),
+            hint="Use the store that has built them, because new seeds would belong to another"
+            " cluster. If these VMs are not members, give the members other names",
+        )
 
 
 def _warn_of_orphaned_output(session: Session) -> Iterator[Problem]:
@@ -121,7 +148,6 @@ def _warn_of_ignored_targets(session: Session) -> Iterator[Problem]:
 def _describe(package: TargetPackage, files: Mapping[str, bytes]) -> MemberSeed:
     documents, cluster = package.documents, package.documents.cluster
     size = size_machine(cluster.spec)
-    is_complete = documents.secrets == Secrets.EMBED and not documents.programs
     seed = MemberSeed(
         name=documents.member.name,
         address=str(documents.member.plan.address),
@@ -130,6 +156,7 @@ def _describe(package: TargetPackage, files: Mapping[str, bytes]) -> MemberSeed:
         network_config=documents.network_config,
         payload={PurePosixPath(path).name: data for path, data in package.payload.files.items()},
         cluster=cluster.name,
+        instance_id=documents.member.instance_id,
         cores=size.cores,
         memory_mib=size.memory_mib,
         disk_gib=size.disk_gib,
@@ -137,11 +164,21 @@ def _describe(package: TargetPackage, files: Mapping[str, bytes]) -> MemberSeed:
         has_data_disk=cluster.spec.data_disk is not None,
         data_disk_serial=get_data_disk_serial(cluster) or "",
         guestinfo=package.payload.guestinfo,
-        needs_send_keys=not is_complete and documents.secrets != Secrets.SPLIT,
+        waits_for=tuple(_list_undelivered(documents, files)),
     )
     paths = (path for path in _list_isos(package) if path in files)
     isos = {seed.upload_name(PurePosixPath(path).name): files[path] for path in paths}
     return replace(seed, isos=isos)
+
+
+def _list_undelivered(documents: NodeDocuments, files: Container[str]) -> Iterator[str]:
+    is_complete = documents.secrets == Secrets.EMBED and not documents.programs
+    if not is_complete and documents.secrets != Secrets.SPLIT:
+        yield "`imagegen member send-keys`"
+    cluster = documents.cluster
+    restores = cluster.identity.restored and not cluster.joined(documents.member)
+    if restores and SNAPSHOT_DISC not in files:
+        yield f"the snapshot: attach the restore's {SNAPSHOT_DISC}, or copy it to {guest.SNAPSHOT}"
 
 
 def _list_isos(package: TargetPackage) -> Iterator[str]:

@@ -10,8 +10,9 @@ from dataclasses import replace
 
 import pytest
 
-from imagegen import Options, build_cluster, build_seeds, load_spec
+from imagegen import ImagegenError, Options, build_cluster, build_seeds, load_spec
 from tests.conftest import NOW, ROOT, TEMPLATES
+from tests.harness.simulation.client import SNAPSHOT
 from tests.helpers.command import KEY, append, spec_of
 
 
@@ -88,5 +89,24 @@ def test_a_program_gets_all_that_a_machine_needs(tmp_path, monkeypatch, target, 
     first, second, _ = build_seeds("c.yaml", target=target).members
     assert list(second.isos) == [f"c.c-2.{name}.iso" for name in isos]
     assert (first.memory_mib, first.disk_gib, first.data_disk_serial) == (6144, 26, "fast")
-    assert first.needs_send_keys == bool(first.guestinfo) == (not isos)
+    assert bool(first.waits_for) == bool(first.guestinfo) == (not isos)
     assert second.macs != first.macs == build_seeds("c.yaml", target=target).members[0].macs
+
+
+def test_no_store_is_created_for_members_that_have_vms(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "c.yaml").write_text(spec_of("c"))
+    with pytest.raises(ImagegenError, match="these VMs exist: c-2"):
+        build_seeds("c.yaml", existing_vms={"web", "c-2"})
+    assert not (tmp_path / "pki").exists()
+    first = build_seeds("c.yaml", existing_vms={"web"})
+    assert build_seeds("c.yaml", existing_vms={"c-2"}).members == first.members
+
+
+def test_a_restored_member_gets_a_new_disk_and_waits_for_its_snapshot(simulated):
+    old = build_seeds(simulated.path, simulated.options).members[0]
+    (simulated.folder / "saved.db").write_bytes(SNAPSHOT)
+    simulated.imagegen("build", "--new-cluster", "--from-snapshot=saved.db", "--offline", "--force")
+    new = build_seeds(simulated.path, simulated.options).members[0]
+    assert new.instance_id != old.instance_id
+    assert (old.waits_for, "snapshot.iso" in new.waits_for[0]) == ((), True)
