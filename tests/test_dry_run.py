@@ -35,7 +35,8 @@ def list_functions_with_options() -> list[str]:
     return [
         name
         for name, function in public.items()
-        if inspect.isfunction(function) and "Options" in inspect.get_annotations(function).values()
+        if inspect.isfunction(function)
+        and {"Options", "Options | None"} & {*inspect.get_annotations(function).values()}
     ]
 
 

@@ -232,9 +232,12 @@ def test_every_dependency_is_pinned():
         run: project["dependencies"] + extras["build"],
         dev: extras["dev"],
     }.items():
-        pins = dict(re.findall(r"^([\w-]+)==(\S+).* \\\n +--hash=sha256:", text, re.MULTILINE))
+        pins = re.findall(r"^([\w-]+)==(\S+).* \\\n +--hash=sha256:", text, re.MULTILINE)
         for requirement in map(Requirement, requirements):
-            assert pins[requirement.name.lower()] in requirement.specifier
+            versions = [version for name, version in pins if name == requirement.name.lower()]
+            matching = list(requirement.specifier.filter(versions))
+            assert matching, requirement
+            assert matching == versions or requirement.marker  # other platforms have their own pin
 
 
 @pytest.mark.slow

@@ -192,7 +192,7 @@ def _format_for_running(build: Build) -> str:
 
 def _list_new_generations(build: Build) -> list[str]:
     """Return the members whose machines are to boot again, with their new seeds."""
-    if build.has_machines or "terraform" in build.built.targets:
+    if not build.members or build.has_machines or "terraform" in build.built.targets:
         return []
     return [
         change.member

@@ -18,8 +18,8 @@ from imagegen.live.client import Caller
 from imagegen.specification.setting_types import Address
 
 _PROGRAM = """\
-marks=$1 state=$2 disabled=$3 dropin=$4 etc=$5
-shift 5
+marks=$1 state=$2 disabled=$3 dropin=$4 etc=$5 data=$6
+shift 6
 PATH=$PATH:/usr/sbin:/sbin
 label() { sed "s/^/imagegen-$1 /"; }
 try_as_root() { sudo -n "$@" || "$@"; }
@@ -29,14 +29,19 @@ for peer; do ip -oneline route get "$peer" | label route; done
 grep -rliE '^[^#]*(inet6? +dhcp|dhcp[46]?[:=] *(yes|true|ipv)|method=auto)' \\
   "$etc/network/interfaces" "$etc/network/interfaces.d" "$etc/netplan" "$etc/systemd/network" \\
   "$etc/NetworkManager/system-connections" | label dhcp-file
-[ ! -e "$disabled" ] || ls "$state" | sed -n 's/^finished-//p' | label last-seed
+[ ! -e "$disabled" ] || echo yes | label disabled
+ls "$state" | sed -n 's/^finished-//p' | label last-seed
+label last-seed <"$etc/imagegen/seed"
 if [ -e "$marks/../boot-finished" ] && [ -e "$marks/config_write_files" ] && [ -e "$dropin" ]; then
   for module in runcmd scripts_user; do
     [ -e "$marks/config_$module" ] || echo "$module" | label missing-module
   done
+elif [ -e "$marks/../boot-finished" ] && [ ! -e "$marks/config_write_files" ]; then
+  grep -q ^ETCD_NAME= "$etc/default/etcd" || echo write_files | label missing-module
 fi
 if ! systemctl is-active --quiet etcd; then
   try_as_root head -n 1 "$state/ran" | label last-start
+  try_as_root ls -d "$data/member" | label data
   try_as_root journalctl --quiet --boot --unit=etcd --lines=200 --output=cat | label log
 fi
 """
@@ -53,13 +58,15 @@ class Diagnosis:
     sources: Mapping[Address, Address]
     #: The files that turn on DHCP.
     dhcp_files: list[str]
-    #: The instance-ids of its seeds, if cloud-init is disabled and so ignores further ones.
+    #: The instance-ids of its seeds, and whether cloud-init is disabled, and ignores further ones.
     last_seeds: list[str]
+    is_disabled: bool
     #: The modules for a seed's commands that cloud-init has not run, although it has finished.
     missing_modules: list[str]
     #: The member as which etcd last started, and the end of its log. Empty while etcd runs.
     data_owner: str
     log: list[str]
+    has_idle_data: bool
 
     @classmethod
     def parse(cls, output: str) -> Diagnosis:
@@ -78,9 +85,11 @@ class Diagnosis:
             sources=sources,
             dhcp_files=select("dhcp-file"),
             last_seeds=select("last-seed"),
+            is_disabled=bool(select("disabled")),
             missing_modules=select("missing-module"),
             data_owner=owner[1] if owner else "",
             log=select("log"),
+            has_idle_data=bool(select("data")),
         )
 
     @property
@@ -119,5 +128,6 @@ def diagnose_members(
         return {}
     paths = (guest.MARKS, guest.STATE_DIRECTORY, guest.CLOUD_INIT_OFF, guest.ETCD_DROPIN, "/etc")
     peers = (str(member.peer_address) for member in cluster.members)
-    outputs = caller.run_on_members(list(names), ("sh", "-c", _PROGRAM, "sh", *paths, *peers))
+    command = ("sh", "-c", _PROGRAM, "sh", *paths, cluster.data_directory, *peers)
+    outputs = caller.run_on_members(list(names), command)
     return {name: Diagnosis.parse(output) for name, output in outputs.items()}

@@ -20,3 +20,16 @@ find_build_user() {
     done
     echo root
 }
+
+# Empty a directory. These scripts stay, because verify.sh runs after the sealing.
+empty_except_scripts() { # DIRECTORY
+    [ -d "$1" ] || return 0
+    own=$(cd "$(dirname "$0")" && pwd -P)
+    set -- "$1/" -xdev -mindepth 1
+    for script in check-base-image.sh cloud_settings.py common.sh configure-apt.sh etcd.service \
+        findings.py install-etcd.sh network_settings.py prepare-image.sh private_keys.py \
+        remove-login.sh seal.sh seed_overrides.py verify.sh wait-for-cloud-init.sh; do
+        set -- "$@" ! -path "$own/$script"
+    done
+    find "$@" \( ! -type d -o -empty \) -delete
+}

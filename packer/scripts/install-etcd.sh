@@ -112,10 +112,10 @@ else
     install_packages "$ETCD_PACKAGES $EXTRA_PACKAGES"
     # As in first boot: otherwise unattended upgrades restart etcd on all members.
     run_apt apt-mark hold etcd-server
-    # With --root, systemctl only changes links and does not reload all units.
-    systemctl --quiet --root=/ disable etcd.service
     source="package $(dpkg-query --show --showformat '${Package} ${Version}' etcd-server)"
 fi
+# With --root, systemctl only changes links and does not reload all units.
+systemctl --quiet --root=/ disable etcd.service
 
 version=$(etcd --version | sed -n 's/^etcd Version: //p')
 [ -n "$version" ] || fail "etcd does not print its version"

@@ -28,6 +28,13 @@ SEED_INTERFACES = f"{INTERFACES}.d/50-cloud-init"
 AFTER_SEED_NETWORKS = "10-netplan."
 #: The names of Ethernet NICs, with aliases and without VLANs. host0 is a container's NIC.
 ETHERNET = re.compile(r"(?:en|eth|em|host|p\d+p|e?[*?\[])[^.]*")
+#: The program of each renderer.
+PROGRAMS = {
+    "eni": "sbin/ifup",
+    "netplan": "sbin/netplan",
+    "networkd": "bin/networkctl",
+    "network-manager": "bin/nmcli",
+}
 STANZA = re.compile(r"^(?=[ \t]*(?:iface|auto|allow-\S+|mapping|rename|source\S*)\s)", re.M)
 SOURCE = re.compile(r"^[ \t]*source(-directory)?[ \t]+(\S+)", re.M)
 
@@ -140,21 +147,37 @@ def would_stop_member(root: Path, settings: NicSettings) -> bool:
     return any(fnmatch(name, nic.partition(":")[0]) for name in present for nic in settings.nics)
 
 
-def uses_ifupdown(root: Path) -> bool:
-    """Tell whether cloud-init chooses ifupdown, which it prefers unless its settings differ."""
-    renderers = ["eni"]
+def read_renderers(root: Path) -> tuple[Path, list[str]] | None:
+    """Return the last file that tells cloud-init which renderers to try, and their names."""
     files = (
         *read_files(root, "etc/cloud/cloud.cfg"),
         *read_files(root, "etc/cloud/cloud.cfg.d/*.cfg"),
     )
-    for _, text in files:
+    for path, text in reversed(files):
         network = get_section(get_section(parse_mapping(text) or {}, "system_info"), "network")
-        renderers = network.get("renderers") or renderers
-    programs = {"eni": "sbin/ifup", "netplan": "sbin/netplan", "networkd": "bin/networkctl"}
-    available = [
-        name for name in renderers if name in programs and has_program(root, programs[name])
-    ]
-    return available[:1] == ["eni"] and (root / INTERFACES).exists()
+        if renderers := network.get("renderers"):
+            return path, renderers
+    return None
+
+
+def select_installed(root: Path, renderers: list[str]) -> list[str]:
+    """Return those of the renderers whose programs the image has."""
+    return [name for name in renderers if name in PROGRAMS and has_program(root, PROGRAMS[name])]
+
+
+def uses_ifupdown(root: Path) -> bool:
+    """Tell whether cloud-init chooses ifupdown, which it prefers unless its settings differ."""
+    _, renderers = read_renderers(root) or (None, ["eni"])
+    return select_installed(root, renderers)[:1] == ["eni"] and (root / INTERFACES).exists()
+
+
+def check_renderers(root: Path) -> Iterator[Finding]:
+    """Report an image on which cloud-init cannot configure any network."""
+    if (setting := read_renderers(root)) and has_program(root, "bin/cloud-init"):
+        path, renderers = setting
+        if {*renderers} <= PROGRAMS.keys() and not select_installed(root, renderers):
+            description = f"none of its network renderers is installed: {', '.join(renderers)}"
+            yield Finding("problem", path, description, "install one, or remove `renderers`")
 
 
 def check_ifupdown(root: Path) -> Iterator[Finding]:
@@ -165,6 +188,15 @@ def check_ifupdown(root: Path) -> Iterator[Finding]:
     if not any(fnmatch(SEED_INTERFACES, pattern) for pattern in list_sources(root)):
         remedy = "add the line `source /etc/network/interfaces.d/*`"
         yield Finding("problem", path, "ifupdown does not read a seed's settings", remedy)
+    unit = root / "usr/lib/systemd/system/networking.service"
+    wanted = {link.name for link in root.glob("etc/systemd/system/*.wants/*")}
+    if unit.exists() and unit.name not in wanted:
+        yield Finding("problem", unit, "this unit is disabled", "run `systemctl enable networking`")
+    for file, text in read_files(root, INTERFACES, *list_sources(root)):
+        for link in re.findall(r"^[ \t]*iface\s+(\S+)\s+inet6?\s+dhcp", text, re.M):
+            if not ETHERNET.fullmatch(link):
+                remedy = "remove it if members would reach each other from that address"
+                yield Finding("warning", file, f"{link} gets an address from DHCP", remedy)
     if not has_program(root, "sbin/resolvconf"):
         description = "members keep the build's name servers, and ignore network.dns"
         remedy = "add resolvconf to EXTRA_PACKAGES"
@@ -181,6 +213,7 @@ def check_image(root: Path) -> Iterator[Finding]:
         else:
             remedy = "remove them, unless they are for a NIC that the spec does not configure"
             yield Finding("warning", settings.path, description, remedy)
+    yield from check_renderers(root)
     if uses_ifupdown(root):
         yield from check_ifupdown(root)
     dhcpcd = root / "etc/systemd/system/multi-user.target.wants/dhcpcd.service"

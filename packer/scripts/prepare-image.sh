@@ -24,7 +24,7 @@ with_sudo() { # COMMAND...
 
 run_again_as_root() { # [HALF]
     with_sudo true ||
-        fail "$(id -un) cannot use sudo: set SUDO_PASSWORD, or run this script as root"
+        fail "$(id -un) cannot use sudo: set SUDO_PASSWORD (with requiretty also ssh_pty), or run this script as root"
     set -- sh "$0" "$@"
     # sudo does not pass the environment on.
     for name in $variables; do
@@ -51,6 +51,10 @@ esac
     fail "the other scripts are not in $scripts: upload their directory, and run this script there"
 command -v cloud-init >/dev/null ||
     fail "seeds need cloud-init: run \`apt-get install cloud-init\` before this script"
+for name in ${SEED_DATASOURCES:-}; do
+    echo "$name" | grep -qx '[[:upper:]][[:alnum:]]*' ||
+        fail "SEED_DATASOURCES: $name is not a name; write it like \"NoCloud VMware\""
+done
 
 if [ "$(id -u)" -ne 0 ]; then
     run_again_as_root "$@"

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-TREES = ("etc", "root", "opt", "srv", "var", "usr/local")
+TREES = ("etc", "home", "root", "opt", "srv", "var", "usr/local")
 #: Only this directory is searched for binary keys, such as DER and PKCS #12.
 KEY_DIRECTORY = "etc/ssl/private"
 JAVA_KEY_STORE = b"\xfe\xed\xfe\xed"

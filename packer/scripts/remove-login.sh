@@ -1,7 +1,7 @@
 #!/bin/sh
 # Remove the login that the build has used. seal.sh calls this.
 #
-# Its password and SSH keys leave the disk at once, because some builders cut the power. The account
+# Its password, keys and files leave the disk at once, because some builders cut the power. The account
 # stays until the shutdown, because others still run `sudo poweroff` through their open connection.
 #
 # BUILD_USER      default: the user who has logged in
@@ -27,6 +27,10 @@ remove_keys() {
     keys=$(list_key_files "$user" "$home" | xargs -r -d '\n' grep -ho 'AAAA[^[:space:]]*' || true)
     rm -f "$home"/.*_history
     [ -n "$keys" ] || return 0
+    if setting=$(grep -rlsF "$keys" /etc/cloud); then
+        echo "remove-login.sh: members would accept the build's SSH key: remove it from $setting" >&2
+        exit 1
+    fi
     while IFS=: read -r name _ _ _ _ home _; do
         list_key_files "$name" "$home"
     done </etc/passwd | sort -u | while IFS= read -r file; do
@@ -78,6 +82,7 @@ remove_keys
 remove_password
 if [ "$(id -u "$user")" -ge 1000 ] && ! is_listed "$user" "${KEEP_USERS:-}"; then
     remove_sudo_rules
+    empty_except_scripts "/home/$user"
     remove_account
 fi
 if is_booted && [ "$user" != root ]; then

@@ -38,15 +38,6 @@ empty_logs() {
         done' "$disk/.empty" {} +
 }
 
-# These scripts stay, because verify.sh runs next.
-empty_temporary_directories() {
-    for directory in /tmp /var/tmp; do
-        [ -d "$directory" ] || continue
-        find "$directory/" -mindepth 1 \( ! -type d -o -empty \) ! -path "$scripts/*.sh" \
-            ! -path "$scripts/*.py" ! -path "$scripts/etcd.service" -delete
-    done
-}
-
 sh "$scripts/remove-login.sh"
 python3 "$scripts/seed_overrides.py" remove /
 cloud-init clean --logs --machine-id
@@ -86,5 +77,6 @@ rm -rf /var/lib/imagegen /etc/etcd /etc/imagegen /usr/local/lib/imagegen/seed.sh
 rm -f /root/.*_history /root/.ssh/authorized_keys /root/.ssh/authorized_keys2
 
 empty_logs
-empty_temporary_directories
+empty_except_scripts /tmp
+empty_except_scripts /var/tmp
 sync

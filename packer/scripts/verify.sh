@@ -120,7 +120,7 @@ check_private_keys() {
         # seal.sh removes these.
         base:/etc/ssh/ssh_host_* | base:/etc/etcd/* | base:/etc/imagegen/*) continue ;;
         base:/var/lib/cloud/* | base:/var/lib/etcd/* | base:/var/lib/imagegen/*) continue ;;
-        base:/var/log/* | base:/var/tmp/*) continue ;;
+        base:/var/log/* | base:/var/tmp/* | base:/home/"${BUILD_USER:-}"/*) continue ;;
         */ssl-cert-snakeoil.key)
             remedy="the package ssl-cert created it: $remedy. A member that needs such a key can run"
             remedy="$remedy \`make-ssl-cert generate-default-snakeoil --force-overwrite\`"
@@ -152,6 +152,8 @@ check_logs() {
 }
 
 check_etcd() {
+    [ "$(readlink "$root/etc/systemd/system/etcd.service")" != /dev/null ] ||
+        problem "etcd is masked: /etc/systemd/system/etcd.service" "run \`systemctl unmask etcd\`"
     program=/usr/local/bin/etcd
     [ -x "$root$program" ] || program=/usr/bin/etcd
     if [ ! -x "$root$program" ]; then

@@ -113,5 +113,6 @@ def test_a_windows_drive_in_wsl_has_no_modes(tmp_path, monkeypatch):
             raise FileNotFoundError
         return os.stat_result((status.st_mode | 0o777, *status[1:]))
 
-    monkeypatch.setattr(os, "fstat", examine)
-    assert not has_modes(tmp_path)
+    with monkeypatch.context() as patch:  # pytest itself examines deleted files
+        patch.setattr(os, "fstat", examine)
+        assert not has_modes(tmp_path)

@@ -119,3 +119,8 @@ def test_apply_warns_before_it_replaces_the_password(team, tmp_path):
     (clone.folder / SECRET).write_text("another")
     assert "backup-password" in list_kinds(clone.imagegen(*APPLY, "--ssh", "--dry-run"))
     assert "backup-password" in list_kinds(clone.imagegen(*APPLY))
+
+
+def test_the_last_step_of_a_revocation_does_not_need_the_password(team, tmp_path):
+    _, done = run_without(team, tmp_path / "clone", "certs revoke --client web --ssh --yes", SECRET)
+    assert "To close them, run: imagegen reboot" in done.stdout

@@ -97,7 +97,6 @@ def test_ssh_gets_the_key_and_the_address(repository: str, login: str, port: str
     ("old", "new", "where"),
     [
         ("client: saver", "client: other", "backup.client"),
-        ("password_file: password", "password_file: missing", "backup.password_file"),
         ("s3:https://s3", "rest:https://me:secret@host/", "backup.repository"),
         ("s3:https://s3", "sftp:host:", "backup"),
         ("s3:https://s3", "sftp://host:path", "backup.repository"),
@@ -128,3 +127,9 @@ def test_the_timer_runs_at_least_twice_in_an_interval(every, minutes):
     cluster = make_cluster(spec_of("c") + backup)
     sources = Sources(cluster=cluster, member=cluster.members[0], templates=Templates(), pki=None)
     assert f"OnCalendar=*:0/{minutes}\n" in render_timer(sources)
+
+
+def test_a_new_cluster_is_told_to_create_its_password(tmp_path: Path) -> None:
+    (tmp_path / "cluster.yaml").write_text(SPEC)
+    run = Run("build", cwd=tmp_path)
+    assert (run.status, "openssl rand" in run.err) == (1, True)

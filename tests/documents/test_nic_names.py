@@ -7,11 +7,10 @@ from fnmatch import fnmatch
 
 import pytest
 
-from imagegen import load_spec
+from imagegen import check_path
 from imagegen.documents.network_config import compose_member_network, list_nic_labels
 from imagegen.specification.distributions import KEEPS_ETH0, SUPPORTED
 from imagegen.specification.families import get_family
-from imagegen.specification.read import parse_spec
 from imagegen.specification.starter import build_starter_spec
 from imagegen.targets.config_drive import compose_network_data
 from tests.conftest import NOW, make_cluster
@@ -64,7 +63,7 @@ def test_the_spec_of_init_finds_the_nic_or_the_build_asks_for_it(distribution, t
         [pattern] = run_in("25.1", _PROFILES, json.dumps(config).encode())
     is_found = fnmatch("eth0" if distribution in KEEPS_ETH0 else "ens18", pattern)
     (tmp_path / "cluster.yaml").write_text(text)
-    errors = load_spec(tmp_path / "cluster.yaml", now=NOW).seed_errors
+    errors = [p for p in check_path(tmp_path / "cluster.yaml", now=NOW) if p.severity == "error"]
     assert ["`mac` or `interface`" in error.what for error in errors] == (
         [] if is_found else [True]
     )
@@ -99,6 +98,7 @@ def test_the_name_of_a_nic_with_a_mac_address(distribution, more, name, network)
         ("rocky-10", "", "dhcp: true", "quoted `mac`"),
     ],
 )
-def test_an_uncertain_name_is_reported(distribution, member, network, remedy):
-    _, problems = parse_spec(format_spec(distribution, member, network), source="cluster.yaml")
+def test_an_uncertain_name_is_reported(distribution, member, network, remedy, tmp_path):
+    (tmp_path / "cluster.yaml").write_text(format_spec(distribution, member, network))
+    problems = check_path(tmp_path / "cluster.yaml", now=NOW)
     assert any(remedy in problem.hint for problem in problems)

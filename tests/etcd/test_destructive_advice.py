@@ -26,6 +26,8 @@ ENOUGH: dict[Advice, list[set[Evidence]]] = {
     Advice.REPLACE_CORRUPT: [{E.OTHERS_SERVE, E.CORRUPT}, {E.OTHERS_SERVE, E.SOME_CORRUPT}],
     Advice.REPLACE_DIFFERENT: [{E.OTHERS_SERVE, E.DIFFERENT}],
     Advice.REPLACE_STUCK: [{E.OTHERS_SERVE, E.STUCK}],
+    Advice.REPLACE_OLD_DISK: [{E.OTHERS_SERVE, E.OLD_DISK}],
+    Advice.MOVE_COPY: [{E.OWNER_SERVES}],
     Advice.STOP_NEWER: [{E.ALONE}],
     Advice.CHOOSE_DATA: [{E.NO_MAJORITY}],
     Advice.REUNITE: [{E.OTHERS_SERVE, E.APART}],
@@ -53,6 +55,7 @@ WORDS = {
     "name": "etcd-1",
     "id": "8e9e05c52164694d",
     "path": "pki/c/members/etcd-1/peer.pem",
+    "move": "sudo mv -T member member.copy",
     "keys": " --new-keys",
     "survivors": suggest_rescue_of_all(["etcd-1"]),
 }

@@ -25,6 +25,7 @@ import imagegen
 from imagegen.cli.command_list import COMMANDS
 from imagegen.cli.groups import Command, Group
 from imagegen.documents import templates
+from imagegen.store.state_files import HAS_RUN
 
 KEY = "PRIVATE KEY-----"
 TIME_LIMIT = 120
@@ -183,6 +184,11 @@ def tree(root: Path) -> dict[str, str]:
         for path in sorted(root.rglob("*"))
         if path.is_file()
     }
+
+
+def tree_without_proof(root: Path) -> dict[str, str]:
+    """Return the same without has-run.json, which even a refused command writes."""
+    return {name: digest for name, digest in tree(root).items() if Path(name).name != HAS_RUN}
 
 
 def edit(path: Path, old: str, new: str) -> None:

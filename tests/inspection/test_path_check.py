@@ -119,12 +119,12 @@ def test_a_path_can_be_a_pipe(text):
         ("etcd: {version: 3.6.8}\n", [("note", "", "3.6.8")]),
         ("install: {packages: [etcd-server=3.5.30-1]}\n", [("note", "", "3.5.30")]),
         ("distribution: debian-13\ninstall: {mode: preinstalled}\n", [("note", "", "3.5.16")]),
-        (install_section("3.6.15"), []),
-        (install_section("3.6.14"), [("warning", "install.release.version", "3.6.15")]),
+        (install_section("3.6.18"), []),
+        (install_section("3.6.14"), [("warning", "install.release.version", "3.6.18")]),
         (
             install_section("3.4.45"),
             [
-                ("warning", "install.release.version", "3.5.36"),
+                ("warning", "install.release.version", "3.5.37"),
                 ("warning", "install.release.version", "3.4 "),
             ],
         ),

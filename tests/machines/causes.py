@@ -76,11 +76,11 @@ def scrubbed_and_replaced(testbed: Testbed) -> str:
         cluster.wait_until_healthy()
         machine = cluster.machines[2]
         machine.sh("systemctl stop etcd; rm -r /var/lib/etcd/member")
-        cluster.imagegen("member replace cluster.yaml demo-3 --yes")
+        cluster.imagegen("member replace cluster.yaml demo-3")
         cluster.reboot_with(cluster.get_seed("demo-3"), 2)
         run_hint(machine, finding := wait_for_cause(cluster, "ignored-seed"))
         cluster.reboot_with(None, 2)
-        cluster.imagegen("member replace cluster.yaml demo-3 --yes --wait 3m")
+        cluster.imagegen("member replace cluster.yaml demo-3 --wait 3m")
         cluster.wait_until_healthy()
     return finding["what"]
 
@@ -92,12 +92,12 @@ def cloned_for_new_member(testbed: Testbed, **settings: object) -> str:
         cluster.wait_until_healthy()
         member = {"name": "demo-4", "address": "10.240.0.14", "interface": INTERFACE}
         cluster.spec["members"].append(member)
-        cluster.imagegen("member add cluster.yaml demo-4 --yes")
+        cluster.imagegen("member add cluster.yaml demo-4")
         clone = cluster.boot(cluster.get_seed("demo-4"), original=cluster.machines[2])
         clone.wait_for_success("true")
         run_hint(clone, finding := wait_for_cause(cluster, "foreign-data"))
         cluster.reboot_with(None, 3)
-        cluster.imagegen("member add cluster.yaml demo-4 --yes --wait 3m")
+        cluster.imagegen("member add cluster.yaml demo-4 --wait 3m")
         cluster.wait_until_healthy()
     return finding["what"]
 
@@ -115,10 +115,10 @@ def rolled_back(testbed: Testbed) -> str:
         cluster.reboot_with(None, 2)
         run_hint(machine, finding := wait_for_cause(cluster, "old-disk"))
         rescue, replacement = re.findall(r"`(imagegen .*?)`", finding["hint"])
-        cluster.sh(f"{rescue} --ssh; {replacement} --yes".replace("SPEC", "cluster.yaml"))
-        machine.sh("rm -r /var/lib/etcd/member")
+        cluster.sh(f"{rescue} --ssh; {replacement}".replace("SPEC", "cluster.yaml"))
+        run_hint(machine, wait_for_cause(cluster, "old-disk"))
         cluster.reboot_with(cluster.get_seed("demo-3"), 2)
-        cluster.imagegen("member replace cluster.yaml demo-3 --yes --wait 3m")
+        cluster.imagegen("member replace cluster.yaml demo-3 --wait 3m")
         cluster.wait_until_healthy()
         require(cluster.etcdctl("get key --print-value-only") == "4", "a write is lost")
     return finding["what"]

@@ -10,7 +10,7 @@ import pytest
 
 from tests.conftest import EXAMPLES
 from tests.harness.simulation.cluster import SimulatedCluster
-from tests.helpers.command import edit, tree
+from tests.helpers.command import edit, tree, tree_without_proof
 from tests.helpers.git import commit_and_clone
 from tests.helpers.terraform import Terraform
 
@@ -88,8 +88,8 @@ def test_a_copied_spec_does_not_replace_the_cluster(clone):
     for name in clone.names:
         clone.power_off(name)
     assert REFUSAL in clone.imagegen(*command, status=1)
-    assert tree(clone.folder) == before
-    clone.imagegen(*command, "--replace-machines")
+    assert tree_without_proof(clone.folder) == before
+    clone.imagegen(*command, "--replace-machines", "--force")
 
 
 @pytest.mark.programs

@@ -198,15 +198,14 @@ def test_only_embedded_keys_are_in_the_state(secrets, folder, terraform):
 
 
 @pytest.mark.parametrize("options", [(), ("--quiet",), ("--dry-run",)], ids=str)
-def test_a_changed_module_is_reported_with_the_lines(options, folder):
+def test_a_changed_module_is_reported_with_the_page_of_the_lines(options, folder):
     change_setting(folder)
     err = build(folder, *options).err
     assert (
         "warning: out/demo/terraform: this build changes the module for demo-1, demo-2, demo-3"
         in err
     )
-    assert "ignore_changes" in err
-    assert "replace_triggered_by" in err
+    assert "`lifecycle` from `imagegen docs terraform`" in err
     assert "new instance_id" not in err
 
 

@@ -1,6 +1,8 @@
 """verify.sh answers whether a seed will work on an image, and seal.sh removes what it can."""
 
 import json
+import shutil
+import subprocess
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -11,6 +13,7 @@ from cryptography.hazmat.primitives.serialization import (
     PrivateFormat,
 )
 
+from tests.conftest import ROOT
 from tests.packer.images import PRIVATE_KEY, create_sealed_image, run_script, write_files
 
 CLOUD, SITE = "etc/cloud/cloud.cfg", "etc/cloud/cloud.cfg.d/99-site.cfg"
@@ -60,6 +63,7 @@ def verify(image, files, status):
         (SITE, "users: [{name: a, plain_text_passwd: b}]", 0, "a password"),
         (SITE, "## template: jinja\n{% if a %}", 0, "not checked"),
         ("usr/lib/systemd/system/cloud-final.service", "", 1, "systemctl enable"),
+        pytest.param("home/admin/.ssh/id", PRIVATE_KEY, 1, "KEEP_KEYS", id="key at home"),
         ("etc/shadow", "root:$y$hash:1::::::", 0, "usermod"),
         ("etc/systemd/network/99-default.network", NETWORKD, 0, "own settings"),
     ],
@@ -133,3 +137,32 @@ def test_only_real_keys_count(image):
     findings = verify(image, real, 1)
     assert [path for path in (*real, *examples) if path in findings] == list(real)
     assert "key.der" in findings
+
+
+@pytest.mark.parametrize(
+    ("path", "text", "status", "words"),
+    [
+        (SITE, "system_info: {network: {renderers: [netplan]}}", 1, "none of its network"),
+        ("usr/lib/systemd/system/networking.service", "", 1, "systemctl enable networking"),
+        (INTERFACES, f"{LOOPBACK}iface br0 inet dhcp\n", 0, "br0 gets an address"),
+    ],
+)
+def test_a_network_that_may_not_work(image, path, text, status, words):
+    programs = {"usr/bin/cloud-init": "", "usr/sbin/ifup": ""}
+    assert words in verify(image, {**programs, path: text}, status)
+
+
+def test_a_masked_etcd_fails(image):
+    (image / "etc/systemd/system").mkdir(parents=True)
+    (image / "etc/systemd/system/etcd.service").symlink_to("/dev/null")
+    assert "unmask etcd" in verify(image, {}, 1)
+
+
+def test_sealing_spares_only_its_own_scripts(tmp_path):
+    ignored = shutil.ignore_patterns("__pycache__")
+    scripts = shutil.copytree(ROOT / "packer/scripts", tmp_path / "scripts", ignore=ignored)
+    before = sorted(tmp_path.rglob("*"))
+    write_files(tmp_path, {"scripts/register.sh": "TOKEN=a", ".ssh/id": ""})
+    command = ("sh", "-ec", '. "$0"; empty_except_scripts "$1"', scripts / "common.sh", tmp_path)
+    subprocess.run(command, check=True)
+    assert sorted(tmp_path.rglob("*")) == before

@@ -11,6 +11,7 @@ import yaml
 from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.docs.pages import list_blocks
 from tests.helpers.command import spec_of, tree
+from tests.helpers.quotations import not_prose
 from tests.targets.isolation import interrupt_after_first_line, run_isolated
 from tests.targets.proxmox_api import TOKEN
 
@@ -18,7 +19,7 @@ pytestmark = pytest.mark.clients
 
 PAGE = (ROOT / "docs/api.md").read_text().replace("--host pve1", "--host 127.0.0.1")
 [EXAMPLE] = re.findall(r"\$ (python create_on_proxmox.*)", PAGE)
-PRIVILEGES = set(re.findall(r"`(\S+)`", re.findall("A token with .*", PAGE)[0]))
+PRIVILEGES = set(re.findall(r"`(\S+)`", re.findall(not_prose("A token with .*"), PAGE)[0]))
 START = """
     ip link set lo up
     openssl req -x509 -newkey rsa:2048 -nodes -keyout pve.key -out pve.pem -subj /CN=pve \

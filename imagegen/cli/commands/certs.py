@@ -367,6 +367,8 @@ def _revoke_over_ssh(rollout: Rollout, request: RevocationRequest, directory: Pa
     _print_revocation(plan)
     rollout.execute(change, partial(_print_saved_revocation, plan, rollout.options.pki))
     restart = "imagegen apply SPEC --ssh --restart"
+    if rollout.loaded.missing_secrets:  # `apply` would deliver them
+        restart = "imagegen reboot SPEC --ssh"
     print_rebuild()  # first, because `apply` needs the replacement of a revoked backup.client
     print_message(f"Revocation does not affect open connections. To close them, run: {restart}")
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from shlex import quote
 
 from imagegen.cluster.cluster import Member
-from imagegen.cluster.identity import read_generation
+from imagegen.cluster.identity import compute_instance_id, read_generation
 from imagegen.documents import guest
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.live.diagnosis import Diagnosis
@@ -16,7 +16,7 @@ from imagegen.live.machine_check import MachineFacts
 from imagegen.live.probe import MemberProbe
 
 #: The findings whose hints only guess, once a member's cause is known.
-_SYMPTOMS = ("unreachable", "first-boot", "refused-start", "not-started", "wrong-machine")
+_SYMPTOMS = ("link", "unreachable", "first-boot", "refused-start", "not-started", "wrong-machine")
 _MOUNT = "On the member, check the disk and /etc/fstab. Then run `mount -a; systemctl start etcd`."
 
 
@@ -63,6 +63,7 @@ class _Case:
             return self._find_wrong_source() or self._find_ignored_seed()
         return (
             self._find_foreign_data()
+            or self._find_replaced_data()
             or self._find_old_disk()
             or self._find_ignored_seed()
             or self._find_missing_modules()
@@ -93,6 +94,10 @@ class _Case:
         has_started = name in self.machines.first_boots or self.diagnosis.data_owner
         if not modules or has_started or self.probe.peer.certificates:
             return None
+        if modules == "write_files":
+            message = "lacks its seed's files: the image's cloud-init does not run write_files"
+            hint = "Restore the lists of modules in the image's /etc/cloud/cloud.cfg"
+            return error("never-started", name, message, f"{hint}, and create the machine again.")
         message = (
             "has its seed's files, but first boot was never started: the image's cloud-init does"
             f" not run {modules}"
@@ -105,33 +110,58 @@ class _Case:
         return error("never-started", name, message, hint)
 
     def _find_ignored_seed(self) -> Finding | None:
-        seeds = self.diagnosis.last_seeds
         # A restore changes the instance-id, but the members do not need their new seeds.
-        generations = {read_generation(seed) for seed in seeds}
-        is_raised = self.member.plan.generation not in generations
-        joined = self.context.known.cluster.joined(self.member)
-        is_joining = joined and not joined.promoted and not self.probe.status
-        if not seeds or self.member.instance_id in seeds or not (is_raised or is_joining):
+        generations = {read_generation(seed) for seed in self.diagnosis.last_seeds}
+        is_raised = generations and self.member.plan.generation not in generations
+        if not self.diagnosis.is_disabled or not (is_raised or self._lacks_joining_seed()):
             return None
         message = "ignores its new seed, because cloud-init is disabled, as by `after_boot: scrub`"
         hint = f"Attach that seed. On the member, run `sudo rm {guest.CLOUD_INIT_OFF}`, and reboot."
-        report = warning if self.probe.status else error
-        return report("ignored-seed", self.member.name, message, hint)
+        create = warning if self.probe.status else error
+        return create("ignored-seed", self.member.name, message, hint)
+
+    def _lacks_joining_seed(self) -> bool:
+        """Tell whether this member is to join, on a machine that has taken only other seeds."""
+        known, member, seeds = self.context.known, self.member, self.diagnosis.last_seeds
+        joined = known.record.joined_members.get(member.name)
+        if not joined or joined.promoted or self.probe.status or not seeds:
+            return False
+        names = (known.record.store_id, known.cluster.name, member.name)
+        return (
+            compute_instance_id(*names, member.plan.generation, joined.replaced_count) not in seeds
+        )
+
+    def _format_release(self, ending: str) -> str:
+        """Return the commands after which this machine takes another seed. They keep its data."""
+        settings = self.machines.settings.get(self.member.name, {})
+        data = f"{settings.get('ETCD_DATA_DIR', self.context.known.cluster.data_directory)}/member"
+        paths = map(quote, filter(None, (data, settings.get("ETCD_WAL_DIR"))))
+        commands = [f"sudo mv -T {path} {path}.{ending}" for path in paths]
+        if self.diagnosis.is_disabled:
+            commands.append(f"sudo rm {guest.CLOUD_INIT_OFF}")
+        return " && ".join(commands)
+
+    def _find_replaced_data(self) -> Finding | None:
+        if not (self.diagnosis.has_idle_data and self._lacks_joining_seed()):
+            return None
+        message = "is a new member, but its machine still has an earlier seed and its data"
+        hint = (
+            "Power it off, and boot a new machine with the new seed. Or run"
+            f" `{self._format_release('replaced')}` on this one, and reboot it with that seed."
+        )
+        return error("old-disk", self.member.name, message, hint)
 
     def _find_foreign_data(self) -> Finding | None:
         name, owner, view = self.member.name, self.diagnosis.data_owner, self.context.view
         owner_id = self.context.known.member_ids.get(owner)
-        if owner == name or owner_id is None or name not in self.context.known.member_ids:
+        if owner in ("", name) or owner_id is None or name not in self.context.known.member_ids:
             return None
-        settings = self.machines.settings.get(name, {})
-        data = f"{settings.get('ETCD_DATA_DIR', self.context.known.cluster.data_directory)}/member"
-        paths = map(quote, filter(None, (data, settings.get("ETCD_WAL_DIR"))))
         hint = give_advice(
             Advice.MOVE_COPY,
             {Evidence.OWNER_SERVES} if owner_id in view.serving else (),
             otherwise=f"Keep this disk, and boot its machine with the seed of {owner}.",
             name=name,
-            move=" && ".join(f"sudo mv -T {path} {path}.copy" for path in paths),
+            move=self._format_release("copy"),
         )
         return error("foreign-data", name, f"its machine has the data of {owner}", hint)
 

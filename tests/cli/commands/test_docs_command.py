@@ -39,7 +39,7 @@ def test_every_page_is_listed_in_a_group() -> None:
     ("arguments", "text"),
     [
         ("authentication", "auth apply"),
-        ("automation", "--existing-store"),
+        ("automation", "--exit-code"),
         ("benchmarks", "make bench"),
         ("change-settings", "imagegen diff"),
         ("existing-vms", "member install"),

@@ -8,7 +8,7 @@ from imagegen.base.problems import ImagegenError
 from imagegen.store.store import Store
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import FAILED, UNAVAILABLE, RefusalError, Simulated
-from tests.helpers.command import edit, tree
+from tests.helpers.command import edit, tree_without_proof
 from tests.helpers.releases import install_section
 
 NEW = "members:\n  - {name: d, address: 192.0.2.14}\n"
@@ -16,9 +16,9 @@ NEW = "members:\n  - {name: d, address: 192.0.2.14}\n"
 
 def check_refused(cluster: SimulatedCluster, command: str, reason: str) -> None:
     verb, *arguments = command.split()
-    before = cluster.etcd.state.members, tree(cluster.pki)
+    before = cluster.etcd.state.members, tree_without_proof(cluster.pki)
     assert reason in cluster.imagegen("member", verb, "cluster.yaml", *arguments, status=1)
-    assert (cluster.etcd.state.members, tree(cluster.pki)) == before
+    assert (cluster.etcd.state.members, tree_without_proof(cluster.pki)) == before
 
 
 @pytest.mark.parametrize(

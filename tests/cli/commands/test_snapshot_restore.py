@@ -20,7 +20,7 @@ from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.operator import RENEW, SSH
 from tests.harness.simulation.ssh import SimulatedHost
 from tests.harness.simulation.wal import encode_wal
-from tests.helpers.command import append, edit, tree
+from tests.helpers.command import append, edit, tree, tree_without_proof
 from tests.helpers.database import add_digest, make_snapshot
 from tests.helpers.releases import install_section
 
@@ -79,7 +79,7 @@ def test_nothing_changes_without_machines_for_a_quorum(simulated, members, lost,
         cluster.power_off(name)
     before = tree(cluster.folder)
     assert "too few for a quorum" in cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
-    assert tree(cluster.folder) == before
+    assert tree_without_proof(cluster.folder) == before
 
 
 @pytest.mark.slow

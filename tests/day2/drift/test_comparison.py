@@ -10,7 +10,7 @@ import jsonschema
 import pytest
 
 from imagegen.base.package_files import load_schema
-from imagegen.day2.drift import reports
+from imagegen.cli.commands import diff as diff_command
 from imagegen.day2.drift.difference import DifferenceKind
 from imagegen.documents import guest
 from imagegen.pki.sign import create_authority
@@ -154,10 +154,10 @@ def test_the_schema_describes_every_kind():
 def test_a_report_does_not_contain_secrets(simulated, monkeypatch):
     add_backups(simulated)
     simulated.imagegen("apply", "--ssh", "--yes")
-    spy = Mock(wraps=reports.MemberState)
-    monkeypatch.setattr(reports, "MemberState", spy)
+    spy = Mock(wraps=diff_command.compare_members)
+    monkeypatch.setattr(diff_command, "compare_members", spy)
     simulated.imagegen("diff", "--ssh")
-    files = spy.call_args.kwargs["report"]["files"]
-    assert "content" in files["/etc/etcd/server.pem"]
+    files = spy.call_args.args[1].states["a"].report["files"]
+    assert files["/etc/etcd/server.pem"]["content"]
     for path in ("/etc/etcd/server-key.pem", guest.BACKUP_PASSWORD):
-        assert "content" not in files[path]
+        assert not files[path]["content"]

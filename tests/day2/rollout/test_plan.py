@@ -13,7 +13,7 @@ from imagegen.cli.rollout import Display
 from imagegen.day2.rollout.ssh import LockedError
 from imagegen.store.store import Store
 from tests.harness.simulation.ssh import SimulatedHost
-from tests.helpers.command import edit, tree
+from tests.helpers.command import edit, tree, tree_without_proof
 from tests.helpers.kinds import list_kinds
 
 APPLY = ("apply", "cluster.yaml", "--ssh")
@@ -43,7 +43,7 @@ def test_the_answer_no_changes_no_file(changed, command):
     before = tree(changed.folder)
     done = changed.try_imagegen(*command.split(), "--ssh", typed="n\n")
     assert (done.returncode, "Aborted" in done.stderr) == (1, True)
-    assert tree(changed.folder) == before
+    assert tree_without_proof(changed.folder) == before
 
 
 @pytest.mark.parametrize("command", CHANGES)
@@ -54,7 +54,7 @@ def test_a_locked_member_changes_no_file(changed, command, monkeypatch):
     monkeypatch.setattr(SimulatedHost, "connect", refuse)
     before = tree(changed.folder)
     assert "locked" in list_kinds(changed.imagegen(*command.split(), "--ssh", "--yes", status=1))
-    assert tree(changed.folder) == before
+    assert tree_without_proof(changed.folder) == before
 
 
 def test_a_revocation_during_the_question_is_not_undone(simulated, monkeypatch):

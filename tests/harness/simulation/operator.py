@@ -11,7 +11,7 @@ from imagegen.pki.model import Credential, Pki
 from imagegen.pki.pem import parse_certificates
 from imagegen.store.store import Store
 from tests.harness.simulation.cluster import SimulatedCluster
-from tests.helpers.command import append, tree
+from tests.helpers.command import append, tree, tree_without_proof
 from tests.helpers.kinds import list_kinds
 
 SSH = ("--ssh", "--yes")
@@ -47,7 +47,8 @@ def refuse(operator: SimulatedCluster, *command: str, kind: str = "") -> str:
     servers = operator.etcd.servers
 
     def look() -> list[object]:
-        return [tree(operator.pki), *((tree(server.disk), server.starts) for server in servers)]
+        store = tree_without_proof(operator.pki)
+        return [store, *((tree(server.disk), server.starts) for server in servers)]
 
     before = look()
     output = operator.imagegen(*command, status=1)

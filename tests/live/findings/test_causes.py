@@ -1,6 +1,7 @@
 """`status --ssh` names the cause on the machine of a member that does not serve."""
 
 import json
+import shutil
 
 from imagegen.documents import guest
 
@@ -75,3 +76,24 @@ def test_any_other_failure_shows_the_log_without_control_characters(simulated):
     hint = find(simulated)["unreachable"]["hint"]
     assert "cannot listen:  [2Jin use\n  2\n  3\n  exited\n" in hint
     assert "imagegen diff" not in hint
+
+
+def test_an_image_that_writes_no_files_is_named(simulated):
+    simulated.stop("b")
+    simulated["b"].write(f"{guest.MARKS}/config_runcmd", b"")
+    simulated["b"].write("/var/lib/cloud/instance/boot-finished", b"")
+    assert "never-started" not in find(simulated)
+    simulated["b"].write(guest.ETCD_DEFAULTS, b"# ETCD_NAME=\n")
+    assert "write_files" in find(simulated)["never-started"]["what"]
+
+
+def test_the_machine_of_a_replaced_member_is_told_how_to_take_its_seed(simulated):
+    simulated["b"].write(guest.get_finished_path("b-0123456789abcdef-g1"), b"")
+    simulated["b"].write(guest.CLOUD_INIT_OFF, b"")
+    simulated.stop("b")
+    simulated.etcd.pass_time(30)
+    simulated.imagegen("member", "replace", "cluster.yaml", "b")
+    hint = find(simulated)["old-disk"]["hint"]
+    assert f"member.replaced && sudo rm {guest.CLOUD_INIT_OFF}" in hint
+    shutil.rmtree(simulated["b"].server.disk / "var/lib/etcd/member")
+    assert "ignored-seed" in find(simulated)
