@@ -69,8 +69,8 @@ def test_warning_about_a_release_without_fixes(tmp_path):
     try:
         cluster.form()
         for version, words in {
-            "3.5.29": ["3.5.36"],
-            "3.5.36": [],
+            "3.5.29": ["3.5.37"],
+            "3.5.37": [],
         }.items():
             cluster.path.write_text(cluster.format_spec(install_section(version)))
             loaded = load_spec(cluster.path, now=NOW)

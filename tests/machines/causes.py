@@ -108,6 +108,7 @@ def rolled_back(testbed: Testbed) -> str:
         cluster.build_and_boot()
         cluster.wait_until_healthy()
         machine = cluster.machines[2]
+        cluster.etcdctl("put key old")
         machine.sh("systemctl stop etcd; cp -a /var/lib/etcd/member /old; systemctl start etcd")
         for number in range(5):
             cluster.etcdctl(f"put key {number}")
