@@ -117,7 +117,7 @@ def test_installed_wheel_works(home, tmp_path):
     version = run("-m", "imagegen", "--version", cwd=tmp_path, path=home)
     assert version == f"imagegen {__version__} ({COMMIT})\n"
     run("-m", "imagegen", "templates", "export", "mine", cwd=tmp_path, path=home)
-    assert {path.name for path in (tmp_path / "mine").iterdir()} == set(NAMES)
+    assert {path.name for path in (tmp_path / "mine").iterdir()} == {*NAMES, "README.md"}
     run("-m", "imagegen", "packer", "export", "golden", cwd=tmp_path, path=home)
     assert os.access(tmp_path / "golden/scripts/verify.sh", os.X_OK)
     assert "facts" in run("-m", "imagegen", "schema", "status", cwd=tmp_path, path=home)
@@ -185,8 +185,9 @@ def test_every_imported_library_is_declared(home):
     declared = {Requirement(line).name for line in project["dependencies"]}
     imported = set()
     for path in home.glob("imagegen/**/*.py"):
-        # cloud-init's own Python runs the probe.
-        if path.name != "cloud_init_probe.py" and "frozen" not in path.parts:
+        # cloud-init's own Python runs the probe and the scripts for Packer.
+        elsewhere = {"cloud_init_probe.py", "examples", "frozen", "packer"}
+        if not elsewhere & {*path.relative_to(home).parts}:
             nodes = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
             imported |= {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
             imported |= {node.names[0].name for node in nodes if isinstance(node, ast.Import)}

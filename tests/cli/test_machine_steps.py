@@ -68,7 +68,7 @@ def test_multipass_gets_the_address_on_a_second_nic(tmp_path):
         ("kubevirt", "Do not delete the Kubernetes Secrets"),
         ("libvirt", "c.c-2.seed.iso"),
         ("oci", "open ports 2379 and 2380"),
-        ("xcp-ng", "xe vm-cd-add vm=c-2 cd-name=c-2-seed.iso"),
+        ("xcp-ng", "xe vm-cd-add vm=c-2 cd-name=c.c-2.seed.iso"),
     ],
 )
 def test_a_platform_has_its_own_step(target, step, tmp_path):

@@ -101,7 +101,8 @@ def test_a_healthy_cluster(any_cluster):
         assert 0 < entry["answer_seconds"] < 5
         assert entry["server_certificate_days"] == entry["peer_certificate_days"] == 1094
     done = any_cluster.run_status()
-    assert (done.returncode, done.stderr) == (0, "")
+    [note_of_proof] = done.stderr.splitlines()
+    assert (done.returncode, "has-run.json" in note_of_proof) == (0, True)
     lines = done.stdout.splitlines()
     names = [member.name for member in any_cluster.members]
     assert [line.split()[0] for line in lines[:11] if line] == [
@@ -717,7 +718,8 @@ def test_missing_fixes(any_cluster):
     assert version in missing.what
     assert len(unsupported) == (any_cluster.etcd == "3.4")
     done = any_cluster.run_status()
-    assert (done.returncode, done.stderr) == (0, "")
+    [note_of_proof] = done.stderr.splitlines()
+    assert (done.returncode, "has-run.json" in note_of_proof) == (0, True)
     assert "CVE-2026-73500" in done.stdout
 
 
@@ -740,7 +742,8 @@ def test_waiting_until_healthy(cluster):
     out, err = waiting.communicate(timeout=120)
     assert waiting.returncode == 0, err
     assert json.loads(out)["healthy"] is True
-    lines = err.splitlines()
+    *lines, note_of_proof = err.splitlines()
+    assert "has-run.json" in note_of_proof
     assert lines[-1].endswith("; healthy")
     assert len(set(lines)) == len(lines)
 

@@ -97,6 +97,8 @@ def apply_to_machines(terraform: Terraform, *options: str) -> dict[str, str]:
 
 def add_printed_lines(path: Path, output: str) -> None:
     """Add the lines that a build printed to the configuration, as their comments describe."""
+    if "`lifecycle` from `imagegen docs terraform`" in output:
+        output = Run("docs", "terraform", cwd=path.parent).out
     lines = re.search(r'(?s)(resource "terraform_data".*?\}).*?(lifecycle \{.*?\})', output)
     assert lines, output
     lifecycle = re.sub(r"\[user_data_base64, [^]]+\]", "[triggers_replace]", lines[2])
@@ -141,7 +143,7 @@ def test_the_printed_lines_protect_existing_machines(stream, folder, terraform):
     (folder / "main.tf").write_text(UNPROTECTED)
     terraform.apply()
     renew(folder)
-    add_printed_lines(folder / "main.tf", getattr(build(folder), stream))
+    add_printed_lines(folder / "main.tf", getattr(build(folder, "--verbose"), stream))
     assert apply_to_machines(terraform) == {}
     replace_lost_member(folder, "demo-3")
     assert apply_to_machines(terraform) == {"demo-3": "replace"}

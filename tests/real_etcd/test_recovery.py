@@ -353,9 +353,9 @@ def test_members_with_different_data(etcd, way, tmp_path):
 def test_only_your_cas_are_left(tmp_path):
     """A client with its old certificate writes all the time."""
     imports = {}
-    for name in ("ca", "peer_ca"):
+    for name, role in (("ca", "client-ca"), ("peer_ca", "peer-ca")):
         ca = create_authority(
-            name, cluster="own", algorithm="ecdsa-p256", days=3650, now=datetime.now(UTC)
+            role, cluster="own", algorithm="ecdsa-p256", days=3650, now=datetime.now(UTC)
         )
         (tmp_path / f"{name}.pem").write_text(ca.certificate_pem)
         (tmp_path / f"{name}.key").touch(0o600)

@@ -51,42 +51,19 @@ from tests.helpers.command import Run, tree
 from tests.releases.files import read_release, write_tree
 
 #: What a build writes differently than each version did, as named by `imagegen diff`, and why.
+#: imagegen's own programs and commands get only a note.
 CHANGED = {
     "0.1.0": {
         "etcdctl.env": "etcdctl 3.6 warns about ETCDCTL_API=3, the default since 3.4",
-        "/usr/local/lib/imagegen/firstboot": "many fixes, and compressed",
         "/etc/systemd/system/imagegen-firstboot.service": "it starts again after a failure",
         "user-data runcmd": "first boot of an earlier generation may still be running",
         "first boot's bootstrap_until": "the bootstrap deadline is 30 days by default",
-        "user-data bootcmd": "it writes lost files again, and keys are private immediately",
         **dict.fromkeys(
             ("first boot's address_timeout", "first boot's clock_timeout"),
             "waiting for an address and the clock has no time limit",
         ),
         "first boot's http_url": "HTTP may have another port than gRPC",
         "first boot's install": "the etcd package is on hold",
-    },
-    "0.2.0": {
-        "/usr/local/lib/imagegen/firstboot": "clearer messages",
-        "user-data bootcmd": "clearer messages",
-    },
-    "0.2.0+457a81a": {
-        "/usr/local/lib/imagegen/firstboot": "it ignores the files of other users",
-    },
-    "0.3.0": {
-        "/usr/local/lib/imagegen/firstboot": "it names its version",
-    },
-    "0.4.0": {
-        "/usr/local/lib/imagegen/firstboot": "it names its version",
-    },
-    "0.5.0": {
-        "/usr/local/lib/imagegen/firstboot": "it names its version",
-    },
-    "0.6.0": {
-        "/usr/local/lib/imagegen/firstboot": "it names its version",
-    },
-    "0.7.0": {
-        "/usr/local/lib/imagegen/firstboot": "it names its version",
     },
 }
 #: The same for all versions before 0.4.0.
@@ -97,18 +74,7 @@ CHANGED_IN_0_4 = {
     "first boot's keys": "a member that waits for files also accepts a disk",
 }
 #: The same for all versions before 0.5.0.
-CHANGED_IN_0_5 = {
-    "/usr/local/lib/imagegen/install-etcd.sh": "the commands are text",
-    "/usr/local/lib/imagegen/start-etcd.sh": "the commands are text",
-    "user-data bootcmd": "it has several lines",
-    "user-data runcmd": "it has shell commands instead of lists",
-}
-#: The same for all versions before 0.8.0.
-CHANGED_IN_0_8 = {
-    "user-data bootcmd": "it asks seed.sh",
-    "user-data runcmd": "it records that the seed is on the disk",
-    "/etc/systemd/system/etcd.service.d/10-imagegen-seed.conf": "seed.sh notes that etcd has run",
-}
+CHANGED_IN_0_5 = {"user-data runcmd": "it has shell commands instead of lists"}
 #: Files that have other comments, which `imagegen diff` ignores.
 REWORDED = dict.fromkeys(
     ("0.1.0", "0.2.0"), frozenset({"etcdctl.env", "meta-data", "network-config"})
@@ -238,7 +204,7 @@ def test_check_and_compare_the_original_output(tmp_path):
         assert diff.status == 0, diff.err
         changes = json.loads(diff.out)["changes"]
         changed = {change["what"].removeprefix("client/") for change in changes}
-        expected = {*CHANGED[version], *CHANGED_IN_0_8}
+        expected = {*CHANGED.get(version, ())}
         if version not in VERSIONS_WITH_STAMPS:
             expected.update(CHANGED_IN_0_5)
         if version in VERSIONS_WITHOUT_RECORDS:
