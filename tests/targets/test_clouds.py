@@ -967,13 +967,12 @@ def test_a_size_error_suggests_alternatives(tmp_path):
     spec = RSA.replace("rsa-2048", "rsa-3072")
     with pytest.raises(ImagegenError) as caught:
         build_rsa(tmp_path, spec, secrets="embed", allow_secrets_over_network=True)
-    first, second = caught.value.problems
-    assert first.where == "large-1: target ec2"
+    [first] = caught.value.problems
+    assert first.where == "large-1, large-2: target ec2"
     assert "16,384 bytes of user-data before base64" in first.what
     for path in (guest.PROGRAM, "/etc/etcd/ca.pem", "/etc/etcd/kubernetes.pem"):
         assert re.search(rf"{path} [\d,]+", first.what)
     assert "nocloud-iso" in first.hint
-    assert second.where == "large-2: target ec2"
     [split, small] = (
         int(re.findall(rf"{option}[^;]*: ([\d,]+) bytes", first.hint)[0].replace(",", ""))
         for option in ("--secrets split", "pki.algorithm ecdsa-p256")
