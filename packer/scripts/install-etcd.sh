@@ -43,11 +43,21 @@ run_apt() {
     [ -z "$output" ] || printf '%s\n' "$output"
 }
 
+# Prevent Debian's package from starting etcd, which must never run in a golden image.
+forbid_service_starts() {
+    policy=/usr/sbin/policy-rc.d
+    if [ -e "$policy" ]; then
+        mv "$policy" "$policy.imagegen"
+        trap 'mv "$policy.imagegen" "$policy"' EXIT
+    else
+        trap 'rm -f "$policy"' EXIT
+    fi
+    printf '#!/bin/sh\nexit 101\n' >"$policy"
+    chmod 755 "$policy"
+}
+
 install_packages() {
-    # Prevent Debian's package from starting etcd, which must never run in a golden image.
-    printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
-    chmod 755 /usr/sbin/policy-rc.d
-    trap 'rm -f /usr/sbin/policy-rc.d' EXIT
+    forbid_service_starts
     run_apt apt-get --quiet --quiet --option Acquire::Languages=none update ||
         echo "install-etcd.sh: continuing without the package sources that failed" >&2
     # shellcheck disable=SC2086  # lists of names

@@ -28,6 +28,11 @@ SEED_INTERFACES = f"{INTERFACES}.d/50-cloud-init"
 AFTER_SEED_NETWORKS = "10-netplan."
 #: The names of Ethernet NICs, with aliases and without VLANs. host0 is a container's NIC.
 ETHERNET = re.compile(r"(?:en|eth|em|host|p\d+p|e?[*?\[])[^.]*")
+#: What hypervisors usually call a machine's first NIC. A mounted image does not show its own.
+FIRST_NICS = (
+    *("eth0", "eno1", "enX0", "host0", "enp0s2", "enp0s3", "enp0s18", "enp1s0", "enp6s18"),
+    *("ens3", "ens5", "ens18", "ens32", "ens33", "ens160", "ens192"),
+)
 #: The program of each renderer.
 PROGRAMS = {
     "eni": "sbin/ifup",
@@ -141,9 +146,9 @@ def would_stop_member(root: Path, settings: NicSettings) -> bool:
     """Tell whether a file competes with a seed, and is not meant for a member's further NIC."""
     if settings.is_fallback:
         return False
-    present = [path.name for path in root.glob("sys/class/net/*")]
-    if not present or settings.path == root / INTERFACES:
+    if settings.path == root / INTERFACES:
         return True
+    present = [path.name for path in root.glob("sys/class/net/*")] or FIRST_NICS
     return any(fnmatch(name, nic.partition(":")[0]) for name in present for nic in settings.nics)
 
 

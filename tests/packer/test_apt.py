@@ -105,6 +105,27 @@ def test_other_errors_of_apt_end_the_installation(system: Path) -> None:
     assert not (system / ".sbin/policy-rc.d").exists()
 
 
+def test_the_images_policy_for_services_stays(system: Path) -> None:
+    policy = "#!/bin/sh\nexit 104\n"
+    write_files(system, {".sbin/policy-rc.d": policy})
+    assert_installed(system, run_in_system(system, INSTALL))
+    assert [path.read_text() for path in system.glob(".sbin/policy*")] == [policy]
+
+
+def test_a_release_disables_an_etcd_that_the_image_had_enabled(system: Path) -> None:
+    # The system has only one user ID.
+    files = {"etc/passwd": "etcd:x:0:0::/:/bin/false\n", "etc/group": "etcd:x:0:\n"}
+    write_files(system, {**files, "etc/systemd/system/multi-user.target.wants/etcd.service": ""})
+    commands = """
+        tar czf /etcd.tar.gz -C /usr/local bin
+        digest=$(sha256sum /etcd.tar.gz | cut -c -64)
+        ETCD_TARBALL=/etcd.tar.gz ETCD_SHA256=$digest /scripts/install-etcd.sh
+    """
+    done = run_in_system(system, commands)
+    assert done.returncode == 0, done.stderr
+    assert "disable etcd.service" in (system / "calls").read_text()
+
+
 def test_a_mirror_may_lack_a_suite_of_the_image(system: Path) -> None:
     backports = "deb [trusted=yes] copy:/mirror trixie-backports main\n"
     write_files(system, {"etc/apt/sources.list.d/backports.list": backports})

@@ -111,6 +111,11 @@ def test_other_links_and_a_further_nic_keep_their_settings(image):
     assert f"warning: /{further}" in verify(image, {}, 0)
 
 
+@pytest.mark.parametrize(("nic", "status"), [("ens18", 1), ("ens19", 0), ("eth1", 0)])
+def test_a_mounted_image_may_configure_a_further_nic(image, nic, status):
+    assert nic in verify(image, {f"{INTERFACES}.d/own": f"iface {nic} inet dhcp\n"}, status)
+
+
 def test_ifupdown_has_to_read_the_seeds_file(image):
     warnings = verify(image, {"usr/sbin/ifup": ""}, 0)
     assert "network.renderer" in warnings

@@ -94,3 +94,18 @@ def test_a_chroot_keeps_no_mounts(system: Path) -> None:
     done = run_in_system(system, f"{commands}; ! grep -E 'sudoers|/var/log' /proc/mounts")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "userdel" in (system / "calls").read_text()
+
+
+def test_cloud_init_must_not_bring_the_builds_key_back(system: Path) -> None:
+    setting = "etc/cloud/cloud.cfg.d/99-keys.cfg"
+    write_files(system, {**LOGINS, setting: "ssh_authorized_keys: [ssh-ed25519 AAAAbuild]"})
+    done = run_in_system(system, "BUILD_USER=build /scripts/seal.sh")
+    assert done.returncode == 1
+    assert setting in done.stderr
+
+
+def test_a_misspelled_datasource_stops_the_build_before_any_change(system: Path) -> None:
+    done = run_in_system(system, "SEED_DATASOURCES=NoCloud,VMware /scripts/prepare-image.sh")
+    assert done.returncode == 1
+    assert "SEED_DATASOURCES" in done.stderr
+    assert not (system / "calls").exists()
