@@ -253,6 +253,7 @@ def _list_attachments(build: Build, target: Target, secrets: Secrets) -> Iterato
         )
     if start and start.snapshot.fits_a_disc and target.attaches_disks:
         yield f"Also attach {build.format_path(SNAPSHOT_DISC)} to every machine; {waits}."
+        yield f"If you upload it, name it {build.name}.{SNAPSHOT_DISC}."
     elif start:
         yield (
             f"Copy {quote(str(start.snapshot.path))} to {guest.SNAPSHOT} on every member, as root; "

@@ -7,6 +7,7 @@ import pytest
 from imagegen.base.problems import create_warning
 from imagegen.cli.display.output import print_problems
 from tests.helpers.command import Run, edit, run_on_terminal
+from tests.helpers.database import make_snapshot
 
 SPEC = """\
 cluster: demo
@@ -60,3 +61,9 @@ def test_other_tools_for_vsphere_also_deliver_the_keys(folder):
     [step] = (step for step in steps if "another tool" in step)
     assert "keys.iso" in step
     assert "member send-keys" in step
+
+
+def test_the_disk_with_a_snapshot_gets_a_name_for_its_upload(folder):
+    (folder / "saved.db").write_bytes(make_snapshot("key"))
+    run = Run("build", "--from-snapshot", "saved.db", "--new-cluster", "--offline", cwd=folder)
+    assert "demo.snapshot.iso" in run.out, run.err

@@ -169,9 +169,10 @@ def run_example(testbed: Testbed, members: int) -> str:
         require(names.split() == ["demo-1"], f"after the interruption: {names}")
         host.log_in(example, timeout=900)
         require(host.virsh("dumpxml", "demo-1") == first, "the first VM has changed")
-        [disk] = re.findall(r"/\S+\.qcow2", host.virsh("domblklist", "demo-1"))
-        size = host.virsh("vol-info", "--bytes", disk)
-        require(str(20 << 30) in size, size)
+        root_disk, data_disk = re.findall(r"/\S+\.qcow2", host.virsh("domblklist", "demo-1"))
+        for disk in (root_disk, data_disk):
+            size = host.virsh("vol-info", "--bytes", disk)
+            require(str(20 << 30) in size, size)
         host.log_in("imagegen status cluster.yaml --wait 30m", timeout=FIRST_BOOT)
     return f"{members} healthy after the second run, with data disks and key disks"
 
