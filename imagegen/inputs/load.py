@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from datetime import datetime
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from shlex import quote
 from typing import TypeAlias
@@ -52,6 +52,7 @@ from imagegen.specification.model import Spec
 from imagegen.specification.openpgp import find_expiry
 from imagegen.specification.read import read_spec
 from imagegen.specification.yaml_nodes import format_path
+from imagegen.store.store import Store
 from imagegen.targets.logins import check_ssh_user
 from imagegen.targets.target import EXISTING, load_target
 
@@ -128,6 +129,7 @@ def _load_or_return_error(
             passphrase=options.passphrase,
             ca_signer=options.ca_signer,
             for_seeds=for_seeds,
+            pki=options.pki,
         )
     except ImagegenError as error:
         return error
@@ -161,11 +163,13 @@ def load_spec(
     ca_signer: str | None = None,
     checks_ca_keys: bool = False,
     for_seeds: bool = True,
+    pki: Path | None = None,
 ) -> LoadedSpec:
     """Read and check a spec and the certificates that it imports.
 
     ``data`` is as for :func:`read_spec_text`. The key of an imported CA is read only to sign, or
-    with ``checks_ca_keys``. If the spec does not name one, the program ``ca_signer`` signs.
+    with ``checks_ca_keys``. If the spec does not name one, the program ``ca_signer`` signs. Other
+    imported keys may be missing if the store below ``pki`` has them.
 
     Members read a bundle and the files of `extra_user_data` only at their first boot. So unless the
     spec is ``for_seeds``, a missing or faulty one is a warning.
@@ -178,6 +182,7 @@ def load_spec(
         passphrase=passphrase,
         signer=ca_signer,
         checks_ca_keys=checks_ca_keys,
+        list_stored_keys=cache(partial(_list_stored_keys, pki)),
     )
     try:
         return _load_text(path, text, now, import_pki, reads_files=True)
@@ -193,6 +198,16 @@ def load_spec(
         seed_errors=(*errors, *loaded.seed_errors),
         site_errors=errors,
     )
+
+
+def _list_stored_keys(pki: Path | None, cluster: str) -> list[str]:
+    """Return the keys of the members and clients in a cluster's store."""
+    if not pki or not (stored := Store(pki, cluster).load()):
+        return []
+    credentials = list(stored.pki.client_credentials.values())
+    for member in stored.pki.members.values():
+        credentials += (member.server, member.peer)
+    return [credential.key_pem for credential in credentials]
 
 
 def _load_text(

@@ -77,9 +77,10 @@ def find_problems(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
 
 
 def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
-    loaded = load_spec(path, data, now=now, checks_ca_keys=True)
     # The store in the default directory, if there is one, has the targets of the last build.
-    session = Session(loaded, Options(now=now, dry_run=True))
+    options = Options(now=now, dry_run=True)
+    loaded = load_spec(path, data, now=now, checks_ca_keys=True, pki=options.pki)
+    session = Session(loaded, options)
     return [
         *judge_for_seeds(loaded.problems),
         *collect_notes(loaded, now),

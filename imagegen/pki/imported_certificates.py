@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -66,19 +66,21 @@ def read_imports(
     passphrase: Passphrase = None,
     signer: str | None = None,
     checks_ca_keys: bool = True,
+    list_stored_keys: Callable[[str], Iterable[str]] = lambda _: (),
 ) -> tuple[ImportedPki | None, tuple[Problem, ...]]:
     """Return the imported certificates, or None if the spec has no imports, and all problems.
 
     File names are relative to ``folder``, the directory of the spec. If there are errors among the
     problems, the certificates are incomplete. ``signer`` is the program that signs for CAs without
-    a key. Without ``checks_ca_keys``, the keys of CAs are not read.
+    a key. Without ``checks_ca_keys``, the keys of CAs are not read. ``list_stored_keys`` takes a
+    cluster's name, and returns the keys that can stand in for the missing file of a leaf's key.
     """
     if spec.pki.imports is None:
         return None, ()
     # Only names in certificates are needed, so use a placeholder for the cluster's identity.
     cluster = Cluster(spec=spec, identity=Identity(store_id="", token="", created=now))
     reader = _ImportReader(
-        cluster, spec.pki.imports, folder, now, passphrase, signer, checks_ca_keys
+        cluster, spec.pki.imports, folder, now, passphrase, signer, checks_ca_keys, list_stored_keys
     )
     return reader.read(), tuple(reader.problems)
 
@@ -94,6 +96,7 @@ class _ImportReader:
     passphrase: Passphrase
     signer: str | None
     checks_ca_keys: bool
+    list_stored_keys: Callable[[str], Iterable[str]]
     problems: list[Problem] = field(default_factory=list)
     #: The CA certificates by file name, and those of them that signed another certificate.
     trusted: dict[str, tuple[x509.Certificate, ...]] = field(default_factory=dict)
@@ -299,7 +302,7 @@ class _ImportReader:
         ca: CertificateAuthority | None,
     ) -> Credential | None:
         where = f"pki.imports.{setting}.certificate ({files.certificate})"
-        key_text, key = self.read_key(setting, files.key)
+        key_text, key = self.find_stored_key(files) or self.read_key(setting, files.key)
         if key_text is not None and pem.is_encrypted(key_text):
             self.report(
                 f"pki.imports.{setting}.key ({files.key})",
@@ -330,6 +333,18 @@ class _ImportReader:
             return None
         certificate_pem = pem.encode_certificates(chain)
         return Credential(certificate_pem=certificate_pem, key_pem=pem.encode_private_key(key))
+
+    def find_stored_key(self, files: ImportedCredential) -> tuple[str, PrivateKey] | None:
+        """Return the store's copy of a key whose file is missing, as in a git clone."""
+        if os.path.lexists(self.folder / files.key):
+            return None
+        with suppress(ImagegenError, ValueError):  # the caller reports the faults of both files
+            chain = pem.parse_certificates(read_pem_file(self.folder, files.certificate, ""))
+            for text in self.list_stored_keys(self.cluster.name):
+                key = pem.parse_private_key(text)
+                if any(certificate.public_key() == key.public_key() for certificate in chain):
+                    return text, key
+        return None
 
     def read_certificates(
         self, name: str, where: str, key: PrivateKey | None

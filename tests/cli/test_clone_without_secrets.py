@@ -1,12 +1,15 @@
 """A clone lacks the files that people keep out of git. Only the commands that use them fail."""
 
 import re
+import shutil
 
 import pytest
+import yaml
 
 from tests.harness.simulation.operator import APPLY, SSH, add_backups
-from tests.helpers.command import all_commands, append, edit
+from tests.helpers.command import Run, all_commands, append, edit
 from tests.helpers.kinds import list_kinds
+from tests.live.builders import SPEC
 
 SECRET, BASE = "word", "base.yaml"
 ERROR = re.compile(r"(?m)^error.*")
@@ -124,3 +127,29 @@ def test_apply_warns_before_it_replaces_the_password(team, tmp_path):
 def test_the_last_step_of_a_revocation_does_not_need_the_password(team, tmp_path):
     _, done = run_without(team, tmp_path / "clone", "certs revoke --client web --ssh --yes", SECRET)
     assert "To close them, run: imagegen reboot" in done.stdout
+
+
+def test_the_store_stands_in_for_the_keys_of_imported_certificates(simulated, tmp_path):
+    own = shutil.copytree(simulated.pki / simulated.spec.cluster / "current", tmp_path / "own")
+
+    def name_files(stem):
+        return {"certificate": f"own/{stem}.pem", "key": f"own/{stem}-key.pem"}
+
+    imports = {
+        "ca_certificate": "own/client-ca.pem",
+        "peer_ca_certificate": "own/peer-ca.pem",
+        "client": name_files("clients/client"),
+        "members": {
+            name: {role: name_files(f"members/{name}/{role}") for role in ("server", "peer")}
+            for name in simulated.names
+        },
+    }
+    (tmp_path / "cluster.yaml").write_text(SPEC + yaml.safe_dump({"pki": {"imports": imports}}))
+    assert Run("build", cwd=tmp_path).status == 0
+    for key in own.rglob("*-key.pem"):
+        key.unlink()
+    for command in ("check", "certs list", "diff --exit-code", "apply", "store backup b.tgz"):
+        done = Run(*command.split(), cwd=tmp_path)
+        assert done.status == 0, done.err
+    shutil.copy(own / "clients/app.pem", own / "clients/client.pem")  # the store lacks its key
+    assert "client-key.pem" in Run("build", cwd=tmp_path).err

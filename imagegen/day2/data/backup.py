@@ -107,9 +107,8 @@ def add_backup_ages(
     if not section:
         return report
     try:
-        backups = list_backups(
-            load_spec(spec, now=report.at, for_seeds=False), environment, timeout=STATUS_TIMEOUT
-        )
+        loaded = load_spec(spec, now=report.at, for_seeds=False, pki=report.known.store_path.parent)
+        backups = list_backups(loaded, environment, timeout=STATUS_TIMEOUT)
     except ImagegenError as error:
         reason = " ".join(error.problems[0].what.split())
         # This machine need not have the directory that the members use.

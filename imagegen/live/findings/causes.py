@@ -17,6 +17,7 @@ from imagegen.live.probe import MemberProbe
 
 #: The findings whose hints only guess, once a member's cause is known.
 _SYMPTOMS = ("link", "unreachable", "first-boot", "refused-start", "not-started", "wrong-machine")
+_START = "If it was stopped by mistake, run `sudo systemctl start etcd`."
 _MOUNT = "On the member, check the disk and /etc/fstab. Then run `mount -a; systemctl start etcd`."
 
 
@@ -40,9 +41,8 @@ def explain_by_machines(
             yield replace(finding, what=f"etcd needs a mount at {points}", hint=_MOUNT)
         elif finding.kind == "unreachable" and diagnosis and diagnosis.log:
             log = "".join(f"\n  {line}" for line in diagnosis.summarize_log())
-            yield replace(
-                finding, hint=f"etcd is not running. Its log ends with:{log}\n{finding.hint}"
-            )
+            hint = f"etcd is not running. Its log ends with:{log}\n{_START} {finding.hint}"
+            yield replace(finding, hint=hint)
         else:
             yield finding
 

@@ -76,6 +76,7 @@ def test_any_other_failure_shows_the_log_without_control_characters(simulated):
     hint = find(simulated)["unreachable"]["hint"]
     assert "cannot listen:  [2Jin use\n  2\n  3\n  exited\n" in hint
     assert "imagegen diff" not in hint
+    assert "systemctl start etcd" in hint
 
 
 def test_an_image_that_writes_no_files_is_named(simulated):
