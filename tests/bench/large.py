@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from statistics import median_low
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import yaml
@@ -36,6 +37,19 @@ MEASURE = (
 )
 
 
+class Figures(NamedTuple):
+    """What one command of imagegen takes."""
+
+    seconds: float
+    peak_mib: int
+    #: The seconds from the stop of etcd to the end of the command.
+    downtime: float
+
+    def __str__(self) -> str:
+        downtime = f", etcd down for {self.downtime:.1f} s" if self.downtime else ""
+        return f"{self.seconds:.1f} s, {self.peak_mib} MiB{downtime}"
+
+
 class Bench:
     """A cluster of one member, with SSH."""
 
@@ -52,14 +66,22 @@ class Bench:
             loop = f"for n in $(seq {first + 1} {min(first + 100, megabytes)}); do {put}; done"
             assert self.cluster.shell(f"set -a; . ./etcdctl.env; {loop}").returncode == 0
 
-    def time_imagegen(self, *arguments: str) -> tuple[float, int]:
-        """Return the seconds and the peak memory in MiB."""
-        command = (sys.executable, "-c", MEASURE, sys.executable, "-m", "imagegen", *arguments)
-        started = time.monotonic()
-        with self.ssh.start(*command, cwd=self.folder) as process:
-            output = process.communicate()[0]
-        assert process.returncode == 0, output
-        return time.monotonic() - started, int(output.split()[-1]) >> 10
+    def time_imagegen(self, *arguments: str) -> Figures:
+        imagegen = (sys.executable, "-u", "-m", "imagegen", *arguments)
+        started, stopped, lines = time.monotonic(), None, []
+        with self.ssh.start(sys.executable, "-c", MEASURE, *imagegen, cwd=self.folder) as process:
+            for line in process.stdout:
+                lines.append(line)
+                if "[stopping]" in line:
+                    stopped = time.monotonic()
+        assert process.returncode == 0, "".join(lines)
+        ended = time.monotonic()
+        return Figures(ended - started, int(lines[-1]) >> 10, ended - (stopped or ended))
+
+    def time_reclaim_by_hand(self) -> float:
+        self.fill(1)  # a new revision to compact
+        compaction = self.time_etcdctl("compact", "--physical", str(self.revision))
+        return compaction + self.time_etcdctl("defrag")
 
     def time_etcdctl(self, *arguments: str) -> float:
         etcdctl = shlex.join(
@@ -87,7 +109,7 @@ class Bench:
         shutil.rmtree(target)
         return seconds
 
-    def measure(self, turns: int) -> Iterator[tuple[str, tuple[float, int], float]]:
+    def measure(self, turns: int) -> Iterator[tuple[str, Figures, float]]:
         """Yield each command with its figures, and the seconds with etcd's own tools."""
         file, own, theirs = self.folder / "saved.db", [], []
         for _ in range(turns):
@@ -96,10 +118,8 @@ class Bench:
             own.append(self.time_imagegen("snapshot", "save", "cluster.yaml", file.name))
             file.rename(self.folder / "kept.db")
         yield "snapshot save", median_low(own), median_low(theirs)
-        # Each of the two gets a new revision to compact.
-        self.fill(1)
-        by_hand = self.time_etcdctl("compact", "--physical", str(self.revision))
-        by_hand += self.time_etcdctl("defrag")
+        self.time_reclaim_by_hand()  # the first one has more to do than all later ones
+        by_hand = self.time_reclaim_by_hand()
         self.fill(1)
         yield "reclaim", self.time_imagegen("reclaim", "cluster.yaml"), by_hand
         unpacking, name = self.time_etcdutl(self.folder / "kept.db"), self.cluster.names[0]
@@ -121,9 +141,9 @@ def main() -> None:
             with booted(spec, ETCD, folder, folder, WithOwnTemporaryFiles) as cluster:
                 bench = Bench(cluster, folder)
                 bench.fill(megabytes)
-                for command, (seconds, memory), tool in bench.measure(turns=3):
-                    figures = f"{seconds:.1f} s, {memory} MiB; by hand: {tool:.1f} s"
-                    print(f"{megabytes} MB, {command}: {figures}", flush=True)
+                for command, figures, by_hand in bench.measure(turns=3):
+                    line = f"{megabytes} MB, {command}: {figures}; by hand: {by_hand:.1f} s"
+                    print(line, flush=True)
 
 
 if __name__ == "__main__":
