@@ -61,7 +61,9 @@ MOVED_SECTIONS = {
     ("patroni", "restore-etcd"): ("restore", "patroni"),
     ("patroni", "what-was-tested"): ("tested", "patroni"),
     ("platforms", "if-user-data-is-too-large"): ("api", "if-user-data-is-too-large"),
+    ("platforms", "your-own-machine"): ("getting-started", "requirements"),
     ("recovery", "restore-a-snapshot"): ("restore", ""),
+    ("terraform", "provisioners"): ("sites", "provisioners"),
     ("terraform", "what-was-tested"): ("tested", "terraform"),
 }
 #: The table of contents, and a row of it.

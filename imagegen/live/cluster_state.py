@@ -1,4 +1,7 @@
-"""The state of a cluster, derived from the answers of all members."""
+"""The state of a cluster, derived from the answers of all members.
+
+All commands decide from this one record, which tests can also construct.
+"""
 
 from __future__ import annotations
 

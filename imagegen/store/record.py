@@ -1,5 +1,7 @@
 """Keep the record of a cluster: its bootstrap, and the events since then.
 
+A member's files follow from the events before it joined, so later ones do not affect them.
+
 The record stores each event as a JSON object (format 1). Only :func:`read_event` and
 :func:`event_json` convert them. Objects of an unknown kind stay in the record unchanged.
 """
