@@ -28,6 +28,7 @@ from imagegen.output.build import build_cluster
 from imagegen.pki.pem import get_common_name, parse_certificates
 from imagegen.store.store import Store
 from tests.conftest import NOW
+from tests.helpers.command import edit
 
 SPEC = """
 cluster: demo
@@ -189,3 +190,11 @@ def test_an_unsafe_release_is_an_error_only_before_authentication_is_enabled() -
 def test_a_release_that_was_called_safe_is_not_locked_out() -> None:
     [warning] = _check_versions({"a": "3.6.17"}, is_enabled=False)
     assert (warning.severity, "3.6.18" in warning.hint) == ("warning", True)
+
+
+def test_authentication_is_not_enabled_if_that_locks_a_client_out(authenticated) -> None:
+    edit(authenticated.path, ", {name: web, password: true}", "")
+    assert "user delete web" in authenticated.imagegen("auth", "plan")
+    authenticated.imagegen("auth", "disable")
+    assert "client web" in authenticated.imagegen("auth", "apply", "--yes", status=1)
+    assert not authenticated.etcd.users.is_enabled

@@ -139,3 +139,17 @@ def test_tuning_is_kept_and_identity_is_dropped_silently():
 )
 def test_a_setting_that_new_members_cannot_have_is_named(name, value):
     assert select(**{name: value}) == ({}, [f"file: {name}"])
+
+
+@pytest.mark.parametrize(
+    ("name", "reason", "hint"),
+    [
+        ("ETCD_CONFIG_FILE", "", "Set --config"),
+        ("ETCD_ENABLE_V2", "", "no client depends"),
+        ("ETCD_MAX_WALS", "'true'", "etcd.settings"),
+    ],
+)
+def test_the_warning_fits_the_setting(name, reason, hint):
+    _, [warning] = select_settings({name: "true"}, Version(3, 5, 36), Path("file"))
+    assert reason in warning.what
+    assert hint in warning.hint

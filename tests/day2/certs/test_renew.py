@@ -44,6 +44,7 @@ from imagegen.output.prepare import prepare
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import (
     convert_crl_to_der,
+    get_common_name,
     parse_certificates,
     parse_private_key,
     parse_revoked_serials,
@@ -453,6 +454,12 @@ def test_rotation_step_by_step(tmp_path, layout, name):
     assert step(go_on=True) == (3, [new], True)
     assert step(go_on=True) == (None, [new], True)
     assert place.pki.rotation is None
+
+
+def test_the_second_ca_has_its_number_in_its_name(place):
+    rotate_ca(place.loaded, place.options(NOW), "client-ca", offline=True)
+    old, new = map(get_common_name, parse_certificates(place.pki.ca.certificate_pem))
+    assert new == f"{old} 2"
 
 
 def test_rotation_keeps_revocations(place):

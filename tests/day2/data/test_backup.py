@@ -111,3 +111,10 @@ def test_status_warns_only_of_a_repository_that_is_missing(reason, is_warning, t
     cluster = build_cluster(spec=loaded.path.read_text())
     report = add_backup_ages(build_report(cluster=cluster), loaded.path, environment)
     assert ("backup" in {finding.kind for finding in report.findings}) is is_warning
+
+
+def test_an_error_in_json_is_shown_as_text(tmp_path: Path) -> None:
+    script = """printf '%s\\n' retrying '{"message": "wrong password"}' >&2; exit 12"""
+    with pytest.raises(ImagegenError) as caught:
+        list_backups(*_install_restic(tmp_path, script))
+    assert caught.value.problems[0].what.endswith("retrying\nwrong password")

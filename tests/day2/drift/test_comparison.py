@@ -69,6 +69,12 @@ def test_an_untouched_cluster_has_no_differences_and_nothing_changes(simulated):
     assert tree(simulated.folder) == before
 
 
+def test_all_changes_are_named_at_once(simulated):
+    for change in CHANGES.values():
+        change(simulated["b"].server.locate)
+    assert {(item["kind"], item["subject"]) for item in list_differences(simulated)} == {*CHANGES}
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("kind", "subject"), CHANGES)
 def test_a_change_is_named_and_its_remedy_removes_it(simulated, kind, subject):

@@ -1,0 +1,81 @@
+"""What SshHost makes of a member's answers. test_ssh.py has a real sshd."""
+
+import os
+from contextlib import closing
+from unittest.mock import Mock
+
+import pytest
+
+from imagegen.day2.rollout.ssh import LOST, LockedError, SshHost
+from imagegen.day2.rollout.sudo import SudoPassword
+from imagegen.live.access.ssh_errors import SshError
+from tests.harness.namespaces.ssh_server import Typist, describe_cluster
+
+OWNER = f"ann@laptop (process {os.getpid()})"
+READY = "echo imagegen-ready boot-1; exec cat"
+BUSY = "echo 'imagegen-busy {}'"
+NEEDS_PASSWORD = "echo 'sudo: a password is required'"
+
+
+def open_host(*scripts, typed=()):
+    """Return a host at which these scripts answer, one for each command."""
+    connection = Mock(login=Mock(settings={}, known_host="a"))
+    connection.compose_command.side_effect = [("sh", "-c", script) for script in scripts]
+    connection.succeeds = lambda _, data: data == b"right\n"
+    [member] = describe_cluster("").members
+    return closing(SshHost(member, connection, OWNER, SudoPassword(Typist(*typed))))
+
+
+def test_programs_run_only_under_the_lock():
+    lines = []
+    with open_host(READY, "cat; exit 3", "true", "kill -9 $$") as host:
+        assert host.run("program") == LOST
+        host.connect()
+        host.connect()
+        assert host.run("program", b"in\x1bput", lines.append) == 3
+        assert [host.run("program"), host.run("program")] == [0, LOST]
+    assert (host.boot_id, lines) == ("boot-1", ["input"])
+
+
+@pytest.mark.parametrize(
+    "holder",
+    [OWNER.replace("ann", "bob"), f"ann@laptop (process {os.getppid()})", "unknown"],
+    ids=["another user", "another run", "unknown"],
+)
+def test_the_lock_of_another_run_is_an_error(holder):
+    with open_host(BUSY.format(holder)) as host, pytest.raises(LockedError) as caught:
+        host.connect()
+    assert caught.value.owner == holder
+
+
+@pytest.mark.parametrize("holder", [OWNER, "ann@laptop (process 99999999)"], ids=["own", "ended"])
+def test_the_lock_of_an_interrupted_run_is_awaited(holder):
+    with open_host(BUSY.format(holder), READY) as host:
+        host.connect()
+    assert host.boot_id
+
+
+def test_sudo_gets_the_password_that_it_has_accepted():
+    lines = []
+    with open_host(NEEDS_PASSWORD, READY, "head -n 1", typed=("wrong", "right")) as host:
+        host.connect()
+        host.run("program", say=lines.append)
+    assert lines == ["right"]
+
+
+def test_a_third_password_is_not_tried():
+    with (
+        open_host(NEEDS_PASSWORD, typed=("wrong", "wrong", "right")) as host,
+        pytest.raises(SshError, match="password is incorrect"),
+    ):
+        host.connect()
+
+
+def test_files_are_copied_and_a_failure_has_its_reason(tmp_path):
+    (file := tmp_path / "file").write_text("data")
+    with open_host(READY, "grep -q data", "printf back", "echo disk full; exit 1") as host:
+        host.connect()
+        host.upload(file, "/file")
+        assert list(host.read_file("/file")) == [b"back"]
+        with pytest.raises(SshError, match="disk full"):
+            host.upload(file, "/file")
