@@ -73,7 +73,7 @@ def read_imports(
     File names are relative to ``folder``, the directory of the spec. If there are errors among the
     problems, the certificates are incomplete. ``signer`` is the program that signs for CAs without
     a key. Without ``checks_ca_keys``, the keys of CAs are not read. ``list_stored_keys`` takes a
-    cluster's name, and returns the keys that can stand in for the missing file of a leaf's key.
+    cluster's name, and returns the keys to try if the file of a leaf's key is missing.
     """
     if spec.pki.imports is None:
         return None, ()

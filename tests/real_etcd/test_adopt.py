@@ -366,6 +366,7 @@ def bring_back(move: Move, old: Member, url: str) -> None:
     move.renew_old_machine(old, joining).start()
     eventually(lambda: "unstarted" not in move.etcdctl(url, "member list").stdout, "it joins")
     move.run(f"until {move.fill_in(promote, name, address, url)}; do sleep 1; done")
+    eventually(lambda: move.etcdctl(old.client_url, "get key").returncode == 0, "it serves")
     refusal = move.run(f"imagegen member add cluster.yaml {name} --dry-run", status=1)
     assert "was not built by imagegen" in refusal or "is not in the spec" in refusal
     output = move.run(f"{status} --wait 5m")

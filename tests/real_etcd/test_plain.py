@@ -19,10 +19,14 @@ from tests.real_etcd.upgrade import Upgrades
 pytestmark = pytest.mark.etcd
 
 
+def list_names(folder: Path) -> set[str]:
+    return {file.name for file in folder.iterdir()}
+
+
 def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
     """Change a setting, renew certificates, upgrade etcd and replace a member.
 
-    Afterwards, imagegen's folders on a member have only the stamp and the mark of first boot.
+    Afterwards, imagegen's folders on a member have only marks and the two shell scripts.
     """
     served = tmp_path / "served"
     served.mkdir()
@@ -58,10 +62,11 @@ def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
         assert done.returncode == 0, done.stdout + done.stderr
         cluster.wait_until_healthy()
         for member in upgrades.members:
-            assert [file.name for file in (member.folder / "etc/imagegen").iterdir()] == ["stamp"]
-            [mark] = (member.folder / "var/lib/imagegen").iterdir()
-            assert mark.name.startswith(f"finished-{member.name}-")
-            assert not (member.folder / "usr/local/lib/imagegen").exists(), member.name
+            assert list_names(member.folder / "etc/imagegen") <= {"own-unit", "seed", "stamp"}
+            marks = list_names(member.folder / "var/lib/imagegen")
+            assert {mark.partition("-")[0] for mark in marks} == {"finished", "ran", "served"}
+            scripts = list_names(member.folder / "usr/local/lib/imagegen")
+            assert scripts - {"uninstall.sh"} == {"seed.sh"}, member.name
 
 
 def test_debians_package_starts_etcd_only_with_its_key(tmp_path: Path) -> None:

@@ -307,12 +307,13 @@ def test_from_package_to_package(releases, tmp_path):
 
 def test_the_documented_steps_work(releases, tmp_path):
     """Run every command of the manual in its order, and change the spec as described."""
-    page = read_section("etcd-versions", "Upgrade")
+    archive, new = releases("3.6")
+    # The page's example may be a newer patch release than the tests build.
+    page = re.sub(r"etcd-v3\.6\.\d+", f"etcd-v{new}", read_section("etcd-versions", "Upgrade"))
     commands = re.findall(r"^(first#|each#|\$) (\S+) (.*)$", page, re.MULTILINE)
     assert {program for _, program, _ in commands} == {"imagegen", "sh", "etcdctl"}
     with running(tmp_path, releases, "3.5.35") as upgrades:
         upgrades.wait_until_at("3.5")
-        archive, new = releases("3.6")
         shutil.copy(archive, tmp_path)
         (tmp_path / "cluster.yaml").write_text(spec_with(archive))
         for where, program, rest in commands:
