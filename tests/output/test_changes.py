@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -48,7 +49,8 @@ def append(built: Path, text: str) -> None:
 def test_an_unchanged_spec_has_no_differences(built):
     """The same spec and store never differ, even at a later date."""
     assert diff_effects(built) == {}
-    assert diff_effects(built, "--now", "2027-01-01T00:00:00Z") == {}
+    later = datetime.now(UTC) + timedelta(days=20)
+    assert diff_effects(built, "--now", later.isoformat()) == {}
     for directory in ("out", "out/icc-etcd"):
         assert "would change nothing" in Run("diff", SPEC, directory, cwd=built).out
 
