@@ -485,6 +485,12 @@ def _list_loader_files() -> Iterator[MemberFile]:
 
 def _list_seed_files() -> Iterator[MemberFile]:
     file = partial(MemberFile, requires=Requires.NEW_MACHINE)  # `apply` has its own versions
+    # This precedes seed.sh, so that an interrupted `apply` still recognises a member's old seed.
+    yield file(
+        path=guest.OLD_SEED_PROGRAM,
+        description="the program that keeps an old seed from writing its files again",
+        render=bootcmd.render_old_seed_program,
+    )
     yield file(
         path=guest.SEED_SCRIPT,
         description="the script that answers later seeds",
@@ -494,11 +500,6 @@ def _list_seed_files() -> Iterator[MemberFile]:
         path=guest.SEED_DROPIN,
         description="the drop-in that notes that etcd has run here",
         render=bootcmd.render_seed_dropin,
-    )
-    yield file(
-        path=guest.OLD_SEED_PROGRAM,
-        description="the program that keeps an old seed from writing its files again",
-        render=bootcmd.render_old_seed_program,
     )
     yield file(
         path=guest.SEED_GUARD,

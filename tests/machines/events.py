@@ -76,8 +76,6 @@ def events(testbed: Testbed, *, first_boot: str, release: str = "") -> str:
         if release:
             cluster.source = ROOT
             cluster.imagegen("apply --ssh --yes")
-        else:  # the seed must protect a member that has never had `apply`
-            cluster.machines[0].sh(f"rm {guest.SEED_GUARD}")
         if release == RELEASE_0_6:
             _repair_mounts(cluster)
         return run_events(cluster, 'mountpoint /srv/tmp; test "$(wc -l </root/runs)" = 2')

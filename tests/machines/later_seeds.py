@@ -122,7 +122,6 @@ def _written_by_hand(cluster: ContainerCluster) -> None:
 
 
 def _built_by_0_6(cluster: ContainerCluster) -> None:
-    cluster.machines[0].sh(f"rm {guest.SEED_GUARD}")  # as on a member that never had `apply`
     cluster.source = export(RELEASE_0_6, cluster.folder)
     cluster.reboot_with(_build_other_seed(cluster))
     cluster.source = ROOT

@@ -176,6 +176,7 @@ def _describe_file(update: MemberUpdate, item: RenderedFile) -> FileEntry:
         # Members with `first_boot: plain` do not get the program.
         "only_replace": file.path == guest.PROGRAM,
         "only_from_seed": file.path in guest.SEED_FILES,
+        "only_from_old_seed": file.path in (guest.OLD_SEED_PROGRAM, guest.SEED_GUARD),
     }
     if file.is_secret:
         return {**entry, "beside": update.name_beside(file)}

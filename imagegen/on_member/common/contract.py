@@ -234,6 +234,8 @@ class FileEntry(TypedDict):
     only_replace: bool
     #: Whether a machine that has not booted from a seed must not get the file.
     only_from_seed: bool
+    #: Whether the file is unnecessary if the member's seed has brought seed.sh.
+    only_from_old_seed: bool
     beside: NotRequired[str]
     encoding: NotRequired[str]
     content: NotRequired[str]

@@ -40,7 +40,7 @@ from imagegen.on_member.scripts.questions import (
 )
 from imagegen.on_member.scripts.restart import Restart
 from imagegen.on_member.scripts.script import announce, run_script
-from imagegen.on_member.scripts.seed_notes import prepare_seed_script
+from imagegen.on_member.scripts.seed_notes import has_script_from_seed, prepare_seed_script
 from imagegen.on_member.scripts.settings import (
     change_settings,
     check_named_files,
@@ -158,6 +158,8 @@ def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
 
 def is_unused(config: ApplyConfig, file: NewFile) -> bool:
     """Tell whether this kind of member does not get a file."""
+    if file.entry.get("only_from_old_seed") and has_script_from_seed(config):
+        return True
     if file.entry.get("only_from_seed"):
         return exists(locate(config, EXISTING))
     return bool(file.entry.get("only_replace")) and not exists(file.path)

@@ -13,6 +13,12 @@ from imagegen.on_member.common.system import get_last_line, run_program
 from imagegen.on_member.scripts.settings import read_variables
 
 
+def has_script_from_seed(config: ApplyConfig) -> bool:
+    """Tell whether the seed has brought seed.sh. If `apply` adds it, old-seed is there before."""
+    folder = locate(config, "usr/local/lib/imagegen")
+    return exists(folder / "seed.sh") and not exists(folder / "old-seed")
+
+
 def prepare_seed_script(config: ApplyConfig, script: str) -> None:
     """Write the notes. They must precede the script, which deletes files if it has none."""
     taken = locate(config, "etc/imagegen/seed")

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from itertools import count
+from pathlib import Path
 
 import pytest
 
@@ -305,8 +307,30 @@ def test_only_an_outdated_or_damaged_program_is_replaced(simulated, is_short):
     assert {server.starts for server in simulated.etcd.servers} == {0}
 
 
-def test_the_cloud_init_of_a_machine_that_exists_stays_unchanged(cluster):
+def test_only_a_member_from_an_old_seed_gets_a_program_for_cloud_init(cluster):
+    for name in "ab":
+        cluster[name].server.locate(guest.SEED_SCRIPT).unlink()
     cluster["b"].write(guest.EXISTING, b"")
-    for name, is_guarded in (("a", True), ("b", False)):
+    for name, is_guarded in (("a", True), ("b", False), ("c", False)):
         assert cluster.run_script(name, "apply").returncode == 0
-        assert cluster[name].server.locate(guest.SEED_GUARD).exists() is is_guarded
+        for path in (guest.SEED_GUARD, guest.OLD_SEED_PROGRAM):
+            assert cluster[name].server.locate(path).exists() is is_guarded
+
+
+@pytest.mark.parametrize("path", guest.SEED_FILES)
+def test_an_old_member_gets_all_seed_files_after_an_interruption(cluster, monkeypatch, path):
+    server = cluster["a"].server
+    for missing in (guest.SEED_SCRIPT, guest.SEED_DROPIN):
+        server.locate(missing).unlink()
+    rename = os.rename
+
+    def fail_at_path(source, target, **folders):
+        if Path(target).name == Path(path).name:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        rename(source, target, **folders)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "rename", fail_at_path)
+        assert cluster.run_script("a", "apply").returncode == 1
+    assert cluster.run_script("a", "apply").returncode == 0
+    assert all(server.locate(file).exists() for file in guest.SEED_FILES)
