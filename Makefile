@@ -18,7 +18,7 @@ help:  ## list the targets
 # its tests, .callers for programs that use the build output, and the others for their targets.
 PIP := $(BIN)/pip install --quiet --disable-pip-version-check
 PINNED := $(PIP) --no-deps --require-hashes --requirement
-venv: $(VENV)/.stamp $(if $(IMAGEGEN_REQUIRE_ALL),$(VENV)/.callers)
+venv: $(VENV)/.stamp $(if $(IMAGEGEN_REQUIRE_ALL),$(VENV)/.callers)  ## install imagegen and its tests' packages in .venv/
 $(VENV)/.runs: pyproject.toml .ci/pins/run.txt
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 	  { echo "error: $(PYTHON) is older than 3.11; run make PYTHON=python3.11"; exit 1; }
@@ -135,7 +135,7 @@ fuzz: $(VENV)/.fuzz  ## fuzz with a million specs and 200,000 ISOs; takes an hou
 fuzz-short: $(VENV)/.fuzz  ## fuzz each target for 40 seconds
 	$(BIN)/python -m tests.fuzz --seconds 40 specs isos fats certificates
 
-mutations: $(VENV)/.mutations  ## list planted bugs that `make test` misses; SEED=1 SIZE=100
+mutations: $(VENV)/.mutations  ## list planted bugs that `make test` misses; SEED=1 SIZE=100 PACKAGES="day2 live"
 	$(BIN)/python -m tests.mutations --seed $(or $(SEED),1) --size $(or $(SIZE),100) \
 	  $(if $(PACKAGES),--packages $(PACKAGES))
 
@@ -289,7 +289,7 @@ audit: venv  ## check the dependencies for known vulnerabilities; needs access t
 	$(VENV)/audit/bin/pip-audit --strict .
 
 record-release: venv  ## keep what VERSION=0.8.0 writes and promises, from HEAD or COMMIT=
-	$(BIN)/python -m tests.releases $(VERSION) --commit $(or $(COMMIT),HEAD)
+	$(BIN)/python -m tests.releases '$(VERSION)' --commit $(or $(COMMIT),HEAD)
 
 dist: $(VENV)/.runs  ## build the wheel and the sdist in dist/, with their digests
 	rm -rf dist

@@ -25,6 +25,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+          fetch-depth: 0 # some tests run the programs of earlier releases
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}

@@ -50,7 +50,7 @@ SEED_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen-seed.conf"
 #: The program that calls that script for seeds that do not, and the drop-in that starts it.
 OLD_SEED_PROGRAM = "/usr/local/lib/imagegen/old-seed"
 SEED_GUARD = "/etc/systemd/system/cloud-init-local.service.d/imagegen.conf"
-SEED_FILES = (SEED_SCRIPT, SEED_DROPIN, OLD_SEED_PROGRAM, SEED_GUARD)
+SEED_FILES = (OLD_SEED_PROGRAM, SEED_SCRIPT, SEED_DROPIN, SEED_GUARD)
 #: The instance-id of the seed whose files are completely on the disk.
 TAKEN = "/etc/imagegen/seed"
 #: Exists if imagegen has created ETCD_UNIT, which can also belong to the image.

@@ -8,12 +8,11 @@ from collections.abc import Callable, Iterable, Mapping
 from copy import copy
 from functools import cache, lru_cache
 from pathlib import Path
+from traceback import walk_tb
 from typing import Any
 
 import yaml
 from jinja2 import (
-    ChoiceLoader,
-    DictLoader,
     Environment,
     FunctionLoader,
     StrictUndefined,
@@ -111,16 +110,15 @@ class Templates:
             environment = _create_environment(tuple(self._replacements.items()), self._has_comments)
             return environment.get_template(name).render(**values)
         except (TemplateError, TypeError, yaml.representer.RepresenterError) as error:
-            line = f":{error.lineno}" if isinstance(error, TemplateSyntaxError) else ""
             raise ImagegenError(
                 getattr(
                     error, "message", "uses a variable that is undefined or has the wrong type"
                 ),
-                where=f"{name}{line}",
+                where=_locate_error(error, name),
                 hint=COMPARE,
             ) from None
         except ValueError as error:  # a filter rejected a value
-            raise ImagegenError(str(error), where=name) from None
+            raise ImagegenError(str(error), where=_locate_error(error, name)) from None
 
     def render_checked(
         self, name: str, parse: Callable[[str], Any], expected: Mapping[str, Any], **values: object
@@ -133,6 +131,14 @@ class Templates:
     def text(self, name: str) -> str:
         """Return a file of the set without rendering it."""
         return self._replacements[name] if name in self._replacements else read_shipped(name)
+
+
+def _locate_error(error: Exception, rendered: str) -> str:
+    """Return the template that has failed. The rendered one may only include or extend it."""
+    if isinstance(error, TemplateSyntaxError):
+        return f"{error.name or rendered}:{error.lineno}"
+    files = (frame.f_code.co_filename for frame, _ in walk_tb(error.__traceback__))
+    return [rendered, *(file for file in files if file in NAMES)][-1]
 
 
 def _read_text(path: Path) -> str:
@@ -164,9 +170,15 @@ def _create_environment(
     if replacements:  # a spec can name them, and must not be able to run code on this machine
         create = SandboxedEnvironment
     read = read_shipped if has_comments else _read_without_comments
+    own = dict(replacements)
+
+    def load(name: str) -> tuple[str, str, None]:
+        """Return a template's text, and its file name for tracebacks."""
+        return own[name] if name in own else read(name), name, None
+
     # Do not escape for HTML: each value passes through the filter for its own format.
     environment = create(
-        loader=ChoiceLoader([DictLoader(dict(replacements)), FunctionLoader(read)]),
+        loader=FunctionLoader(load),
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,

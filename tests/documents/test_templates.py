@@ -164,3 +164,18 @@ def test_percent_signs_in_a_unit_are_escaped(tmp_path):
     """Double a percent sign, which systemd reads as a single one."""
     (tmp_path / "hosts.j2").write_text("{{ value | unit }}")
     assert Templates(tmp_path).render("hosts.j2", value="/a%b") == "/a%%b"
+
+
+@pytest.mark.parametrize(
+    ("text", "line"), [("{{ no }}", ""), ("{{ '' | unit }}", ""), ("{{", ":1")]
+)
+def test_an_error_names_the_included_template_that_has_it(text, line):
+    texts = {"hosts.j2": "{% include 'etcd.env.j2' %}", "etcd.env.j2": text}
+    with pytest.raises(ImagegenError) as caught:
+        Templates.from_texts(texts).render("hosts.j2")
+    assert caught.value.problems[0].where == f"etcd.env.j2{line}"
+
+
+def test_the_readme_has_the_result_of_each_template():
+    results = (TEMPLATES / "README.md").read_text().partition("## Variables")[0]
+    assert [name for name in NAMES if f"`{name}`" not in results] == []

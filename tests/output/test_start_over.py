@@ -9,6 +9,7 @@ from itertools import product
 import pytest
 
 import imagegen
+from imagegen import __version__
 from imagegen.day2.rollout.journal import Journal
 from imagegen.pki.pem import is_encrypted
 from imagegen.store.runs import Task
@@ -170,7 +171,8 @@ def test_that_job_stays_green_with_an_older_store(version, tmp_path):
     team = put_in_place(version, "separate", tmp_path / "team")
     job = commit_and_clone(team.folder, tmp_path / "job")
     later = ("--now", "2027-01-10T12:00:00Z")
-    assert "other-version" in list_kinds(Run("diff", "--ignore-output", *later, cwd=job).err)
+    kinds = list_kinds(Run("diff", "--ignore-output", *later, cwd=job).err)
+    assert "other-version" in kinds or version == __version__  # which has just been recorded
     for command in ("check --strict", "build --frozen-store", "diff --exit-code"):
         run = Run(*command.split(), *later, cwd=job)
         assert (run.status, "--new-cluster" in run.out) == (0, False), run.err

@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -24,12 +25,34 @@ from tests.releases.files import (
 SCRIPTS = (FIXTURES / "make.py", COMPATIBILITY / "record.py")
 
 
+def run_quietly(*command: str | Path) -> None:
+    """Show the output only after a failure. The scripts also record errors, which look like one."""
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        sys.exit(f"{done.stdout}{done.stderr}error: nothing was recorded")
+
+
+def find_commit(repository: Path, revision: str, version: str) -> str:
+    """Return the ID of a commit, which must have this version. "+LABEL" may follow the version."""
+    try:
+        commit = git(repository, "rev-parse", "--verify", f"{revision}^{{commit}}").strip()
+        source = git(repository, "show", f"{commit}:imagegen/_version.py")
+    except subprocess.CalledProcessError as error:
+        sys.exit(f"error: cannot read the commit {revision}: {error.stderr.strip()}")
+    [actual] = re.findall(r'__version__ = "(.+)"', source)
+    if version.partition("+")[0] != actual:
+        sys.exit(f"error: {revision} has version {actual}; pass VERSION={actual}")
+    if revision == "HEAD" and git(repository, "status", "--porcelain", "--untracked-files=no"):
+        sys.exit("error: your changes would not be recorded; commit them first")
+    return commit
+
+
 def record_files(version: str, commit: str) -> None:
     with TemporaryDirectory() as work:
         source = export(commit, Path(work))
         results = {script: Path(work, script.stem, version) for script in SCRIPTS}
         for script, result in results.items():
-            subprocess.run((sys.executable, script, source, result), check=True)
+            run_quietly(sys.executable, script, source, result)
         for script, result in results.items():
             store_release(script.parent / version, read_tree(result))
 
@@ -48,10 +71,11 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.version in COMMITS:
         parser.error(f"{arguments.version} is already recorded, and a release does not change")
-    commit = git(ROOT, "rev-parse", "--verify", f"{arguments.commit}^{{commit}}").strip()
+    commit = find_commit(ROOT, arguments.commit, arguments.version)
     record_files(arguments.version, commit)
     add_template_digests(arguments.version)
     TABLE.write_text(json.dumps(COMMITS | {arguments.version: commit}, indent=1) + "\n")
+    print(f"recorded {commit[:8]} as {arguments.version}; commit all new and changed files")
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from imagegen import __version__
 from imagegen.base.json_values import format_json
 from imagegen.documents.output_names import MANIFEST
 from imagegen.specification.read import parse_spec
@@ -156,7 +157,8 @@ def test_build_reproduces_the_old_output(older):
     assert "note:" not in run.out
     after = tree(older.store)
     changed_records = {name for name, _ in after.items() ^ before.items()}
-    assert changed_records - {STAMPS, HAS_RUN} == {BUILD, RECEIVED}
+    assert changed_records <= {STAMPS, HAS_RUN, BUILD, RECEIVED}
+    assert changed_records >= {BUILD, RECEIVED} or older.version == __version__
     assert (STAMPS in changed_records) is (older.version not in VERSIONS_WITH_STAMPS)
     files = manifest["files"] | {
         name: facts for member in manifest["members"] for name, facts in member["files"].items()
