@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from contextlib import nullcontext
+from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from imagegen.base.problems import ImagegenError
 from imagegen.day2 import authentication
 from imagegen.day2.authentication import (
     AccessState,
@@ -16,6 +19,7 @@ from imagegen.day2.authentication import (
     _check_operator,
     _check_versions,
     _find_locked_out,
+    disable_authentication,
     encode_prefix,
     list_users,
     plan_changes,
@@ -26,9 +30,11 @@ from imagegen.inputs.options import Options
 from imagegen.live import messages
 from imagegen.output.build import build_cluster
 from imagegen.pki.pem import get_common_name, parse_certificates
+from imagegen.store.record import ClientAdopted
 from imagegen.store.store import Store
 from tests.conftest import NOW
 from tests.helpers.command import edit
+from tests.live import builders
 
 SPEC = """
 cluster: demo
@@ -198,3 +204,40 @@ def test_authentication_is_not_enabled_if_that_locks_a_client_out(authenticated)
     authenticated.imagegen("auth", "disable")
     assert "client web" in authenticated.imagegen("auth", "apply", "--yes", status=1)
     assert not authenticated.etcd.users.is_enabled
+
+
+def test_a_new_key_is_suggested_only_for_a_client_that_stays(tmp_path):
+    build(tmp_path, "- {name: old}\n")
+    store = build(tmp_path, "- {name: new}\n")
+    spec, pki = load_spec(tmp_path / "cluster.yaml", now=NOW).spec, store.load_existing().pki
+    [problem] = _find_locked_out(store, pki, spec, list_users(spec, pki), NOW)
+    assert ("`{name: old}`" in problem.hint, "--new-keys" in problem.hint) == (True, False)
+
+
+def test_only_a_ca_from_elsewhere_may_have_unknown_clients(monkeypatch):
+    expected = builders.build_cluster(
+        *(ClientAdopted(at=NOW, common_name=name) for name in ("root", "old"))
+    )
+    assert not list(authentication._warn_of_unknown_clients(expected, {}))
+    monkeypatch.setattr(authentication, "_trusts_adopted_ca", lambda _: True)
+    warnings = authentication._warn_of_unknown_clients(expected, {"root": ROOT})
+    assert [warning.where for warning in warnings] == ["clients", "certificate old"]
+
+
+def test_an_unknown_user_is_deleted_with_a_role_that_nobody_shares():
+    users = {"-x": set(), "\x1b": set(), "a": {"a", "b"}, "b": {"b"}}
+    commands = authentication._list_removals(users, replace(EMPTY, users=users))
+    assert list(commands) == ["user delete a", "role delete a", "user delete b"]
+
+
+def test_a_password_is_not_rotated_before_its_user_exists(authenticated):
+    del authenticated.etcd.users.granted["web"]
+    with pytest.raises(ImagegenError, match="does not have this user yet"):
+        rotate_password(authenticated.loaded, authenticated.options, "web", who=authenticated.who)
+
+
+def test_authentication_is_disabled_once(authenticated):
+    disable = partial(
+        disable_authentication, authenticated.spec, authenticated.pki, who=authenticated.who
+    )
+    assert [disable(), disable()] == [True, False]

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import json
+import re
 from datetime import timedelta
+from ipaddress import ip_address
+from unittest.mock import Mock
 
 import pytest
 
@@ -100,3 +104,40 @@ def test_a_machine_without_the_member_is_not_renamed(simulated):
     simulated["b"].server.locate(guest.ETCD_DEFAULTS).unlink()
     refusal = scripts.run_script(simulated["b"], simulated.get_script("a", "apply")).stderr
     assert ("is not installed" in refusal, "hostnamectl" in refusal) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("result", "unit_status", "status", "words"),
+    [
+        ({"state": "healthy"}, 3, 0, "done"),
+        ({"state": "waiting", "reason": "it is a learner"}, 0, 0, "has joined as a learner"),
+        ({"state": "refused"}, 0, 1, "first-boot-refused"),
+        ({"state": "failed"}, 3, 1, "first-boot-failed"),
+        ({"state": "failed", "hint": "retrying"}, 0, 1, "failed: why (hint: retrying)"),
+        ({"state": "healthy", "instance_id": "earlier"}, 3, 1, "has not reported yet"),
+        ({}, 255, 1, "connection was lost"),
+    ],
+)
+@pytest.mark.usefixtures("installed")
+def test_first_boot_is_followed_to_its_result(
+    simulated, monkeypatch, result, unit_status, status, words
+):
+    own = {"instance_id": simulated.load_model().members[0].instance_id, "reason": "why"}
+
+    def report(_host, _program, say):
+        say(json.dumps(own | result))
+        return unit_status
+
+    monkeypatch.setattr(SimulatedHost, "run", report)
+    simulated.imagegen("build", "--force", "--member", "a", "--target", "existing")
+    assert words in simulated.imagegen(*INSTALL, "--wait", "9s", "--yes", status=status)
+
+
+def test_a_reboot_warns_only_of_the_machine_on_which_it_runs(simulated, monkeypatch):
+    monkeypatch.setattr(
+        "imagegen.day2.reboot.find_source_address", lambda _: ip_address("192.0.2.12")
+    )
+    monkeypatch.setattr(SimulatedHost, "run", Mock(side_effect=[0, 1, 1]))
+    output = simulated.imagegen("reboot", "--ssh", "--dry-run", "--if-required")
+    assert re.findall(r"(\w+): is the machine on which", output) == ["b"]
+    assert (output.count("would reboot"), output.count("does not need a reboot")) == (1, 2)

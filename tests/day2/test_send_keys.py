@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
@@ -14,6 +15,7 @@ from imagegen.base.problems import ImagegenError
 from imagegen.day2.member.send_keys import send_keys
 from imagegen.day2.rollout.events import Observer
 from imagegen.day2.rollout.runner import Rollout
+from imagegen.documents import guest
 from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options
 from imagegen.inspection.member_documents import MemberDocuments
@@ -120,3 +122,13 @@ def test_a_dry_run_sends_nothing(rollout):
     session = Session(rollout.loaded, replace(rollout.options, dry_run=True))
     send_keys(Rollout(session, rollout.hosts, rollout.who, Observer()), wait=100)
     assert not any(machine.received for machine in rollout.hosts.values())
+
+
+def test_nothing_is_sent_if_the_seed_needs_a_program_of_another_version(rollout):
+    machine = rollout.hosts["c-1"]
+    config = json.loads(machine.files[guest.CONFIG])
+    config["programs"] = [{"path": guest.PROGRAM, "sha256": "of another version"}]
+    machine.files[guest.CONFIG] = json.dumps(config)
+    with pytest.raises(ImagegenError, match="cannot recreate that file"):
+        send_keys(rollout, wait=0)
+    assert not machine.received

@@ -25,7 +25,7 @@ from imagegen.store.record import MemberAdded, MemberRemoved
 from tests.conftest import EXAMPLES, NOW
 from tests.day2.changed_cluster import make_changed_cluster
 from tests.harness.loopback.cluster import LoopbackCluster
-from tests.helpers.command import Run
+from tests.helpers.command import Run, append
 from tests.helpers.guest_root import GuestRoot
 from tests.helpers.releases import archive, elf, install_section
 from tests.helpers.schemas import forbid_more_fields
@@ -164,3 +164,31 @@ def test_a_downgrade_in_progress_allows_only_its_target(simulated, monkeypatch):
     assert "being downgraded to 3.5" in simulated.imagegen("upgrade", "cluster.yaml", status=1)
     simulated.write_spec(spec + install_section("3.5.36"))
     simulated.imagegen("upgrade", "cluster.yaml")
+
+
+@pytest.mark.parametrize(
+    ("running", "wanted", "hint"),
+    [
+        ("3.5.33", "3.4.44", "cannot be downgraded"),
+        ("3.6.17", "3.5.36", "downgrade enable 3.5"),
+        ("3.7.4", "3.5.36", "to 3.6 first"),
+        ("3.5.33", "3.7.4", "--ssh --via etcd-v3.6."),
+    ],
+)
+def test_the_plan_has_the_next_step_to_another_minor(simulated, running, wanted, hint):
+    for server in simulated.etcd.servers:
+        server.version = simulated.etcd.version = running
+    append(simulated.path, install_section(wanted))
+    plan = plan_upgrade(simulated.loaded, simulated.options, who=simulated.who).to_json()
+    [first] = plan["first"]
+    assert hint in first["hint"]
+    assert f"etcd-v{wanted}" not in first["hint"]
+    assert (plan["leader"], plan["order"]) == ("a", ["b", "c", "a"])
+
+
+@pytest.mark.parametrize(("wanted", "updates"), [("3.5.36", 0), ("3.6.17", 3)])
+def test_the_member_list_is_written_again_only_before_3_6(simulated, wanted, updates):
+    append(simulated.path, install_section(wanted))
+    simulated.etcd.on_call = (calls := []).append
+    simulated.imagegen("upgrade")
+    assert calls.count("after update") == updates

@@ -8,6 +8,7 @@ from contextlib import nullcontext
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -118,3 +119,18 @@ def test_an_error_in_json_is_shown_as_text(tmp_path: Path) -> None:
     with pytest.raises(ImagegenError) as caught:
         list_backups(*_install_restic(tmp_path, script))
     assert caught.value.problems[0].what.endswith("retrying\nwrong password")
+
+
+def test_status_has_the_ages_of_this_clusters_backups(tmp_path, monkeypatch):
+    loaded, _ = _install_restic(tmp_path, "")
+    report = build_report(cluster=build_cluster(spec=loaded.path.read_text()))
+    own = [_make_backup("own", hours, f"{report.view.cluster_id:x}") for hours in range(-4, 0)]
+    backups = [*(replace(item, keys=0) for item in own[:3]), own[3], _make_backup("other", 0)]
+    monkeypatch.setattr("imagegen.day2.data.backup.list_backups", Mock(return_value=backups))
+    ages = add_backup_ages(report, loaded.path, {}).backups
+    assert (ages.proven, ages.newest) == (own[2].created, own[3].created)
+
+
+def test_a_restic_that_hangs_is_killed(tmp_path):
+    with pytest.raises(ImagegenError, match="did not respond"):
+        list_backups(*_install_restic(tmp_path, "sleep 30"), timeout=0.05)

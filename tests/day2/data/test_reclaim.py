@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from imagegen.base.problems import ImagegenError
 from imagegen.day2.data.reclaim import reclaim_space
+from imagegen.live.errors import RefusedError
 from tests.harness.simulation.client import SimulatedEtcd
 from tests.harness.simulation.cluster import SimulatedCluster
 
@@ -87,3 +89,10 @@ def test_a_full_disk_is_named_with_its_member_and_what_to_do(simulated, monkeypa
     monkeypatch.setattr(SimulatedEtcd, "defragment", refuse)
     output = simulated.imagegen("reclaim", "cluster.yaml", status=1)
     assert re.search(r"error: [abc]: its disk is full: .* needs .*\nhint: .*restart it", output)
+
+
+def test_over_ssh_a_history_that_is_already_compacted_is_no_error(simulated, monkeypatch):
+    refusal = RefusedError("mvcc: required revision has been compacted", where="a")
+    monkeypatch.setattr(SimulatedEtcd, "compact", Mock(side_effect=refusal))
+    simulated.imagegen("reclaim", "--ssh", "--yes")
+    assert simulated.etcd.defragmented == [("b", False), ("c", False), ("a", False)]

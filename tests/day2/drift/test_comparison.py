@@ -167,3 +167,18 @@ def test_a_report_does_not_contain_secrets(simulated, monkeypatch):
     assert files["/etc/etcd/server.pem"]["content"]
     for path in ("/etc/etcd/server-key.pem", guest.BACKUP_PASSWORD):
         assert not files[path]["content"]
+
+
+def test_a_process_with_arguments_and_an_overdue_restart_are_named(simulated):
+    simulated["b"].write("/proc/1/cmdline", b"etcd\0--log-level=debug\0")
+    simulated["c"].write(guest.PENDING, b"")
+    found = [(item["member"], item["kind"]) for item in list_differences(simulated)]
+    assert found == [("b", "arguments"), ("c", "restart")]
+
+
+def test_one_apply_repairs_permissions_and_units(simulated):
+    for (kind, _), change in CHANGES.items():
+        if kind in ("permissions", "file", "unwanted-file"):
+            change(simulated["b"].server.locate)
+    simulated.imagegen(*APPLY)
+    assert list_differences(simulated) == []

@@ -2,12 +2,15 @@
 
 import os
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
-from imagegen.live.access.ssh_connection import SshConnection
+from imagegen.live.access import ssh_connection
+from imagegen.live.access.ssh_connection import NoForwardingError, SshConnection
 from imagegen.live.access.ssh_errors import NotUpError, SshError
 from imagegen.live.access.ssh_login import SshLogin
+from imagegen.live.access.tunnel import TunnelRefusedError
 from tests.harness.namespaces.ssh_server import Typist
 
 #: A login fails with $FAILURE unless it may ask. Commands run on this machine.
@@ -88,3 +91,38 @@ def test_the_operator_may_accept_an_unknown_host_key_but_not_a_changed_one(
     monkeypatch.setenv("FAILURE", "Host key verification failed")
     connection.open()
     assert connection.is_open
+
+
+@pytest.mark.parametrize(
+    ("reason", "error"),
+    [
+        ("administratively prohibited", NoForwardingError),
+        ("connect failed: Connection refused", ConnectionRefusedError),
+        ("connect failed: No route to host", OSError),
+    ],
+)
+def test_a_tunnel_fails_for_the_last_reason_in_the_log(
+    connection, tmp_path, monkeypatch, reason, error
+):
+    connection.open()
+    (tmp_path / "a.log").write_text(f"open failed: an earlier one\nopen failed: {reason}\n")
+    monkeypatch.setattr(ssh_connection, "open_tunnel", Mock(side_effect=TunnelRefusedError))
+    with pytest.raises(error) as caught:
+        connection.dial(("a", 2379), 1)
+    assert caught.type is error
+    assert connection.allows_forwarding(("a", 2379), 1) is (error is not NoForwardingError)
+
+
+def test_a_jump_host_is_blamed_for_its_own_failure(connection, operator, tmp_path, monkeypatch):
+    behind = SshConnection("b", SshLogin(host="b"), tmp_path / "b", operator, jump=connection)
+    monkeypatch.setenv("FAILURE", "Connection refused")
+    with closing(behind):
+        behind.open_in_background()
+        connection.wait()
+        assert (connection.has_failed, behind.has_failed) == (True, False)
+        assert behind.explain_failure().problems[0].where == "a"
+        monkeypatch.setenv("FAILURE", "")
+        connection.open()
+        monkeypatch.setenv("FAILURE", "Session open refused by peer")
+        with pytest.raises(SshError, match="a cannot connect to it"):
+            behind.open()

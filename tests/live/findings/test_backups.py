@@ -32,3 +32,21 @@ def test_old_backups_cause_warnings(newest, proven, expected):
     ages = BackupAges(**dict(zip(("newest", "proven"), times, strict=True)))
     findings = find_backup_problems("c", ages, 6 * 3600, NOW)
     assert [f"{finding.severity}: {finding.what}" for finding in findings] == expected
+
+
+@pytest.mark.parametrize(
+    ("minutes", "age"),
+    [
+        (-3, "0 minutes"),
+        (1, "1 minute"),
+        (119, "119 minutes"),
+        (120, "2 hours"),
+        (2879, "47 hours"),
+        (2880, "2 days"),
+        (40 * 1440, "40 days"),
+    ],
+)
+def test_a_backup_may_be_two_intervals_old(minutes, age):
+    made = NOW - timedelta(minutes=minutes)
+    [finding] = find_backup_problems("c", BackupAges(newest=made, proven=made), 20 * 86400, NOW)
+    assert (finding.severity, f" is {age} old" in finding.what) == ("note", True)

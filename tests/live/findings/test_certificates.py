@@ -217,3 +217,18 @@ def test_a_store_from_before_a_ca_rotation(other_pki: Pki, role: Role) -> None:
     assert not any(
         "Start the members" in item.hint or "certs renew" in item.hint for item in findings
     )
+
+
+def test_the_members_after_a_wrong_machine_are_still_checked():
+    other = answering("b")
+    wrong = answering("a", certificates=other.certificates, peer=other.peer)
+    report = build_report(wrong, other, answering("c", certificates=other.certificates))
+    [finding] = (item for item in report.findings if item.what == "uses the key of b")
+    assert (finding.where, "whether b," in finding.hint) == ("c: server certificate", True)
+
+
+def test_a_certificate_is_also_judged_by_the_members_clock():
+    late = answering("c", clock_skew=timedelta(days=-2))
+    report = build_report(answering("a"), answering("b"), late)
+    hints = {item.hint for item in report.findings if item.where == "c: server certificate"}
+    assert hints == {"set the member's clock"}

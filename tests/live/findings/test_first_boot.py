@@ -1,9 +1,14 @@
 """`status --ssh` reports what first boot has recorded."""
 
 import json
+from dataclasses import replace
+
+import pytest
 
 from imagegen.documents import guest
+from imagegen.live.machine_check import FirstBootResult, MachineFacts
 from tests.helpers.kinds import list_kinds
+from tests.live.builders import answering, build_report, get_finding, silent
 
 
 def record(cluster, name: str, **fields: object) -> None:
@@ -33,3 +38,21 @@ def test_a_missing_mount_is_named(simulated):
     simulated["b"].write(guest.MOUNTS_DROPIN, b"AssertPathIsMountPoint=/no/such/volume\n")
     simulated.stop("b")
     assert "needs a mount at /no/such/volume" in simulated.imagegen("status", "--ssh", status=1)
+
+
+@pytest.mark.parametrize(
+    ("is_up", "fields", "kind", "hint"),
+    [
+        (False, {}, "first-boot", "journalctl"),
+        (False, {"state": "refused", "hint": "its own hint"}, "refused-start", "its own hint"),
+        (False, {"step": "site"}, "first-boot", "for your commands"),
+        (False, {"cluster_id": "f0"}, "first-boot", "seed of another cluster (f0)"),
+        (True, {"step": "scrub"}, "first-boot", "at most 5 minutes"),
+    ],
+)
+def test_the_hint_depends_on_the_result(is_up, fields, kind, hint):
+    report = build_report(answering("a"), answering("b"), answering("c") if is_up else silent("c"))
+    result = {"cluster_id": f"{report.view.cluster_id:x}", "state": "waiting", "step": "install"}
+    text = json.dumps(result | {"reason": "", "hint": ""} | fields)
+    machines = MachineFacts(first_boots={"c": FirstBootResult.parse(text)})
+    assert hint in get_finding(replace(report, machines=machines), kind).hint

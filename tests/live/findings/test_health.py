@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 
 import pytest
 
 from imagegen.etcd.destructive_advice import Evidence
 from imagegen.live.data_comparison import KeyHash
-from imagegen.live.errors import Cause, classify_refusal
+from imagegen.live.errors import Cause, UnreachableError, classify_refusal
 from imagegen.live.facts import bad
+from imagegen.live.findings.context import FIX_CERTIFICATE_FIRST
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe, PeerProbe
 from imagegen.live.report import StatusReport
@@ -298,3 +300,43 @@ def test_remove_an_unexpected_member_only_if_it_is_gone() -> None:
         report = build_report(*(answering(name, *listed, metrics=metrics) for name in "abc"))
         hint = get_finding(report, "not-in-spec").hint
         assert (f"imagegen member remove SPEC {ord('d'):x} (" in hint) is not connected
+
+
+def test_any_other_error_of_etcd_is_shown():
+    failing = answering("c", status=build_status("c", errors=("disk on fire",)))
+    finding = get_finding(build_report(answering("a"), answering("b"), failing), "etcd-error")
+    assert (finding.where, "disk on fire" in finding.what) == ("c", True)
+
+
+@pytest.mark.parametrize(("serving", "kind"), [("ab", "cut-off"), ("", "no-quorum")])
+def test_an_expired_peer_certificate_comes_before_its_effects(serving, kind):
+    probes = [
+        answering(name) if name in serving else answering(name, quorum_read=bad("no leader"))
+        for name in "abc"
+    ]
+    report = replace(build_report(*probes), at=NOW + timedelta(days=2000))
+    assert get_finding(report, kind).hint == FIX_CERTIFICATE_FIRST
+
+
+def test_a_member_that_rejects_its_peers_may_have_another_ca():
+    peer = PeerProbe(error=UnreachableError("alert", where="c", cause=Cause.CLIENT_CERTIFICATE))
+    alone = answering("c", quorum_read=bad("no leader"), peer=peer)
+    hint = get_finding(build_report(answering("a"), answering("b"), alone), "cut-off").hint
+    assert "ETCD_PEER_TRUSTED_CA_FILE with pki/made/peer-ca.pem" in hint
+
+
+def test_new_addresses_in_the_spec_explain_why_nobody_answers():
+    moved = build_cluster(spec=SPEC.replace("2.12", "2.22").replace("2.13", "2.23"))
+    report = build_report(*map(silent, "abc"), cluster=moved)
+    finding = get_finding(report, "not-listed")
+    assert finding.where == "b, c"
+    assert [item.hint for item in report.findings if "quorum" in item.kind] == [finding.hint]
+
+
+@pytest.mark.parametrize(("name", "is_in_spec"), [("b", True), ("d", False)])
+def test_a_single_member_waits_for_the_voter_that_was_added(name, is_in_spec):
+    listed = (build_entry("a"), build_entry(name, name="", client_urls=()))
+    alone = answering("a", *listed, status=build_status("a", leader=0), quorum_read=bad("alone"))
+    hint = get_finding(build_report(alone), "no-quorum").hint
+    assert f"until the new member at {listed[1].peer_urls[0]} starts" in hint
+    assert ("add it to the spec" in hint) is not is_in_spec

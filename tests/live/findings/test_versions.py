@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from imagegen.live.messages import Downgrade
 from imagegen.live.probe import MemberProbe
 from tests.live.builders import answering, build_report, build_status, get_finding
@@ -28,3 +30,11 @@ def test_different_minor_versions_are_expected_during_a_downgrade() -> None:
     assert "downgrade to etcd 3.5 " in finding.what
     assert "imagegen upgrade SPEC" in finding.hint
     assert "etcdctl downgrade cancel" in finding.hint
+
+
+@pytest.mark.parametrize(
+    ("version", "is_healthy"), [("3.5.2", False), ("3.6.17", True), ("3.7.4", False)]
+)
+def test_a_corrupting_release_or_a_skipped_minor_is_an_error(version, is_healthy):
+    report = build_report(answering("a"), answering("b"), run_version("c", version))
+    assert report.healthy is is_healthy

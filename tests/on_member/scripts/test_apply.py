@@ -17,7 +17,7 @@ from imagegen.on_member.common.openssl import is_key_of
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import parse_leaf
 from tests.harness.simulation.scripts import run_script
-from tests.helpers.command import edit, tree
+from tests.helpers.command import append, edit, tree
 from tests.helpers.releases import install_section
 
 QUOTA = "ETCD_QUOTA_BACKEND_BYTES"
@@ -334,3 +334,15 @@ def test_an_old_member_gets_all_seed_files_after_an_interruption(cluster, monkey
         assert cluster.run_script("a", "apply").returncode == 1
     assert cluster.run_script("a", "apply").returncode == 0
     assert all(server.locate(file).exists() for file in guest.SEED_FILES)
+
+
+def test_settings_from_elsewhere_are_named_and_an_unwanted_timer_is_removed(cluster):
+    server = cluster["b"].server
+    append(server.locate(guest.ETCD_DEFAULTS), "GOGC=9\nETCD_MAX_WALS=7\nETCD_X_CRL_FILE=/x\n")
+    cluster["b"].write(guest.BACKUP_TIMER, b"")
+    [output] = cluster.run_scripts("apply", order="b")
+    assert "ETCD_MAX_WALS, which is not in the spec" in output
+    assert "ETCD_X_CRL_FILE, but the store lacks this CRL" in output
+    assert "GOGC" not in output
+    assert ("systemctl", "disable", "--now", "imagegen-backup.timer") in server.commands
+    assert not server.locate(guest.BACKUP_TIMER).exists()

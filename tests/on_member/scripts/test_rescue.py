@@ -9,6 +9,7 @@ import shutil
 from contextlib import AbstractContextManager
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,6 +19,7 @@ from imagegen.on_member.scripts import rescue, rescue_etcd
 from imagegen.on_member.scripts.rescue import DATABASE
 from imagegen.on_member.scripts.rescue_wal import HARD_STATE
 from imagegen.on_member.scripts.wal import SNAPSHOT, read_records
+from tests.harness.simulation.wal import encode_wal
 from tests.helpers.command import tree
 from tests.helpers.database import format_version, make_database
 from tests.on_member.scripts.wal_records import entry, format_wal, state
@@ -186,3 +188,39 @@ def test_the_data_from_before_a_restore(member):
 def test_the_reason_of_a_panic_is_shown():
     output = "Opening db with panic-on-error\npanic: page 7 is damaged\n\ngoroutine 1:\nmain.go:23"
     assert rescue_etcd.find_reason(output) == "panic: page 7 is damaged"
+
+
+def test_the_position_of_the_wal_is_reported_with_its_cluster(member):
+    first = member.data / "member/wal/0.wal"
+    first.write_bytes(encode_wal(0xB, 0xC1))
+    position = rescue.describe_wal({}, [first, first.with_name("1.wal")])
+    assert position == {"cluster_id": "c1", "term": 2, "index": 3}
+    assert "last entry: term 2, index 3" in member.rescue()[1]
+
+
+def test_etcd_is_asked_until_it_has_applied_the_wal(member, monkeypatch):
+    monkeypatch.setattr(rescue_etcd, "fetch_metrics", Mock(side_effect=[OSError, b"metrics"]))
+    assert "warning" not in member.rescue()[1]
+
+
+def test_the_newest_data_from_before_a_restore_has_its_own_wal_directory(member):
+    for seconds, name in enumerate(("before-b", "before-c", "before-a")):
+        os.utime(
+            shutil.copytree(member.data / "member", member.data / name / "member").parent,
+            (0, seconds),
+        )
+    settings = {"ETCD_DATA_DIR": member.data, "ETCD_WAL_DIR": "/wal"}
+    folders = rescue.find_folders(settings, before_restore=True)
+    assert folders == (member.data / "before-a", Path("/wal/before-a"))
+
+
+@pytest.mark.parametrize(("database", "wal", "needed"), [(30, 10, 198), (10, 40, 218)])
+def test_the_needed_space_has_room_for_a_rebuilt_database(monkeypatch, database, wal, needed):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+    files = {size: Mock(**{"stat.return_value.st_size": size << 20}) for size in (database, wal)}
+    with pytest.raises(FailedError, match=f"needs {needed} MiB"):
+        rescue.check_free_space(Path(), files)
+
+
+def test_a_fatal_line_explains_more_than_the_last_one():
+    assert rescue_etcd.find_reason('{"level":"fatal"}\nbye') == '{"level":"fatal"}'

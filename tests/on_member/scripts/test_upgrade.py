@@ -16,9 +16,10 @@ from imagegen.on_member.scripts.rescue_wal import encode_fields
 from imagegen.output.wanted_state import add_stamps
 from imagegen.store.stamps import read_stamps
 from tests.harness.simulation.cluster import SimulatedCluster
-from tests.harness.simulation.machine import SimulatedMachine
+from tests.harness.simulation.machine import PACKAGED_VERSION, SimulatedMachine
 from tests.harness.simulation.scripts import run_script
 from tests.harness.simulation.wal import encode_wal
+from tests.helpers.command import append
 from tests.helpers.releases import install_section
 from tests.live.builders import SPEC
 
@@ -186,3 +187,42 @@ def test_a_downgrade_waits_until_etcd_has_converted_the_data(cluster):
     server.storage_version = "3.5.0"
     cluster.run_scripts("upgrade", "back", order="b")
     assert server.version == OLD
+
+
+def test_a_member_changes_to_the_package_and_back(cluster):
+    machine = cluster["b"]
+    cluster.write_spec(f"{SPEC}distribution: debian-13\n")
+    cluster.imagegen("upgrade")
+    machine.write("/usr/bin/etcd", b"3.5.16")
+    machine.write("/usr/local/bin/etcd", b"")
+    for _ in range(2):
+        cluster.run_scripts("upgrade", order="b")
+    assert (machine.server.version, machine.server.starts) == (PACKAGED_VERSION, 1)
+    for path in (guest.ETCD_UNIT, "/usr/local/bin/etcd"):
+        assert not machine.server.locate(path).exists()
+    cluster.run_scripts("upgrade", "back", order="b")
+    assert machine.server.version == OLD
+    assert machine.server.locate(guest.ETCD_UNIT).exists()
+
+
+def test_a_member_whose_new_release_has_stopped_goes_back(cluster):
+    cluster.run_scripts("upgrade", order="b")
+    cluster.stop("b")
+    cluster.run_scripts("upgrade", "back", order="b")
+    assert (cluster["b"].server.version, cluster["b"].server.starts) == (OLD, 2)
+
+
+def test_an_upgrade_names_ignored_settings_and_leaves_its_stamp(cluster):
+    locate = cluster["b"].server.locate
+    append(locate(guest.ETCD_DEFAULTS), "ETCD_ENABLE_V2=false\n")
+    cluster["b"].write(guest.PENDING, b"")
+    assert "ignores ETCD_ENABLE_V2 in" in cluster.run_script("b", "upgrade").stdout
+    assert locate(guest.STAMP).read_text().endswith("imagegen upgrade\ndone\n")
+    assert not locate(guest.PENDING).exists()
+
+
+def test_the_snapshot_interval_of_an_interrupted_run_does_not_stay(cluster):
+    write_scripts(cluster, OLD)
+    append(cluster["b"].server.locate("/proc/1/environ"), "\0IMAGEGEN_SNAPSHOT=1")
+    assert "normal snapshot interval" in cluster.run_script("b", "upgrade").stdout
+    assert cluster["b"].server.starts == 1

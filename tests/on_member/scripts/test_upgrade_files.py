@@ -40,3 +40,18 @@ def test_only_a_package_in_use_may_be_without_a_hold(apt, mode, hold, mark):
     apt.side_effect = [(0, "etcd-server: /usr/bin/etcd"), DONE]
     upgrade_files.hold_package({"mode": mode, "hold": hold})
     assert apt.call_args.args == ("apt-mark", mark, "etcd-server")
+
+
+def test_an_archive_beside_the_script_is_not_downloaded(tmp_path, monkeypatch):
+    files = [{"name": name, "url": "https://example.org"} for name in ("here.tgz", "other.tgz")]
+    config = {"install": {"version": "3.6.1", "files": files}, "state_dir": tmp_path / "state"}
+    etcd = Mock(releases=tmp_path, config=config, unit=tmp_path / "unit")
+    for name in ("fetch_pinned", "Progress"):
+        monkeypatch.setattr(upgrade_files, name, Mock())
+    (tmp_path / "here.tgz").touch()
+    (record := tmp_path / ".imagegen-releases").write_text("3.5.9\n")
+    upgrade_files.fetch(etcd, "3.6.1", tmp_path)
+    assert [file["url"].partition(":")[0] for file in files] == ["file", "https"]
+    assert record.read_text().split() == ["3.5.9", "3.6.1"]
+    with pytest.raises(FailedError, match="is missing"):
+        upgrade_files.fetch(etcd, "3.5.9", tmp_path)
