@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from datetime import UTC, datetime, timedelta
 
@@ -266,7 +267,6 @@ def test_a_replaced_key_for_tokens_does_not_return(tmp_path):
     assert keys == {(old.pki / "made/jwt-key.pem").read_text()} != {replaced}
 
 
-@pytest.mark.slow
 def test_renewed_certificates_and_cas_are_taken_over(simulated, old):
     simulated.imagegen("certs", "renew", "cluster.yaml", "--before", "9999", *SSH)
     assert "create " not in old.imagegen(*CATCH_UP)
@@ -311,14 +311,13 @@ def test_backups_are_not_removed_silently(simulated, old):
     assert f"remove from a, b, c: {guest.BACKUP_TIMER}" in shown
 
 
-@pytest.mark.slow
 def test_a_rotation_is_advanced_to_the_step_of_the_members(simulated, tmp_path):
     rotate = ("certs", "rotate-ca", "cluster.yaml", "--client", *SSH)
     simulated.imagegen(*rotate)
     old = simulated.share_with(tmp_path / "old")
     for _ in range(2):
         simulated.imagegen(*rotate, "--next")
-    assert "step 3" in old.imagegen(*CATCH_UP)
+    assert re.findall(r"step (\d) of the rotation", old.imagegen(*CATCH_UP)) == ["2", "3"]
     old.imagegen(*rotate)
     assert {s.authorities[""].count(b"BEGIN") for s in old.etcd.servers} == {1}
 

@@ -25,7 +25,6 @@ from tests.helpers.releases import install_section
 from tests.live.builders import SPEC
 
 
-@pytest.mark.slow
 def test_status_fails_if_a_member_answers_without_a_certificate(simulated):
     edit(simulated["b"].server.locate("/etc/default/etcd"), "ETCD_CLIENT_CERT_AUTH=true\n", "")
     simulated["b"].restart()

@@ -1,11 +1,11 @@
-"""Which certificates and steps of a rotation a store takes over from the members."""
+"""Which certificates a store takes over from the members."""
 
 import pytest
 
 from imagegen.day2.catch_up.keys import ForeignLeaf, find_credential, take_over_leaf
 from imagegen.pki.model import Role
 from imagegen.pki.pem import parse_certificates
-from tests.harness.simulation.operator import CATCH_UP, SSH, read_pki
+from tests.harness.simulation.operator import read_pki
 
 PLACES = [(Role.SERVER, "a"), (Role.PEER, "a"), (Role.CLIENT, "client"), (Role.CLIENT, "app")]
 
@@ -22,14 +22,3 @@ def test_a_certificate_replaces_only_that_of_its_role_and_owner(simulated, place
     assert [at for at, leaf in leaves.items() if leaf.has_key_of(find_credential(new, leaf))] == [
         place
     ]
-
-
-def test_a_rotation_advances_to_the_step_of_the_members(simulated, tmp_path):
-    rotate = ("certs", "rotate-ca", "--client", *SSH)
-    simulated.imagegen(*rotate)
-    colleague = simulated.share_with(tmp_path / "colleague")
-    for step in (2, 3):
-        simulated.imagegen(*rotate, "--next")
-        output = colleague.imagegen(*CATCH_UP)
-        assert f"step {step} of the rotation of client-ca" in output
-        assert read_pki(colleague).ca == read_pki(simulated).ca

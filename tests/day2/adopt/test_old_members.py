@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 
 import jsonschema
@@ -31,6 +32,8 @@ from imagegen.day2.member.change import (
 from imagegen.day2.upgrade import upgrade
 from imagegen.etcd.ids import format_id
 from imagegen.live.access.member_access import MemberAccess
+from imagegen.live.errors import Cause, UnreachableError
+from imagegen.live.findings import adopted as findings
 from imagegen.live.report import save_observation
 from imagegen.live.returned_members import list_return_events
 from imagegen.output.build import build_cluster
@@ -42,6 +45,7 @@ from tests.conftest import NOW
 from tests.day2.adopt.adopted import NEW_MEMBER, OLD_NAMES, AdoptedCluster
 from tests.harness.simulation.etcd import Killed
 from tests.helpers.schemas import forbid_more_fields
+from tests.live.builders import answering
 
 
 @pytest.fixture
@@ -312,3 +316,19 @@ def test_a_silent_member_at_an_old_address_is_not_recorded(mixed):
     mixed.cluster.stop("etcd1")
     with pytest.raises(ImagegenError, match="cannot tell whether it is the old"):
         plan_addition(mixed.loaded, mixed.options, "etcd1", who=mixed.who)
+
+
+def test_the_certificates_of_old_members_are_left_to_their_own_tool(adopted):
+    report = adopted.check_status()
+    first, second, third = report.view.probes
+    rejected = UnreachableError("has expired", where="", cause=Cause.SERVER_CERTIFICATE)
+    probes = (
+        first,
+        replace(second, error=rejected),
+        replace(third, certificates=answering("a").certificates),
+    )
+    later = replace(report, view=replace(report.view, probes=probes), at=NOW + timedelta(days=1090))
+    kinds = [
+        item.kind for item in findings.find_problems(later) if item.hint == findings.RENEW_YOURSELF
+    ]
+    assert kinds == ["server-certificate", "certificate-expiry"]

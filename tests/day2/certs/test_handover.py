@@ -8,8 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from imagegen.base.problems import ImagegenError
 from imagegen.base.timestamps import format_timestamp
+from imagegen.day2.certs.certificates import list_certificates
 from tests.conftest import EXAMPLES, NOW
+from tests.harness.simulation.operator import read_pki
 from tests.helpers.command import Run
 
 SPEC = (EXAMPLES / "smallest.yaml").read_text()
@@ -77,3 +80,13 @@ def test_a_renewed_ca_is_not_known_to_be_on_the_members(tmp_path):
     for name in ("client-ca", "peer-ca"):
         assert f"warning: small: {name}: was renewed, but this offline check cannot tell" in run.err
     assert "members' certificates: were renewed, but this offline check cannot tell" in run.err
+
+
+def test_the_list_knows_which_certificates_the_output_lacks(simulated):
+    simulated.imagegen("certs", "renew", "--member", "b")
+    listed = list_certificates(read_pki(simulated), now=NOW, output=simulated.output)
+    lacking = {item.name: item.in_output for item in listed if not item.in_output}
+    assert lacking == {"peer-ca": None, "b server": False, "b peer": False}
+    (simulated.output / "client/ca.pem").unlink()
+    with pytest.raises(ImagegenError, match="cannot read the build output"):
+        list_certificates(read_pki(simulated), now=NOW, output=simulated.output)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from imagegen.pki.model import Role
@@ -15,6 +17,7 @@ from tests.harness.simulation.operator import (
     RENEW,
     REVOKE,
     SSH,
+    add_backups,
     is_accepted,
     read_certificate,
     read_pki,
@@ -136,3 +139,16 @@ def test_a_new_ca_ends_the_certificates_that_only_the_lost_copy_knew(simulated, 
         old.imagegen("certs", "rotate-ca", "cluster.yaml", "--client", *SSH, *options)
     assert not is_accepted(old, lost)
     assert read_pki(old).clients["app"].key_pem != lost.key_pem
+
+
+def test_the_secrets_that_a_stolen_member_shares_are_named(authenticated):
+    add_backups(authenticated)
+    renewal = authenticated.imagegen("certs", "renew", "--member", "b", "--new-keys")
+    assert "token-key-kept" in list_kinds(renewal)
+    authenticated.stop("b")
+    output = authenticated.imagegen("certs", "revoke", "--member", "b", "--dry-run")
+    assert re.findall(r"(\S+): all members share", output) == [
+        "authentication",
+        "backup.client",
+        "backup",
+    ]

@@ -48,3 +48,14 @@ def test_who_creates_the_repository(last_answer, creations, tmp_path):
     with suppress(ProblemsError):
         request_backup(rollout)
     assert requests == ["now"] * len(names) + ["start-over"] * creations
+
+
+@pytest.mark.parametrize(("start_over", "asked"), [(False, 1), (True, 3)])
+def test_one_backup_is_enough_but_all_members_must_start_over(start_over, asked):
+    host = Mock(**{"run.return_value": 0})
+    rollout = Mock(
+        hosts=dict.fromkeys("abc", host), probe=lambda: ClusterState(cluster_id=1, probes=())
+    )
+    rollout.expected.cluster.members = make_cluster(SPEC).members
+    request_backup(rollout, start_over=start_over)
+    assert host.run.call_count == asked
