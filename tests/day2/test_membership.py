@@ -975,3 +975,8 @@ def test_commands_add_replace_and_remove(place: SimulatedCluster, monkeypatch, c
     place.write_spec(SPEC)
     member.replace(spec, "c", lost=f"{before['c']:x}", **roots)
     assert before["c"] not in place.etcd.listed.values()
+
+
+def test_the_id_of_another_member_is_refused_with_its_name(place: SimulatedCluster) -> None:
+    with pytest.raises(ImagegenError, match="belongs to b"):
+        replace_member(place.loaded, place.options, "c", lost=place.etcd.listed["b"], who=place.who)

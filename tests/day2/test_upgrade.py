@@ -192,3 +192,11 @@ def test_the_member_list_is_written_again_only_before_3_6(simulated, wanted, upd
     simulated.etcd.on_call = (calls := []).append
     simulated.imagegen("upgrade")
     assert calls.count("after update") == updates
+
+
+def test_script_gets_its_configuration_from_the_launcher(tmp_path):
+    cluster = make_changed_cluster()
+    script = render_upgrade_script(cluster, cluster.members[0], Templates(None))
+    done = GuestRoot(tmp_path).run(script.data.decode())
+    assert done.returncode == 1
+    assert done.stderr.startswith("imagegen: a: ")  # it refuses this user or this machine

@@ -1,13 +1,16 @@
 """What a probe makes of failed and slow requests. test_probe.py has real etcd."""
 
 from contextlib import nullcontext
+from datetime import timedelta
 from itertools import count
 from unittest.mock import Mock
 
 import pytest
 
 from imagegen.live.errors import Cause, DeniedError, RefusedError, UnreachableError
-from imagegen.live.probe import MemberProbe, probe_client_port
+from imagegen.live.expected import ExpectedCluster
+from imagegen.live.probe import MemberProbe, probe_client_port, probe_members
+from tests.conftest import NOW
 from tests.live.builders import build_status
 
 
@@ -48,3 +51,10 @@ def test_a_position_that_keeps_changing_is_unknown(etcd):
     assert ask(etcd).position.revision == 100
     etcd.fetch_status = Mock(side_effect=(build_status("a", revision=n) for n in count()))
     assert ask(etcd).position is None
+
+
+def test_a_clock_is_compared_even_if_the_peer_port_rejects_this_machine(simulated):
+    simulated["b"].server.clock = NOW + timedelta(hours=2)
+    expected = ExpectedCluster.load(simulated.spec, simulated.pki)
+    probes = probe_members(expected, clock=lambda: NOW, who=simulated.who)
+    assert [probe.clock_skew for probe in probes] == [None, timedelta(hours=2), None]

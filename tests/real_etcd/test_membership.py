@@ -151,9 +151,9 @@ def test_killed_between_every_two_steps(etcd, tmp_path):
     """Continue an interrupted replacement with the same learner."""
     replace = ("replace", "cluster.yaml", "c")
     with cluster_of("abc", etcd, tmp_path) as cluster, cluster.written_to():
+        old = listed(cluster)  # a request during an election can be lost
         cluster["c"].close()  # off, because another machine will get its address
         cluster.members.remove(cluster["c"])
-        old = listed(cluster)
         killed(cluster, "before", "remove_member", *replace)
         assert listed(cluster) == old
         killed(cluster, "after", "remove_member", *replace)

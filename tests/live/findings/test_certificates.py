@@ -232,3 +232,9 @@ def test_a_certificate_is_also_judged_by_the_members_clock():
     report = build_report(answering("a"), answering("b"), late)
     hints = {item.hint for item in report.findings if item.where == "c: server certificate"}
     assert hints == {"set the member's clock"}
+
+
+def test_a_member_may_present_its_ca_after_its_certificate():
+    ca = parse_certificates(build_cluster().stored.pki.ca.certificate_pem)
+    chained = answering("c", certificates=(*answering("c").certificates, *ca))
+    assert build_report(answering("a"), answering("b"), chained).findings == build_report().findings

@@ -8,6 +8,7 @@ import pytest
 
 from imagegen.on_member.common.protobuf import read_fields
 from imagegen.on_member.scripts.rescue_wal import (
+    HARD_STATE,
     commit_all_entries,
     find_last_entry,
     join_without_snapshots,
@@ -99,3 +100,10 @@ def test_a_joined_wal_has_one_header_and_only_the_empty_snapshot(tmp_path):
 )
 def test_a_history_with_a_gap_is_not_joined(tmp_path, records):
     assert not join_without_snapshots(write_files(tmp_path, records), tmp_path / "joined")
+
+
+def test_a_member_that_has_not_voted_gets_no_vote(tmp_path):
+    [path] = write_files(tmp_path, [(HARD_STATE, {1: TERM}), entry(1)])
+    commit_all_entries(path)
+    *_, (_, data) = read_records(path)
+    assert read_fields(data) == {1: TERM, 2: 0, 3: 1}
