@@ -19,7 +19,7 @@ from .events import CLIENTS, RELEASE_0_6, RELEASE_0_7, SITE, change_members, che
 
 _DESCRIBE = "sha256sum /etc/etcd/* /etc/default/etcd /etc/passwd; readlink /etc/localtime"
 _OTHER_USE = {
-    "packages": ["jq"],
+    "packages": ["restic"],
     "write_files": [{"path": "/root/web-file", "content": "x"}],
     "runcmd": ["touch /root/web-command"],
 }
@@ -146,9 +146,9 @@ def _unmounted_then_emptied(cluster: ContainerCluster) -> None:
 def _other_use(cluster: ContainerCluster) -> None:
     [machine] = cluster.machines
     cluster.imagegen("apply --ssh --yes")
-    machine.sh("cloud-init clean")
+    machine.sh("test ! -e /usr/bin/restic; cloud-init clean")
     cluster.reboot_with(write_seed(cluster, "web", _OTHER_USE))
-    machine.wait_for_success("ls /usr/bin/jq /root/web-file /root/web-command")
+    machine.wait_for_success("ls /usr/bin/restic /root/web-file /root/web-command")
 
 
 def _uninstalled(cluster: ContainerCluster) -> None:
