@@ -197,7 +197,7 @@ def test_the_search_prefers_phrases_and_whole_words():
 
 def test_a_picture_is_printed_as_its_description(tmp_path):
     text = Run("docs", "concepts", cwd=tmp_path).out
-    assert ("-->" in text, not_prose("Only the refusal is final") in " ".join(text.split())) == (
+    assert ("-->" in text, not_prose("cluster begins as a draft") in " ".join(text.split())) == (
         False,
         True,
     )
