@@ -9,7 +9,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
   test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full test-clients \
   fuzz fuzz-short mutations bench boot-test docs lab-up lab-test boot-test-full packer-test packer-own-test boot-platforms boot-ubuntu \
-  boot-events boot-events-full boot-existing boot-hardened boot-red-hat boot-weekly lint audit airgap record-release dist pins clean
+  boot-events boot-events-full boot-hints boot-existing boot-hardened boot-red-hat boot-weekly lint audit airgap record-release dist pins clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 22
@@ -155,15 +155,19 @@ boot-test: venv  ## boot three Debian 13 machines through GRUB, with their seed 
 boot-events: venv  ## run cloud-init again, and other events, on a member in a container; needs root
 	$(BOOT) --cloud-image events
 
-boot-events-full: boot-events-trixie boot-events-bookworm  ## the same for each kind of member, later seeds and second attempts
+boot-events-full: boot-hints boot-events-trixie boot-events-bookworm  ## the same for each kind of member, later seeds and second attempts
 	$(BOOT) --cloud-image all-stopped provisioner
 	$(BOOT) --cloud-image events-0.7 events-0.7-plain later-seeds-0.6 later-seeds-0.7 never-applied
 	$(BOOT) --cloud-image hidden-data hidden-data-plain swapped-seed kept-disk interrupted interrupted-plain
 	$(BOOT) --cloud-image restored-release images-release commands-at-each-boot
 	$(BOOT) --cloud-image release-by-generation release-by-new-cluster release-by-plain-seed
+	$(BOOT) --cloud-image --release bookworm lost-address
+
+boot-hints: venv  ## break members in containers, and follow the hints as the image's user; needs root
 	$(BOOT) --cloud-image fewer-modules fewer-modules-plain second-address
 	$(BOOT) --cloud-image scrubbed-replaced cloned cloned-plain rolled-back
-	$(BOOT) --cloud-image --release bookworm lost-address
+	$(BOOT) --cloud-image edited-directory restored-plain reuse reuse-plain reuse-forgotten
+	$(BOOT) --cloud-image reuse-old-data reuse-blank-disk reuse-scrubbed reuse-replaced reuse-replaced-plain
 
 boot-existing: venv  ## install, correct, uninstall and purge on other teams' machines, in containers; needs root and .ci/tools
 	$(BOOT) --cloud-image handed-back handed-back-release handed-back-older rejoined events-existing

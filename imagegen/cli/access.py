@@ -79,7 +79,7 @@ def _route(spec: Spec, pki: Path, who: CallerFactory, *, ssh: bool) -> Iterator[
     try:
         yield lambda store: replace(who(store), dial=witness.dial)
     except ImagegenError as error:
-        if witness.lacks_route:
+        if witness.lacks_route and not Store(pki, spec.cluster).is_empty:
             message = "imagegen could not reach any member, so the cluster's state is unknown"
             error.problems += (create_note(spec.cluster, message, NO_ROUTE_HINT, kind="no-route"),)
         raise

@@ -24,6 +24,7 @@ from imagegen.documents.output_names import (
     SNAPSHOT_DISC,
     get_member_folder,
 )
+from imagegen.etcd.destructive_advice import REUSE_MACHINE
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.build import BuiltCluster
@@ -92,6 +93,11 @@ class Build:
         """Tell whether the machines exist, so that they are neither created nor powered on."""
         return all(target.name == EXISTING for target in self.secrets_by_target)
 
+    @property
+    def can_reuse_machines(self) -> bool:
+        """Tell whether a machine can get a new seed. Other platforms choose its instance-id."""
+        return all(target.makes_seed for target in self.secrets_by_target)
+
     def format_path(self, name: str) -> str:
         """Return the path of a file in the cluster's output, quoted for a shell."""
         return quote(str(self.built.directory / name))
@@ -144,15 +150,14 @@ def _describe_reuse(build: Build) -> str:
             "A machine with etcd data refuses the new cluster, and keeps its data. To free such a"
             " machine, see `imagegen docs existing uninstall`."
         )
-    # Other platforms choose the instance-id themselves, and plain members do not check their data.
-    if build.spec.is_plain or not all(target.makes_seed for target in build.secrets_by_target):
+    if not build.can_reuse_machines:
         return (
             "Create new machines. Do not reuse machines that have already booted: they belong to"
             " the old cluster."
         )
     return (
-        "To reuse a machine that has booted, power it off and replace its seed. A machine with"
-        " etcd data refuses the new cluster, and keeps its data."
+        "To reuse a machine that has booted, power it off and replace its seed. If etcd has started"
+        f" there, first {REUSE_MACHINE}. Otherwise the machine stays in the old cluster."
     )
 
 

@@ -27,7 +27,7 @@ from imagegen.documents.output_names import (
     MONITORING,
     get_member_folder,
 )
-from imagegen.etcd.destructive_advice import suggest_start_over
+from imagegen.etcd.destructive_advice import REUSE_MACHINE, suggest_start_over
 from imagegen.output.changes import ChangeEffect
 from imagegen.output.key_files import find_key_files
 from imagegen.output.stale_seeds import DEADLINE_PASSED, NOT_BUILT
@@ -130,6 +130,8 @@ def format_steps_for_new_member(
             f"member is healthy. Remove the old SSH host key:"
             f"{COMMAND}{_format_keygen(build, member)}{LINE}{format_retirement(build)}",
         )
+        if build.can_reuse_machines:
+            steps[0] += f"{LINE}To use the old machine instead of a new one, {REUSE_MACHINE}."
     if not is_waiting:
         steps.append(
             f"{sign}, run the same command again. This promotes the member if it is still a"

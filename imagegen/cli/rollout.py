@@ -28,14 +28,13 @@ from imagegen.store.renamed import check_not_renamed
 _WARNING = "warning: "
 
 
-def describe_interruption(busy: Sequence[str]) -> str:
+def describe_interruption(busy: Sequence[str], hint: str) -> str:
     """Return the message for Ctrl-C, which names the members that were being changed."""
     running = (
         f"Any script or reboot already started on {busy[0]} will keep running. " if busy else ""
     )
     return (
-        f"interrupted. {running}Members that were already updated keep their changes.\n"
-        "hint: to see the result, run `imagegen status SPEC`. To continue, run this command again"
+        f"interrupted. {running}Members that were already updated keep their changes.\nhint: {hint}"
     )
 
 
@@ -74,7 +73,7 @@ class Display(Observer):
         self._is_confirmed = True
 
     @contextmanager
-    def watch(self, names: Sequence[str]) -> Iterator[None]:
+    def watch(self, names: Sequence[str], hint: str) -> Iterator[None]:
         """Show the members' states. At the end, repeat warnings and say what is still running."""
         self._events = {name: self._failures.get(name) for name in names}
         try:
@@ -83,7 +82,7 @@ class Display(Observer):
         except KeyboardInterrupt:
             events = (event for event in self._events.values() if event)
             busy = [event.member for event in events if event.progress is Progress.RUNNING]
-            print_message(f"\n{describe_interruption(busy)}", file=sys.stderr)
+            print_message(f"\n{describe_interruption(busy, hint)}", file=sys.stderr)
             raise typer.Exit(130) from None
         finally:
             self._live = None

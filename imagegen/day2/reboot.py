@@ -12,7 +12,7 @@ from imagegen.cluster.adopted import find_adopted_among
 from imagegen.day2.member.executor import MembershipExecutor
 from imagegen.day2.rollout.health import check_health, list_errors
 from imagegen.day2.rollout.plan import Restarts
-from imagegen.day2.rollout.runner import HEALTH_TIMEOUT, Once, Rollout
+from imagegen.day2.rollout.runner import HEALTH_TIMEOUT, SEE_WHAT_IS_LEFT, Once, Rollout
 from imagegen.day2.rollout.ssh import LOST
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version
@@ -88,7 +88,7 @@ def warn_of_side_effects(rollout: Rollout, wait_for: str) -> Iterator[Problem]:
         address = member.plan.address
         if find_source_address((str(address), member.peer_port)) == address:
             message = "is the machine on which this command runs, so its reboot ends the command"
-            yield create_warning(member.name, message, "Afterwards, run the same command again")
+            yield create_warning(member.name, message, f"{SEE_WHAT_IS_LEFT} afterwards")
 
 
 def reboot_members(
@@ -197,15 +197,14 @@ def _wait_for_services(
                 raise ImagegenError(
                     f"the command of --wait-for fails: {reason}",
                     where=name,
-                    hint="Fix the service or the command, then run this command again",
+                    hint="Fix the service or the command",
                     kind="service-not-ready",
                 )
             rollout.clock.sleep(3)
 
 
 def _make_lost_error(name: str) -> ImagegenError:
-    hint = "Run this command again"
-    return ImagegenError("the SSH connection was lost before the reboot", where=name, hint=hint)
+    return ImagegenError("the SSH connection was lost before the reboot", where=name)
 
 
 def _make_command(program: str) -> str:
@@ -250,4 +249,4 @@ def _reboot(rollout: Rollout, name: str, say: Callable[[str], object]) -> None:
                 return
         clock.sleep(3)
     message = f"the machine did not finish rebooting within {BOOT_TIMEOUT:.0f} s: {problem}"
-    raise ImagegenError(message, where=name, hint="Check its console, then run this command again")
+    raise ImagegenError(message, where=name, hint="Check its console")

@@ -45,7 +45,7 @@ from imagegen.etcd.variables import SETTINGS
 from imagegen.etcd.versions import Version
 from imagegen.inputs.load import LoadedSpec, check_etcd_release
 from imagegen.inputs.options import Options
-from imagegen.inputs.pinned_files import pin_file
+from imagegen.inputs.pinned_files import check_bundle, pin_file
 from imagegen.live.client import PATIENCE, Caller, CallerFactory, create_caller
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.report import StatusReport
@@ -53,6 +53,7 @@ from imagegen.on_member.common.contract import UpgradeConfig
 from imagegen.output.artifacts import Artifact
 from imagegen.output.session import OutputFiles, Session, open_session
 from imagegen.output.wanted_state import add_stamps
+from imagegen.specification.first_boot import FirstBoot
 from imagegen.specification.model import BundledFile
 from imagegen.store.received import Delivery
 from imagegen.store.runs import Task, repeat_option
@@ -152,6 +153,8 @@ def plan_upgrade(
             f" {spec.install.mode}",
             hint="Set install.mode to package, or pin a release with `imagegen pin FILE`",
         )
+    if loaded.site_errors:  # other commands for a running cluster only warn of a faulty bundle
+        raise_errors(check_bundle(spec, loaded.path.parent))
     expected = ExpectedCluster.load(spec, options.pki)
     report = check_health(expected, options.now, who)
     statuses = {probe.name: probe.status for probe in report.view.own_probes if probe.status}
@@ -423,6 +426,14 @@ def build_upgrade_config(
         "service": "etcd.service",
         "unit": guest.ETCD_UNIT,
         "units": units,
+        "units_by_kind": {
+            kind: {
+                guest.ETCD_DROPIN: render_etcd_dropin(
+                    sources.with_first_boot(kind), of_release=True
+                )
+            }
+            for kind in FirstBoot
+        },
         "unknown": [name for name in SETTINGS if not SETTINGS[name].releases.includes(release)],
         "releases": guest.RELEASES,
         "until_restart": [guest.PENDING, guest.KEPT_DEFAULTS],

@@ -64,9 +64,18 @@ def render_seed_script(sources: Sources, member_paths: Iterable[str]) -> str:
     )
 
 
+def awaits_restore(sources: Sources) -> bool:
+    """Tell whether a new machine must stay down, because its plain seed cannot restore the data."""
+    cluster = sources.cluster
+    starts_from_snapshot = bool(cluster.identity.restored) and not cluster.joined(sources.member)
+    return cluster.spec.is_plain and starts_from_snapshot
+
+
 def render_seed_dropin(sources: Sources) -> str | None:
     """Return the settings through which seed.sh learns that etcd has run."""
     if not sources.has_seed_script:
+        if awaits_restore(sources):
+            return f"[Unit]\nConditionPathExists={sources.cluster.data_directory}/member\n"
         return None
     call = f"+/bin/sh {guest.SEED_SCRIPT}"
     text = f"[Service]\nExecStartPre=-{call} note_start\nExecStartPost=-{call} note_ready\n"

@@ -5,8 +5,9 @@ from __future__ import annotations
 import base64
 import posixpath
 from collections.abc import Iterator, Mapping
-from dataclasses import field
+from dataclasses import field, replace
 from types import SimpleNamespace
+from typing import Self
 
 from cryptography import x509
 
@@ -28,6 +29,7 @@ from imagegen.documents.templates import Templates
 from imagegen.etcd.variables import list_named_files
 from imagegen.pki.model import Pki
 from imagegen.pki.pem import convert_crl_to_der
+from imagegen.specification.first_boot import FirstBoot
 from imagegen.specification.model import AptSource, DataDisk
 from imagegen.specification.secrets import Secrets
 
@@ -57,6 +59,11 @@ class MachineSources:
     has_seed_script: bool = True
     #: Whether the files are for install.sh, on a machine that may run other services.
     is_existing: bool = False
+
+    def with_first_boot(self, kind: FirstBoot) -> Self:
+        """Return the inputs for a machine that has booted as this kind of member."""
+        spec = replace(self.cluster.spec, first_boot=kind)
+        return replace(self, cluster=replace(self.cluster, spec=spec))
 
     @property
     def seed_templates(self) -> Templates:

@@ -8,7 +8,7 @@ from typing import Any
 
 from imagegen.base.problems import ImagegenError
 from imagegen.documents import guest
-from imagegen.documents.bootcmd import render_bootcmd, render_mark_taken
+from imagegen.documents.bootcmd import awaits_restore, render_bootcmd, render_mark_taken
 from imagegen.documents.cloud_config import compose_system_settings
 from imagegen.documents.contents import MachineSources, Sources
 from imagegen.documents.etcd_commands import INSTALL, START, render_commands
@@ -50,6 +50,9 @@ def compose_plain_config(
     config = compose_system_settings(spec, sources.member)
     if _has_bootcmd(sources):
         config["bootcmd"] = [render_bootcmd(sources)]
+    if awaits_restore(sources):  # with this mark, seed.sh keeps etcd from starting without data
+        served = shlex.quote(guest.get_served_path(sources.cluster.token))
+        config.setdefault("bootcmd", []).append(f"install -Dm644 /dev/null {served}")
     if spec.install.release_version:
         # For a release, cloud-init creates user etcd before it writes the private keys. Packages
         # create this user themselves.

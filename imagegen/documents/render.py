@@ -101,8 +101,6 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
     entries = [item.to_write_files_entry(is_plain=cluster.spec.is_plain) for item in files]
     steps: dict[str, list[str]] = {}
     if cluster.spec.is_plain:
-        if cluster.identity.restored and not cluster.joined(member):
-            check_plain_support(cluster.spec, "--from-snapshot")
         template = "user-data-plain.yaml.j2"
         steps = compose_steps(sources)
         config = compose_plain_config(sources, entries, steps)

@@ -58,6 +58,8 @@ _E = Evidence
 #: The commands that save a member's data: from its etcd, and from its disk.
 SAVE = "imagegen snapshot save SPEC FILE --from {name}"
 RESCUE = "imagegen snapshot rescue SPEC FILE --from {name}"
+#: The only procedure after which a machine with data takes another seed.
+REUSE_MACHINE = "follow `imagegen docs seeds use-a-machine-again`"
 
 
 class Advice(Enum):
@@ -112,8 +114,7 @@ class Advice(Enum):
     )
     #: Lets the next seed delete the machine's keys and settings.
     MOVE_COPY = (
-        "Move this copy away. On the machine of {name}, run `sudo systemctl stop etcd && {move}`,"
-        " and reboot it with the seed of {name}",
+        f"Move this copy aside: on the machine of {{name}}, {REUSE_MACHINE}",
         {_E.OWNER_SERVES},
     )
     #: Destroys the member's data. etcd may blame the wrong member, because it compares each one
@@ -211,16 +212,17 @@ class Advice(Enum):
     REPLACE_DEPARTED = ("imagegen member replace SPEC {name}", {_E.ADOPTED, _E.UNLISTED})
     #: Replaces the installed certificate. If another CA signed that one, clients may lose access.
     PLACE = (
-        "if etcd itself serves this certificate (not a proxy), replace the member's certificate "
-        "and key with {path} and its key; etcd reloads both on every handshake",
+        "if etcd itself serves this certificate (not a proxy), run `imagegen apply SPEC --ssh`."
+        " It restores the member's certificates and CAs, or names the command that does. Without"
+        " SSH, run `imagegen certs renew SPEC --member {name} --new-keys`, and then its script",
         {_E.SAME_CA, _E.GOOD_PAIR, _E.IN_PLACE},
     )
     BRING = (
         "install the certificate from the store: run `imagegen certs renew SPEC --before"
-        " 0{keys}`, then run the generated script on the member",
+        " 0`, then run the generated script on the member",
         {_E.SAME_CA, _E.GOOD_PAIR},
     )
-    RENEW = ("reissue the certificate: imagegen certs renew SPEC", {_E.SAME_CA})
+    RENEW = ("{renewal}", {_E.SAME_CA})
 
 
 def give_advice(

@@ -1,6 +1,6 @@
 """Read over SSH why a member does not serve: its routes, cloud-init's marks and etcd's log.
 
-Only the log and the owner of the data may need root. They are read only if etcd is not running.
+Only the log and the owner of the data may need root. sudo is used only if etcd is not running.
 """
 
 from __future__ import annotations
@@ -39,7 +39,9 @@ if [ -e "$marks/../boot-finished" ] && [ -e "$marks/config_write_files" ] && [ -
 elif [ -e "$marks/../boot-finished" ] && [ ! -e "$marks/config_write_files" ]; then
   grep -q ^ETCD_NAME= "$etc/default/etcd" || echo write_files | label missing-module
 fi
-if ! systemctl is-active --quiet etcd; then
+if systemctl is-active --quiet etcd; then
+  head -n 1 "$state/ran" | label last-start
+else
   try_as_root head -n 1 "$state/ran" | label last-start
   try_as_root ls -d "$data/member" | label data
   try_as_root journalctl --quiet --boot --unit=etcd --lines=200 --output=cat | label log
@@ -63,10 +65,13 @@ class Diagnosis:
     is_disabled: bool
     #: The modules for a seed's commands that cloud-init has not run, although it has finished.
     missing_modules: list[str]
-    #: The member as which etcd last started, and the end of its log. Empty while etcd runs.
+    #: The member as which etcd last started.
     data_owner: str
+    #: The end of etcd's log, and whether there is data. Empty and false while etcd runs.
     log: list[str]
     has_idle_data: bool
+    #: The data directory with which etcd last started.
+    last_directory: str = ""
 
     @classmethod
     def parse(cls, output: str) -> Diagnosis:
@@ -80,14 +85,17 @@ class Diagnosis:
         for peer, source in re.findall(r"imagegen-route (\S+) .*\bsrc (\S+)", output):
             with suppress(ValueError):  # the route to its own address begins with "local"
                 sources[ip_address(peer)] = ip_address(source)
-        owner = re.search(r"imagegen-last-start \S+ \S+ ([\w.-]+) ", output)
+        start = re.match(
+            r"\S+ (?P<directory>\S+) (?P<owner>[\w.-]+) ", "".join(select("last-start"))
+        )
         return cls(
             sources=sources,
             dhcp_files=select("dhcp-file"),
             last_seeds=select("last-seed"),
             is_disabled=bool(select("disabled")),
             missing_modules=select("missing-module"),
-            data_owner=owner[1] if owner else "",
+            data_owner=start["owner"] if start else "",
+            last_directory=start["directory"] if start else "",
             log=select("log"),
             has_idle_data=bool(select("data")),
         )

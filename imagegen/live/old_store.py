@@ -18,6 +18,7 @@ from cryptography import x509
 
 from imagegen.base.problems import Problem, create_note, raise_errors
 from imagegen.base.values import frozen
+from imagegen.etcd.destructive_advice import RESCUE, REUSE_MACHINE
 from imagegen.etcd.ids import format_id
 from imagegen.live.client import Caller, create_caller
 from imagegen.live.cluster_state import ClusterState
@@ -32,6 +33,7 @@ from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.pki.pem import parse_certificates
 from imagegen.pki.revocations import read_signed_revocations
 from imagegen.store.former_members import find_generation, list_cluster_ids
+from imagegen.store.record import ClusterRecord
 from imagegen.store.stamps import StampHistory
 from imagegen.store.store import Store, parse_stored_certificate
 
@@ -161,7 +163,7 @@ def find_abandoned_cluster(
     """Yield a problem if the store has started over, but only its earlier cluster is running."""
     record, answering = expected.record, [probe for probe in probes if probe.status]
     ids = {probe.cluster_id for probe in answering}
-    if not record.is_draft or len(ids) != 1 or record.cluster_id in ids:
+    if record.had_quorum or len(ids) != 1 or record.cluster_id in ids:
         return
     if earlier := find_generation(expected.history, ids.pop()):
         number, old = earlier
@@ -169,10 +171,24 @@ def find_abandoned_cluster(
             where=", ".join(probe.name for probe in answering),
             what=f"etcd runs as cluster {format_id(old.cluster_id)}, which this store described"
             " before it started over",
-            hint=f"To keep that cluster and its data, run `imagegen store use {number} SPEC` with"
-            " its earlier spec. Otherwise boot new machines from the new seeds",
+            hint=suggest_leaving_old_cluster(record, number),
             kind=ABANDONED,
         )
+
+
+def suggest_leaving_old_cluster(record: ClusterRecord, generation: int, name: str = "NAME") -> str:
+    """Return the hint for a machine of the cluster that another generation of the store has."""
+    hint = (
+        "The new cluster does not get the old one's latest writes. If you need them, stop etcd, and"
+        f" run `{RESCUE.format(name=name)}`. Then boot the new seed on a new machine, or"
+        f" {REUSE_MACHINE}."
+    )
+    if not record.had_quorum:
+        hint += (
+            f" To keep the old cluster instead, run `imagegen store use {generation} SPEC` with its"
+            " earlier spec."
+        )
+    return hint
 
 
 def list_known_serials(store: Store, history: StampHistory) -> set[int]:

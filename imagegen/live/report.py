@@ -92,7 +92,7 @@ class StatusReport(FindingContext):
         findings = list(explain_by_machines(self, self.machines, findings))
         findings += find_site_problems(self.machines)
         findings += find_full_disks(self.view, self.machines)
-        findings += find_unsafe_settings(self.known.cluster, self.view, self.machines)
+        findings += find_unsafe_settings(self.known, self.view, self.machines)
         findings += self.open_members
         findings += [Finding.from_problem(item, kind="revocation-list") for item in self.lists]
         findings += [Finding.from_problem(item, kind="certificate-expiry") for item in self.clients]

@@ -67,9 +67,12 @@ def check_revocation_lists(
                 "was created by an earlier version of imagegen, so there is no way to check that"
                 " the members use it"
             )
-            option = "--member" if port is Role.PEER else "--client"
-            hint = "To write a CRL that can be checked, repeat an earlier revocation: "
-            hint += f"imagegen certs revoke SPEC {option} NAME"
+            # A name would also select the certificate that has replaced the revoked one.
+            serial = min(pki.get_revoked_at(port))
+            hint = (
+                "To write a CRL that can be checked, name a certificate that is already revoked:"
+                f" imagegen certs revoke SPEC --serial {serial:x}"
+            )
             yield create_note(str(store / name), message, hint)
         else:
             yield from _check_members(_create_revoked_caller(store, pki, port, dial), urls, port)
@@ -83,7 +86,10 @@ def _check_expiry(path: Path, pem: str, now: datetime) -> Iterator[Problem]:
             f"{tense} on {expiry:%Y-%m-%d}; etcd keeps using a CRL after it expires, but other"
             " programs may reject it"
         )
-        hint = "renew it together with its CA: imagegen certs renew SPEC"
+        hint = (
+            "A CRL expires with its CA, so first fix any `certificate-expiry` of the CA. Then run:"
+            " imagegen certs renew SPEC"
+        )
         yield create_warning(str(path), message, hint)
 
 
@@ -111,7 +117,10 @@ def _check_members(revoked: Caller, urls: Mapping[str, str], port: Role) -> Iter
     for member, is_accepted in results.items():
         if is_accepted:
             message = f"accepts revoked certificates: its {crl} is out of date"
-            hint = "Repeat `imagegen certs revoke`, then run the generated script on this member."
+            hint = (
+                "Install the newest CRL with `imagegen apply SPEC --ssh`. Without SSH, see"
+                " `imagegen docs certificates a-member-with-an-old-crl`."
+            )
             yield create_warning(member, message, hint)
         elif is_accepted is None:
             message = f"did not answer, so its {crl} was not checked"

@@ -18,6 +18,7 @@ from imagegen.base.problems import (
 )
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
+from imagegen.documents.plain_config import check_plain_support
 from imagegen.documents.template_faults import check_templates
 from imagegen.inputs.load import LoadedSpec, collect_notes
 from imagegen.inputs.options import Options
@@ -44,7 +45,12 @@ from imagegen.output.store_guard import (
     report_new_store,
     warn_of_shared_addresses,
 )
-from imagegen.output.version_changes import OTHER_VERSION, list_spec_changes, note_other_version
+from imagegen.output.version_changes import (
+    OTHER_VERSION,
+    is_of_other_version,
+    list_spec_changes,
+    note_other_version,
+)
 from imagegen.store.identity import build_record
 from imagegen.store.last_build import Choices, LastBuild
 from imagegen.store.program_faults import check_member_programs
@@ -142,7 +148,10 @@ def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltClus
     is_first, seed_changes = not session.existing, tuple(_compare_seeds(session, plan))
     packaged, problems = plan.packaged, (*plan.problems, *move_orphaned_output(session))
     if not session.options.new_cluster:
-        problems += tuple(note_other_version(plan.prepared.cluster, session.last_build))
+        is_partial = is_of_other_version(plan.build)
+        problems += tuple(
+            note_other_version(session, plan.prepared.cluster, needs_build=is_partial)
+        )
     lacks_files = bool(session.loaded.site_errors or session.loaded.missing_secrets)
     if lacks_files:  # only a restore gets this far, and it does not need seeds
         problems += (_warn_of_old_seeds(session),)
@@ -183,6 +192,8 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
     loaded, options, stored = session.loaded, session.options, session.existing
     if not keeps_machines:
         raise_errors(session.find_missing_secrets())
+        if options.start:
+            check_plain_support(loaded.spec, "--from-snapshot")
     previous = read_manifest(session.directory)
     check_store_matches(previous, session.store, options)
     prepared = prepare_with_store(session, options, stored)

@@ -37,7 +37,8 @@ def apply_choices(spec: Spec, options: Options, last: Choices) -> Options:
     """
     last = _forget(last, options.forget)
     has_spec_targets = options.targets is None and bool(spec.targets)
-    has_secrets = resolve_secrets(spec, options) is not None or spec.is_plain
+    is_unusable = spec.is_plain and last.secrets != Secrets.EMBED
+    has_secrets = resolve_secrets(spec, options) is not None or is_unusable
     # The documents keep their way of keys, so that a further target does not change them.
     document_secrets = None if has_spec_targets or has_secrets else last.document_secrets
     targets = {*(options.targets or ()), *(() if has_spec_targets else last.targets)}

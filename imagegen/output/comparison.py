@@ -101,5 +101,8 @@ def compare_cluster(
         files=written,
         uses_terraform=bool(list_managed_members(session)),
         obstacles=tuple(problem for problem in problems if problem.kind == NOT_BUILT),
-        notes=(*note_other_version(prepared.cluster, last), *loaded.note_missing_secrets()),
+        notes=(
+            *note_other_version(session, prepared.cluster, needs_build=True),
+            *loaded.note_missing_secrets(),
+        ),
     )

@@ -246,10 +246,11 @@ def assemble_output(
     written = {str(artifact.path): artifact.data for artifact in artifacts}
     obsolete |= {*FILES, *list_shared_files(last.served)} - written.keys()
     members = {**last.members, **packaged.built}
+    keeps_seeds = any(m.name in members and m.name not in packaged.built for m in cluster.members)
     build = LastBuild(
         members={m.name: members[m.name] for m in cluster.members if m.name in members},
         served=served,
-        imagegen_version=__version__,
+        imagegen_version=last.imagegen_version if keeps_seeds else __version__,
         client_files=summarize_client_files(written, pki),
     )
     output = OutputFiles(directory=session.directory, artifacts=artifacts, obsolete=obsolete)

@@ -12,6 +12,7 @@ from imagegen.documents import guest
 from imagegen.output.changes import Change, compare_member
 from imagegen.output.packaging import PackagedMembers
 from imagegen.output.seed_summary import hide_value
+from imagegen.output.session import Session
 from imagegen.store.last_build import LastBuild, SeedSummary
 
 OTHER_VERSION = "other-version"
@@ -55,19 +56,27 @@ def _list_same_commands(
     return (_BOOTCMD, _RUNCMD) if has_same_runcmd else (_BOOTCMD,)
 
 
-def note_other_version(cluster: Cluster, last: LastBuild) -> Iterator[Problem]:
+def note_other_version(
+    session: Session, cluster: Cluster, *, needs_build: bool
+) -> Iterator[Problem]:
     """Report that the seeds differ from the last ones even if the spec has not changed."""
+    last = session.last_build
     if not is_of_other_version(last):
         return
     message = (
         f"another version of imagegen ({last.imagegen_version or '0.6.0 or earlier'}) made the last"
         " build, so the seeds differ even with the same spec"
     )
-    is_recorded = all(item.seed and item.seed.command_inputs for item in last.members.values())
-    if cluster.spec.extra_user_data.get("bootcmd") and not is_recorded:
-        message += ". It is unknown whether your `bootcmd` has changed"
-    hint = (
-        "Read `imagegen docs upgrade-imagegen`. Then update running members, and the store:"
-        "\n  imagegen apply SPEC --ssh\n  imagegen build SPEC --force"
-    )
+    unknown = "templates of scripts"
+    if not all(item.seed and item.seed.command_inputs for item in last.members.values()):
+        unknown = f"`bootcmd` or your {unknown}"
+    message += f". It is unknown whether your {unknown} have changed, if you have any"
+    commands = []
+    if any(session.get_received(m).programs.value != __version__ for m in cluster.members):
+        commands.append("imagegen apply SPEC --ssh")
+    if needs_build:
+        commands.append("imagegen build SPEC --force")
+    hint = "Read `imagegen docs upgrade-imagegen`"
+    if commands:
+        hint = "\n  ".join((f"{hint}. Then, for a running cluster:", *commands))
     yield create_note("", message, hint, kind=OTHER_VERSION)

@@ -57,11 +57,17 @@ def _list_members(record: ClusterRecord) -> Iterator[RecordedMember | MemberAdop
 
 def find_generation(store: Store, cluster_id: int) -> tuple[int, ClusterRecord] | None:
     """Return the number and the record of the newest generation of the cluster with this ID."""
+    for number, record in read_generations(store):
+        if record.cluster_id == cluster_id:
+            return number, record
+    return None
+
+
+def read_generations(store: Store) -> Iterator[tuple[int, ClusterRecord]]:
+    """Yield the number and the record of each readable generation, newest first."""
     for number, folder in reversed(store.list_generations().items()):
         with suppress(ImagegenError, OSError):
-            if (record := read_record(folder / RECORD, store.cluster)).cluster_id == cluster_id:
-                return number, record
-    return None
+            yield number, read_record(folder / RECORD, store.cluster)
 
 
 def remember_running(store: Store, cluster_ids: Iterable[int]) -> None:

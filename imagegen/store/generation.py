@@ -84,7 +84,7 @@ class WrongClusterError(ImagegenError):
 explain_store_errors = partial(
     explain_access_errors,
     action="cannot use the store",
-    hint="The saved data was not changed. Fix this error, then run the command again",
+    hint="The saved data was not changed. Fix this error first",
 )
 
 

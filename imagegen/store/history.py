@@ -212,7 +212,7 @@ def _collect_warnings(warnings: list[Problem], number: int) -> Iterator[None]:
         yield
     except ImagegenError as error:
         hint = (
-            f"Changes recorded only in generation {number} will be missing after the rollback. Run"
-            " `imagegen status SPEC`, then repeat any revocations made in that generation."
+            f"Changes recorded only in generation {number} will be missing after the rollback. If"
+            " it had revocations, get them from the members: imagegen store catch-up SPEC --ssh"
         )
         warnings += (replace(p, hint=hint, severity=Severity.WARNING) for p in error.problems)

@@ -115,7 +115,7 @@ class Store:
                     closing.callback(os.close, lock)
                     if not files.take_lock(lock, wait=wait, shared=read_only):
                         message = "another imagegen process is using this store"
-                        hint = "Wait until it has finished, then run this command again"
+                        hint = "Wait until it has finished"
                         raise ImagegenError(message, where=str(self.path), hint=hint)
                 if not read_only:
                     self._prepare()

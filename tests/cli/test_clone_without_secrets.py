@@ -121,6 +121,9 @@ def test_apply_warns_before_it_replaces_the_password(team, tmp_path):
     assert "backup-password" not in list_kinds(clone.imagegen(*APPLY))
     (clone.folder / SECRET).write_text("another")
     assert "backup-password" in list_kinds(clone.imagegen(*APPLY, "--ssh", "--dry-run"))
+    member_id = f"{clone['b'].server.member_id:x}"
+    replacement = ("member", "replace", "cluster.yaml", "b", "--id", member_id, "--dry-run")
+    assert "backup-password" in list_kinds(clone.imagegen(*replacement))
     assert "backup-password" in list_kinds(clone.imagegen(*APPLY))
 
 

@@ -25,6 +25,7 @@ from imagegen.store.record import MemberAdded, MemberRemoved
 from tests.conftest import EXAMPLES, NOW
 from tests.day2.changed_cluster import make_changed_cluster
 from tests.harness.loopback.cluster import LoopbackCluster
+from tests.harness.simulation.operator import refuse
 from tests.helpers.command import Run, append
 from tests.helpers.guest_root import GuestRoot
 from tests.helpers.releases import archive, elf, install_section
@@ -200,3 +201,10 @@ def test_script_gets_its_configuration_from_the_launcher(tmp_path):
     done = GuestRoot(tmp_path).run(script.data.decode())
     assert done.returncode == 1
     assert done.stderr.startswith("imagegen: a: ")  # it refuses this user or this machine
+
+
+@pytest.mark.parametrize("option", ["--dry-run", "--yes"])
+def test_a_missing_bundle_is_refused_before_any_change(simulated, option):
+    file = f"{{file: etcd-v3.6.18-linux-amd64.tar.gz, sha256: {'a' * 64}}}"
+    append(simulated.path, f"install: {{mode: bundle, bundle: [{file}]}}\n")
+    assert "error: install.bundle[0]" in refuse(simulated, "upgrade", "--ssh", option)

@@ -17,6 +17,7 @@ from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Role
 from imagegen.pki.sign import update_crls
 from tests.conftest import NOW, make_cluster, require_program
+from tests.docs.pages import list_shell_lines, read_section
 from tests.helpers.command import tree
 from tests.helpers.guest_root import GuestRoot
 from tests.helpers.releases import install_section
@@ -240,3 +241,22 @@ def test_bootcmd_is_short(kind):
     site = "extra_user_data: {package_reboot_if_required: true}"
     [command] = render(NEXT + kind + RELEASE + site)["bootcmd"]
     assert len(command.splitlines()) <= 13  # YAML adds two
+
+
+def test_the_console_does_not_call_an_equal_generation_newer(machine):
+    machine.serve(render(SPEC))
+    machine.write(guest.TAKEN, "from-before-a-restore-g1\n")
+    assert not machine.offer(render(SPEC))
+    assert "this seed is not newer" in machine.locate(guest.CONSOLE).read_text()
+
+
+@both_kinds
+def test_the_manuals_steps_free_a_machine_and_keep_each_copy_of_its_data(machine, kind):
+    machine.add_program("sudo", '"$@"')
+    steps = list(list_shell_lines(read_section("seeds", "Use a machine again")))
+    for token in ("first", "second"):
+        machine.serve(render(SPEC + kind, token=token))
+        machine.write(f"{DATA}/db", token)
+        machine.run_commands(steps * 2)
+    copies = machine.locate(DATA).parent.glob("member.old*/db")
+    assert sorted(file.read_text() for file in copies) == ["first", "second"]

@@ -379,3 +379,11 @@ def test_a_first_boot_that_waits_is_stopped_before_its_file_changes(machine, nod
     assert machine.install(node).stderr == ""
     assert "stop imagegen-firstboot.service" in machine.calls
     assert not gate.exists()
+
+
+@pytest.mark.parametrize("has_seed", [False, True])
+def test_the_removal_says_to_detach_a_seed(machine, node, has_seed):
+    machine.install(node)
+    if has_seed:
+        machine.write(guest.TAKEN, "a-g1\n")
+    assert ("Detach the seed" in machine.uninstall().stdout) is has_seed

@@ -54,9 +54,7 @@ ENOUGH: dict[Advice, list[set[Evidence]]] = {
 WORDS = {
     "name": "etcd-1",
     "id": "8e9e05c52164694d",
-    "path": "pki/c/members/etcd-1/peer.pem",
-    "move": "sudo mv -T member member.copy",
-    "keys": " --new-keys",
+    "renewal": "imagegen certs renew SPEC",
     "survivors": suggest_rescue_of_all(["etcd-1"]),
 }
 
@@ -124,7 +122,7 @@ ALLOWED = {
     "imagegen/cli/commands/build.py": r".",
     "imagegen/cli/command_list.py": r"^member (replace|remove) cluster.yaml ",
     "imagegen/cli/help.py": r"^--from-snapshot$",
-    "imagegen/documents/render.py": r"^--from-snapshot$",
+    "imagegen/output/build.py": r"^--from-snapshot$",
     "imagegen/lab/drills.py": r".",
     "imagegen/on_member/firstboot/rule.py": r"^run: imagegen member replace ",
     "imagegen/on_member/firstboot/start_check.py": r"^run: imagegen member replace ",

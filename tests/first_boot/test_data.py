@@ -95,7 +95,7 @@ def test_data_from_before_a_replacement(two: tuple[Member, Member]) -> None:
     member.configure(member_id="f00", earlier_ids=[f"{member.member_id:x}"])
     assert member.start_check() == REFUSED
     assert "old data from before this member was replaced" in member.result["reason"]
-    assert f"Back up {member.data}, empty it" in member.result["hint"]
+    assert "use-a-machine-again" in member.result["hint"]
 
 
 def test_data_of_another_cluster(two: tuple[Member, Member], tmp_path: Path) -> None:

@@ -36,11 +36,17 @@ def format_version(revision: int, key: str, version: int = 1) -> tuple[bytes, by
     return position, encode_fields({1: key.encode(), **({4: version} if version else {})})
 
 
+def _format_member(name: str) -> bytes:
+    """Return a member's entry. A digit stands for a member whose name etcd has not saved."""
+    entry = {"peerURLs": [f"https://192.0.2.{name}:2380"]} if name.isdigit() else {"name": name}
+    return json.dumps(entry).encode()
+
+
 def make_database(
     history: Items, members: str = "abc", meta: Items = (), *, size: int = 6 * PAGE_SIZE
 ) -> bytes:
     """Return a database whose history is in a branch with two leaves. Its header has this size."""
-    names = [(name.encode(), json.dumps({"name": name}).encode()) for name in sorted(members)]
+    names = [(name.encode(), _format_member(name)) for name in sorted(members)]
     halves = [half for half in (history[:1], history[1:]) if half]
     buckets = [
         (b"key", BUCKET.pack(3) if halves else BUCKET.pack(0) + format_leaf(0, ())),

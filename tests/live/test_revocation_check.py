@@ -49,4 +49,4 @@ def test_an_expiring_crl_and_one_that_cannot_be_checked_are_reported(simulated, 
     assert silent.what == "did not answer, so its CRL was not checked"
     expired, old = check(replace(pki, probe=None), now=expiry + timedelta(days=1))
     assert expired.what.startswith("expired on")
-    assert old.hint.endswith("--client NAME")
+    assert int(old.hint.partition("--serial ")[2], 16) in pki.revoked

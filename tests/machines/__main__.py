@@ -38,6 +38,7 @@ from .life import LIFE, restored
 from .own_template import OWN_TEMPLATES
 from .red_hat import RED_HAT
 from .report import Report, Trial
+from .reuse import REUSES
 from .scenario import SCENARIOS as ARRIVALS
 from .sites import SITES
 from .ubuntu import UBUNTU
@@ -54,6 +55,7 @@ WITH_OWN_GUEST = (
     | BORROWED
     | OWN_TEMPLATES
     | CAUSES
+    | REUSES
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 

@@ -4,34 +4,19 @@ import json
 import re
 from functools import partial
 
-from tests.harness.virtual.container import INTERFACE, Container
+from tests.harness.virtual.container import DATA_DISK, INTERFACE, Container
 from tests.harness.virtual.container_cluster import ContainerCluster
-from tests.harness.virtual.host import BootError, TimedOutError, wait_for
 from tests.harness.virtual.testbed import Testbed
 
 from .drill import require
+from .hints import check_repaired, follow_cause, type_hint, wait_for_cause
+from .later_seeds import build_next_generation, start_cluster
 
 
-def wait_for_cause(cluster: ContainerCluster, kind: str) -> dict[str, str]:
-    """Return the first finding, once it is of this kind."""
-    findings = []
-
-    def is_first() -> bool:
-        findings[:] = json.loads(cluster.try_sh("imagegen status --ssh --json").stdout)["problems"]
-        return bool(findings) and findings[0]["kind"] == kind
-
-    try:
-        wait_for(is_first, what=kind, timeout=90)
-    except TimedOutError:
-        raise BootError(f"the first finding is not {kind}: {findings}") from None
-    require("old-store" not in str(findings), f"{findings}")
-    return findings[0]
-
-
-def run_hint(machine: Container, finding: dict[str, str]) -> None:
-    """Run the commands of a hint that are for the member."""
-    (command,) = re.findall(r"`(sudo .*?)`", finding["hint"])
-    machine.sh(command)
+def _follow_first_hint(cluster: ContainerCluster, kind: str) -> dict[str, str]:
+    finding = wait_for_cause(cluster, kind)
+    type_hint(cluster, finding["where"], finding["hint"])
+    return finding
 
 
 def boot_with_files(cluster: ContainerCluster, name: str, files: dict[str, str]) -> Container:
@@ -44,9 +29,9 @@ def fewer_modules(testbed: Testbed, **settings: object) -> str:
     with ContainerCluster(testbed, 1, **settings) as cluster:
         cluster.imagegen("build")
         modules = {"etc/cloud/cloud.cfg.d/99-few.cfg": "cloud_config_modules: [apt_configure]"}
-        machine = boot_with_files(cluster, "demo-1", modules)
+        boot_with_files(cluster, "demo-1", modules)
         cluster.wait_for_boots()
-        run_hint(machine, finding := wait_for_cause(cluster, "never-started"))
+        finding = _follow_first_hint(cluster, "never-started")
         cluster.wait_until_healthy()
     return finding["what"]
 
@@ -78,7 +63,7 @@ def scrubbed_and_replaced(testbed: Testbed) -> str:
         machine.sh("systemctl stop etcd; rm -r /var/lib/etcd/member")
         cluster.imagegen("member replace cluster.yaml demo-3")
         cluster.reboot_with(cluster.get_seed("demo-3"), 2)
-        run_hint(machine, finding := wait_for_cause(cluster, "ignored-seed"))
+        finding = _follow_first_hint(cluster, "ignored-seed")
         cluster.reboot_with(None, 2)
         cluster.imagegen("member replace cluster.yaml demo-3 --wait 3m")
         cluster.wait_until_healthy()
@@ -95,7 +80,7 @@ def cloned_for_new_member(testbed: Testbed, **settings: object) -> str:
         cluster.imagegen("member add cluster.yaml demo-4")
         clone = cluster.boot(cluster.get_seed("demo-4"), original=cluster.machines[2])
         clone.wait_for_success("true")
-        run_hint(clone, finding := wait_for_cause(cluster, "foreign-data"))
+        finding = _follow_first_hint(cluster, "foreign-data")
         cluster.reboot_with(None, 3)
         cluster.imagegen("member add cluster.yaml demo-4 --wait 3m")
         cluster.wait_until_healthy()
@@ -114,10 +99,10 @@ def rolled_back(testbed: Testbed) -> str:
             cluster.etcdctl(f"put key {number}")
         machine.sh("systemctl stop etcd; rm -r /var/lib/etcd/member; mv /old /var/lib/etcd/member")
         cluster.reboot_with(None, 2)
-        run_hint(machine, finding := wait_for_cause(cluster, "old-disk"))
+        finding = _follow_first_hint(cluster, "old-disk")
         rescue, replacement = re.findall(r"`(imagegen .*?)`", finding["hint"])
         cluster.sh(f"{rescue} --ssh; {replacement}".replace("SPEC", "cluster.yaml"))
-        run_hint(machine, wait_for_cause(cluster, "old-disk"))
+        _follow_first_hint(cluster, "old-disk")
         cluster.reboot_with(cluster.get_seed("demo-3"), 2)
         cluster.imagegen("member replace cluster.yaml demo-3 --wait 3m")
         cluster.wait_until_healthy()
@@ -125,7 +110,62 @@ def rolled_back(testbed: Testbed) -> str:
     return finding["what"]
 
 
+def edited_directory(testbed: Testbed) -> str:
+    """Change the data directory in the spec, then on all members, and reboot them together."""
+    with ContainerCluster(testbed, 3) as cluster:
+        start_cluster(cluster)
+        cluster.spec["data_disk"] = {"device": DATA_DISK}
+        check_repaired(cluster)
+        require("on the member" not in cluster.imagegen("diff --ssh").lower(), "it advises an edit")
+        edit = "sudo sed -i '/^ETCD_DATA_DIR=/s,$,/data,' /etc/default/etcd"
+        cluster.type_on("demo-1", edit)
+        follow_cause(cluster, "unsafe-setting", "demo-1")
+        check_repaired(cluster)
+        for machine in cluster.machines:
+            cluster.type_on(machine.name, edit)
+        cluster.reboot()
+        for machine in cluster.machines:
+            machine.wait_for_text("ETCD_DATA_DIR is not")
+            machine.sh("test ! -e /var/lib/etcd/data")
+        for machine in cluster.machines:
+            finding = follow_cause(cluster, "unsafe-setting", machine.name)
+        check_repaired(cluster)
+    return finding["what"]
+
+
+def restored_plain(testbed: Testbed) -> str:
+    """Restore plain members over SSH, apply a guarded spec, and take their data out of sight."""
+    settings = {"first_boot": "plain", "token": "first", "pki": {"layout": "lab"}}
+    with ContainerCluster(testbed, 3, **settings) as cluster:
+        start_cluster(cluster)
+        cluster.imagegen("snapshot save cluster.yaml saved.db")
+        cluster.spec["token"] = "second"
+        cluster.imagegen("snapshot restore cluster.yaml saved.db --ssh --yes")
+        cluster.sh("imagegen build --force; imagegen diff --ssh --exit-code")
+        check_repaired(cluster)
+
+        cluster.spec["first_boot"] = "guarded"
+        cluster.imagegen("apply --ssh --yes")
+        hide = "sudo systemctl stop etcd; sudo mv /var/lib/etcd/member /var/lib/hidden"
+        for machine in cluster.machines:
+            cluster.type_on(machine.name, f"{hide}; sudo systemctl start --no-block etcd")
+            machine.wait_for_text("used to contain data")
+            cluster.type_on(machine.name, "sudo mv -T /var/lib/hidden /var/lib/etcd/member")
+        for machine in cluster.machines:
+            follow_cause(cluster, "unreachable", machine.name)
+        check_repaired(cluster)
+
+        require("`generation`" in cluster.imagegen("diff --ssh"), "the conversion is not named")
+        build_next_generation(cluster)
+        cluster.reboot(with_new_seeds=True)
+        check_repaired(cluster)
+        cluster.imagegen("diff --ssh --exit-code")
+    return "they kept their start check, and a new generation made them guarded"
+
+
 CAUSES = {
+    "edited-directory": edited_directory,
+    "restored-plain": restored_plain,
     "fewer-modules": fewer_modules,
     "fewer-modules-plain": partial(fewer_modules, first_boot="plain"),
     "second-address": second_address,

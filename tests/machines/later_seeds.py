@@ -16,6 +16,7 @@ from tests.helpers.git import export
 
 from .drill import require
 from .events import CLIENTS, RELEASE_0_6, RELEASE_0_7, SITE, change_members, check_unchanged
+from .hints import list_findings, type_hint
 
 _DESCRIBE = "sha256sum /etc/etcd/* /etc/default/etcd /etc/passwd; readlink /etc/localtime"
 _OTHER_USE = {
@@ -248,7 +249,8 @@ def hidden_data(testbed: Testbed, *, first_boot: str) -> str:
         _check_skipped(cluster, _build_other_seed(cluster))
         cluster.reboot_with(cluster.get_seed("demo-1"))
         for machine in cluster.machines:
-            machine.sh("\n".join(list_shell_lines(read_section("seeds", "Hidden data"))))
+            [hint, *_] = (f["hint"] for f in list_findings(cluster) if f["where"] == machine.name)
+            type_hint(cluster, machine.name, hint)
         check_unchanged(cluster)
     return "all three refused, and served once the data was moved"
 

@@ -19,7 +19,7 @@ RELEASE = install_section("3.6.18")
 RHEL = f"{SPEC}distribution: rhel-10\nnetwork: {{prefix: 24}}\n{RELEASE}"
 
 
-@pytest.mark.parametrize("version", ["0.6.0", "0.7.0"])
+@pytest.mark.parametrize("version", ["0.6.0", "0.7.0", "0.8.0"])
 @pytest.mark.parametrize("layout", ["separate", "shared"])
 def test_the_job_turns_red_only_for_a_changed_spec(version, layout, tmp_path):
     job = commit_and_clone(
@@ -78,3 +78,22 @@ def test_a_nic_needs_a_name_only_if_network_config_is_delivered(target, status, 
     for command in ("check", "build"):
         run = Run(command, cwd=tmp_path)
         assert run.status == status, run.err
+
+
+def test_a_build_of_one_member_does_not_turn_the_job_red(tmp_path):
+    put_in_place("0.7.0", "shared", tmp_path)
+    assert Run("build", "--member", "a", "--force", "--now", NOW, cwd=tmp_path).status == 0
+    run = Run(*DIFF, cwd=tmp_path)
+    assert (run.status, "other-version" in list_kinds(run.err)) == (0, True), run.out
+    assert "unknown whether your `bootcmd` or your templates" in run.err
+
+
+def test_a_build_advises_only_the_steps_that_are_left(tmp_path):
+    put_in_place("0.7.0", "lab", tmp_path)
+    build = ("build", "--force", "--now", NOW)
+    assert "imagegen apply" in Run(*build, "--dry-run", cwd=tmp_path).err
+    assert Run("apply", "--now", NOW, cwd=tmp_path).status == 0
+    run = Run(*build, cwd=tmp_path)
+    assert "other-version" in list_kinds(run.err)
+    assert "imagegen apply" not in run.err
+    assert "imagegen build" not in run.err

@@ -18,6 +18,7 @@ from imagegen.cli.inputs import OUT, PKI, load_spec_and_options
 from imagegen.cli.rollout import open_rollout
 from imagegen.day2.data.restore import (
     RestoreScripts,
+    check_restore,
     prepare_restore,
     restore_over_ssh,
     save_running_data,
@@ -64,8 +65,8 @@ def restore(
 
     The machines form a new cluster with new IDs and the same certificates; the old cluster does not
     need a quorum. Writes after the snapshot are lost. Each machine keeps its old data until you
-    delete it, and a cluster that still answers is saved beside FILE first. Until every member has
-    the snapshot, the same command continues the restore.
+    delete it, and a cluster that still answers is saved beside FILE first. After an interruption,
+    `imagegen status` prints what is left to do.
     """
     if not (yes or dry_run or sys.stdin.isatty()):
         raise typer.BadParameter("without a terminal, this command requires --yes")
@@ -80,6 +81,7 @@ def restore(
         return
     with reach_cluster(loaded.spec, pki, ssh=ssh) as who:
         review = review_restore(loaded, options, request, who)
+        check_restore(loaded, options, review)
         _show_and_ask(review, yes=yes or dry_run)
         if not dry_run:
             save_running_data(loaded, options, review, who, print_message)
@@ -97,6 +99,7 @@ def _restore_over_ssh(
 ) -> None:
     with open_rollout(drop_token(loaded), options, yes=True, as_json=False) as rollout:
         review = review_restore(loaded, options, request, rollout.who)
+        check_restore(loaded, options, review)
         _show_and_ask(review, yes=yes)
         restore_over_ssh(
             rollout,
@@ -114,7 +117,7 @@ def _show_and_ask(review: RestoreReview, *, yes: bool) -> None:
     """Print the snapshot beside the running cluster, and what is lost. Then ask."""
     snapshot, contents = review.start.snapshot, review.contents
     print_message(f"{snapshot.path}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
-    rows = [_format_row("snapshot", contents.revision, contents.keys, contents.members)]
+    rows = [_format_row("snapshot", contents.revision, contents.keys, contents.member_labels)]
     for cluster in review.running:
         label = "running"
         if len(review.running) > 1:

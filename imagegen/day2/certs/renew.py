@@ -43,7 +43,7 @@ from imagegen.pki.model import (
     Role,
 )
 from imagegen.pki.pem import parse_certificates
-from imagegen.pki.sign import name_crls, renew_authority, resign_crls
+from imagegen.pki.sign import name_crls, renew_authority, resign_crls, update_crls
 from imagegen.store.earlier import has_trusted_issuers, list_earlier_authorities
 from imagegen.store.received import compute_digest
 from imagegen.store.runs import Run, Task, repeat_option
@@ -231,6 +231,7 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
         revoked_keys=session.store.list_revoked_keys(pki),
     )
     pki, token_lines, token_warnings = _renew_token_key(cluster, issued.pki, request, names)
+    pki = _extend_crls(session, pki)
     if request.publish:
         pki = _name_crls(session, pki)
     raise_errors(certificates.find_certificate_faults(cluster, stored, pki, now))
@@ -275,15 +276,40 @@ def _name_crls(session: Session, pki: Pki) -> Pki:
     return replace(named, ca=pki.ca, peer_ca=pki.peer_ca)
 
 
+def _extend_crls(session: Session, pki: Pki) -> Pki:
+    """Sign each CRL again that expires before its CA, because the operator has renewed that CA."""
+    imported, options = session.loaded.imported, session.options
+    if not imported:
+        return pki
+    signing, outdated = imported.add_keys(pki), {}
+    for port, text in ((Role.SERVER, pki.crl_pem), (Role.PEER, pki.peer_crl_pem)):
+        authority = signing.get_authority_of(port)
+        if text and (authority.key_pem or authority.external_key):
+            expiry = x509.load_pem_x509_crl(text.encode()).next_update_utc
+            if expiry and expiry < _get_signer(authority).not_valid_after_utc:
+                outdated[port] = pki.get_revoked_at(port)
+    extended = update_crls(
+        signing,
+        outdated,
+        cluster=session.spec.cluster,
+        now=options.now.replace(microsecond=0),
+        passphrase=options.passphrase,
+    )
+    return replace(extended, ca=pki.ca, peer_ca=pki.peer_ca)
+
+
 def renew_authorities(
     loaded: LoadedSpec, pki: Pki, request: RenewalRequest, options: Options, threshold: timedelta
 ) -> tuple[Pki, list[str]]:
     """Renew each CA that expires within ``threshold``. Return the PKI and a line for each."""
     now, passphrase = options.now.replace(microsecond=0), options.passphrase
     lines, problems = [], []
+    imports = loaded.imported or ImportedPki()
+    imported = {ca.name: ca for ca in (imports.ca, imports.peer_ca) if ca}
     for authority in pki.authorities:
         expiry, hint = _get_signer(authority).not_valid_after_utc, ""
-        if loaded.imported and loaded.imported.find_authority(authority):
+        if own := imported.get(authority.name):  # its file may already have been renewed
+            expiry = _get_signer(own).not_valid_after_utc
             hint = "Set a new CA in pki.imports, then run `imagegen build SPEC --reissue --force`"
         elif request.members or request.clients:
             hint = "Renew all certificates together: run `imagegen certs renew SPEC`"

@@ -50,7 +50,7 @@ from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 from imagegen.pki.model import CertificateAuthority, Leaf, Pki, RenewedLeaves, Role, Rotation
 from imagegen.pki.passphrase import get_known
 from imagegen.pki.sign import PROBE, Signer, create_authority, resign_crls
-from imagegen.store.runs import Task
+from imagegen.store.runs import ROTATION
 from imagegen.store.store import Store
 
 STEPS = {
@@ -58,8 +58,6 @@ STEPS = {
     2: "use certificates from the new CA",
     3: "trust only the new CA",
 }
-#: Without further options, this command repeats the present step.
-TASK = Task(command="certs rotate-ca")
 
 
 @frozen
@@ -151,7 +149,7 @@ def rotate_over_ssh(
 
 def _plan_change(session: Session, plan: RotationPlan) -> ChangePlan:
     updates = list(_list_updates(plan, session)) if plan.step else []
-    return plan_scripts(session, TASK, updates, plan.directory, pki=plan.pki)
+    return plan_scripts(session, ROTATION, updates, plan.directory, pki=plan.pki)
 
 
 def _list_updates(plan: RotationPlan, session: Session) -> Iterator[MemberUpdate]:
@@ -216,7 +214,7 @@ def _choose_ca(pki: Pki, name: str | None, loaded: LoadedSpec, *, go_on: bool) -
                 f"cannot be rotated yet: the rotation of {rotation.name} is still at step"
                 f" {rotation.step}",
                 where=name,
-                hint="Finish that rotation first: run `imagegen certs rotate-ca SPEC --next`",
+                hint="Finish that rotation first. `imagegen certs rotate-ca SPEC` shows how",
             )
         return rotation.name
     if go_on:
@@ -336,7 +334,10 @@ def _check_step(
     rotation = pki.rotation
     assert rotation is not None  # tells mypy that a rotation is in progress
     caller, signer = who(store.path), _get_authority(pki, rotation.name)
-    hint = f"Run the member's script for step {rotation.step}. To skip this check, add --offline"
+    hint = (
+        f"Finish step {rotation.step} with `{ROTATION}`, or run the member's script. If you have"
+        " done that, but imagegen cannot reach the member, add --offline"
+    )
     with store.make_scratch_directory() as folder:
         by_signer = _create_caller(caller, folder / "signer", pki, signer, options)
         by_other = _create_caller(caller, folder / "other", pki, rotation.other, options)

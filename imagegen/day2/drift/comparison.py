@@ -35,13 +35,18 @@ from imagegen.live.old_store import judge_store
 from imagegen.output.prepare import read_saved
 from imagegen.output.session import Session
 from imagegen.pki.pem import parse_certificates
+from imagegen.specification.first_boot import FirstBoot
 from imagegen.store.received import Item, Received, compute_digest
 from imagegen.store.store import Store
 
 _UNITS = (guest.ETCD_DROPIN, guest.ETCD_UNIT)
 _COPY_UNIT = (
     "copy the file from the member's user-data, which `imagegen render SPEC --member NAME` prints."
-    " Then run `systemctl daemon-reload` on the member, and restart its etcd"
+    " Then run: imagegen apply SPEC --ssh --restart --member NAME"
+)
+_BECOME_GUARDED = (
+    "set `first_boot: plain` in the spec. To convert the member instead, raise its `generation`,"
+    " build, and boot it with the new seed: see `imagegen docs seeds`"
 )
 
 
@@ -84,6 +89,7 @@ def compare_members(session: Session, survey: Survey) -> MemberComparison:
             continue
         sources = session.get_sources(member, prepared.pki)
         pair = create_pair(sources, state, session.get_received(member), session.store)
+        pair = replace(pair, all_states=survey.states.values())
         found = list(compare_member(pair, _list_fetched_paths(pair, expected, now)))
         if signs := judge_store(expected, history, {member.name: state.read_traces(cluster)}):
             found = _blame_store(pair, signs[0], found)
@@ -174,9 +180,15 @@ def compare_member(pair: MemberPair, fetched: Container[str] = ()) -> Iterator[D
 def _check_seed_script(pair: MemberPair) -> Iterator[Difference]:
     present = pair.state.report["files"]
     missing = [path for path in (guest.SEED_SCRIPT, guest.SEED_DROPIN) if path not in present]
-    if missing and guest.EXISTING not in present and not pair.sources.templates.has_old_programs:
+    if guest.EXISTING in present or pair.sources.templates.has_old_programs:
+        return
+    has_check = b"may_start" in pair.state.read(guest.SEED_DROPIN)
+    if missing:
         what = "is missing, so a seed could replace the member's files"
         yield pair.differ(DifferenceKind.FILE, missing[0], what, APPLY)
+    elif pair.state.first_boot is FirstBoot.PLAIN and not has_check:
+        what = "lacks the check that keeps etcd from starting without its data"
+        yield pair.differ(DifferenceKind.FILE, guest.SEED_DROPIN, what, APPLY)
 
 
 def _check_purge_guard(pair: MemberPair) -> Iterator[Difference]:
@@ -196,16 +208,22 @@ def _compare_file(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
     if item.path == guest.ETCD_DEFAULTS:
         return  # its settings are compared one by one
     if file is None:
-        # Plain members never have the program, and the scripts of 0.2.0 cannot install that file.
-        is_needless = item.path == guest.PROGRAM and pair.sources.cluster.spec.is_plain
-        is_needless |= item.path == guest.NEEDRESTART and pair.sources.templates.has_old_programs
-        if not is_needless:
-            yield pair.differ(DifferenceKind.FILE, item.path, "is missing", APPLY)
+        yield from _report_missing_file(pair, item.path)
         return
     is_same_program = file["program"] and item.data.startswith(f"{file['program']},".encode())
     if not is_same_program and file["digest"] != compute_digest(item.data):
         what = f"differs from {item.file.description}, as imagegen would write it"
         yield pair.differ(DifferenceKind.FILE, item.path, what, APPLY)
+
+
+def _report_missing_file(pair: MemberPair, path: str) -> Iterator[Difference]:
+    if path == guest.NEEDRESTART and pair.sources.templates.has_old_programs:
+        return  # the scripts of 0.2.0 cannot install that file
+    if path != guest.PROGRAM or pair.state.first_boot is FirstBoot.GUARDED:
+        yield pair.differ(DifferenceKind.FILE, path, "is missing", APPLY)
+    elif not pair.sources.cluster.spec.is_plain:
+        what = "is missing, because this member has booted with `first_boot: plain`"
+        yield pair.differ(DifferenceKind.FILE, path, what, _BECOME_GUARDED)
 
 
 def _compare_unit(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
@@ -215,13 +233,16 @@ def _compare_unit(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
     if not given.value or digest == given.value:
         return
     # An upgrade from a package to a release writes the other form.
-    forms = [item.encoded, render_etcd_dropin(pair.sources, of_release=True)]
+    kind = pair.state.first_boot
+    forms = [item.encoded, render_etcd_dropin(pair.sources.with_first_boot(kind), of_release=True)]
     with suppress(ValueError):
         if parse_unit(pair.state.read(item.path).decode()) in map(parse_unit, forms):
             return
     # Another unit than the member's own may need programs that the member lacks.
     is_known = compute_digest(item.data) == given.value
     remedy = APPLY if is_known and not pair.sources.templates.has_old_programs else _COPY_UNIT
+    if not is_known and kind != pair.sources.cluster.spec.first_boot:
+        remedy = f"set `first_boot: {kind}` in the spec, because this member has booted that way"
     what = "was changed on the member" if digest else "is missing"
     yield pair.differ(DifferenceKind.FILE, item.path, what, remedy)
 

@@ -15,41 +15,66 @@ from imagegen.day2.drift.difference import (
     DifferenceKind,
     MemberPair,
 )
+from imagegen.day2.drift.reports import MemberState
 from imagegen.documents import guest
 from imagegen.documents.member_files import FileKind, RenderedFile
 from imagegen.live.machine_check import MemberStamp
+from imagegen.live.renewal_advice import is_member_imported
 from imagegen.pki.chain import format_ca_name
 from imagegen.pki.pem import parse_certificates
 from imagegen.store.earlier import list_all_authorities
 from imagegen.store.received import Item, compute_digest
+from imagegen.store.runs import ROTATION
 
-_ROTATE = "imagegen certs rotate-ca SPEC --ssh"
 _RENEW = "imagegen certs renew SPEC --ssh --member NAME"
+_DELIVER = "imagegen certs renew SPEC --before 0 --ssh"
 
 
 def compare_credentials(pair: MemberPair, files: Sequence[RenderedFile]) -> Iterator[Difference]:
-    """Compare the files of these kinds. A member needs its certificates before it needs its CAs."""
+    """Compare the files of these kinds. A member's CAs must always trust its certificates."""
     by_kind = {kind: [item for item in files if item.file.kind is kind] for kind in FileKind}
-    leaves = list(_compare_leaves(pair, by_kind[FileKind.CERTIFICATE], by_kind[FileKind.KEY]))
-    is_reverted = bool(leaves) and _is_back_at_seed(pair, by_kind[FileKind.CERTIFICATE])
-    if is_reverted:
-        leaves = [replace(leaf, remedy=APPLY) for leaf in leaves]
-    yield from leaves
+    certificates = by_kind[FileKind.CERTIFICATE]
+    leaves = list(_compare_leaves(pair, certificates, by_kind[FileKind.KEY]))
+    wrong_cas = [item for item in by_kind[FileKind.CA] if not _has_same_cas(pair.state, item)]
     remedy = APPLY
     if pair.sources.pki.rotation:
-        remedy = _ROTATE
-    elif leaves and not is_reverted:
+        remedy = str(ROTATION)
+    elif _is_back_at_seed(pair, certificates) or _has_fallen_behind(pair, wrong_cas):
+        leaves = [replace(leaf, remedy=APPLY) for leaf in leaves]
+    elif leaves:
         remedy = f"first correct the member's certificates, then run: {APPLY}"
+    yield from leaves
     for item in by_kind[FileKind.CA]:
         yield from _compare_authorities(pair, item, remedy)
     for item in by_kind[FileKind.CRL]:
-        yield from _compare_crl(pair, item, remedy)
+        yield from _compare_crl(pair, item, remedy if wrong_cas else APPLY)
+
+
+def _has_same_cas(state: MemberState, item: RenderedFile) -> bool:
+    return {*state.read_certificates(item.path)} == {*parse_certificates(item.encoded)}
+
+
+def _has_fallen_behind(pair: MemberPair, wrong_cas: Sequence[RenderedFile]) -> bool:
+    """Tell whether the member has only earlier CAs, although the cluster uses those of the store.
+
+    Without that evidence, new CAs and certificates at once could lock out clients and peers.
+    """
+    for item in wrong_cas:
+        known = list_all_authorities(pair.store, pair.sources.pki)
+        if any(ca not in known for ca in pair.state.read_certificates(item.path)):
+            return False
+        given = pair.received.files.get(item.path, Item())
+        had_them = given.confirmed and given.value == compute_digest(item.data)
+        users = sum(_has_same_cas(state, item) for state in pair.all_states)
+        if not had_them and 2 * users <= len(pair.sources.cluster.members):
+            return False
+    return bool(wrong_cas)
 
 
 def _is_back_at_seed(pair: MemberPair, certificates: Iterable[RenderedFile]) -> bool:
     """Tell whether cloud-init has replaced the member's certificates with those of its seed."""
     stamp = MemberStamp.parse(pair.state.read(guest.STAMP).decode(errors="replace"))
-    if stamp.command or pair.sources.pki.rotation:
+    if stamp.command:
         return False
     changed = [
         item
@@ -65,12 +90,13 @@ def _is_back_at_seed(pair: MemberPair, certificates: Iterable[RenderedFile]) -> 
 def _compare_leaves(
     pair: MemberPair, certificates: Iterable[RenderedFile], keys: Iterable[RenderedFile]
 ) -> Iterator[Difference]:
-    remedy = _ROTATE if pair.sources.pki.rotation else _RENEW
-    for key in keys:
-        if (digest := pair.state.get_digest(key.path)) != compute_digest(key.data):
-            remedy = f"{_RENEW} --new-keys"
-            what = "is not the key in the store" if digest else "is missing"
-            yield pair.differ(DifferenceKind.KEY, key.path, what, remedy)
+    wrong_keys = [
+        key for key in keys if pair.state.get_digest(key.path) != compute_digest(key.data)
+    ]
+    remedy = _choose_renewal(pair, wrong_keys)
+    for key in wrong_keys:
+        what = "is not the key in the store" if pair.state.get_digest(key.path) else "is missing"
+        yield pair.differ(DifferenceKind.KEY, key.path, what, remedy)
     for item in certificates:
         wanted, present = parse_certificates(item.encoded), pair.state.read_certificates(item.path)
         if present != wanted:
@@ -78,6 +104,17 @@ def _compare_leaves(
             if present:
                 what = f"is not the certificate in the store: {_describe_leaf(present[0])}"
             yield pair.differ(DifferenceKind.CERTIFICATE, item.path, what, remedy)
+
+
+def _choose_renewal(pair: MemberPair, wrong_keys: Sequence[RenderedFile]) -> str:
+    """Return the command that gives a member the certificates and keys of the store."""
+    if is_member_imported(pair.sources.cluster.spec, pair.sources.member.name):
+        # A renewal delivers only the keys that the store has replaced.
+        is_replaced = all(pair.received.may_have_other(key.path, key.data) for key in wrong_keys)
+        return _DELIVER if is_replaced else APPLY
+    if wrong_keys:
+        return f"{_RENEW} --new-keys"
+    return str(ROTATION) if pair.sources.pki.rotation else _RENEW
 
 
 def _describe_leaf(certificate: x509.Certificate) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from enum import StrEnum
 
 from imagegen.base.values import frozen
@@ -65,6 +65,8 @@ class MemberPair:
     #: What imagegen has given it over time, and the store with the earlier certificates.
     received: Received
     store: Store
+    #: The reports of all members that were asked.
+    all_states: Collection[MemberState] = ()
 
     def differ(self, kind: DifferenceKind, subject: str, what: str, remedy: str) -> Difference:
         """Create a difference of this member."""

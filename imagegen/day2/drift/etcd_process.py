@@ -17,17 +17,24 @@ from imagegen.day2.drift.difference import (
 from imagegen.documents import guest
 from imagegen.etcd.variables import REFUSED, SETTINGS
 from imagegen.etcd.versions import Version
+from imagegen.live.findings.versions import suggest_spec_version
 from imagegen.on_member.common.contract import ProcessReport
+from imagegen.on_member.common.hazards import DIRECTORIES, suggest_undoing
 from imagegen.output.changes import FIRST_START, IDENTITY
 from imagegen.store.received import Item
 
+_RESTART = "imagegen apply SPEC --ssh --restart --member NAME"
 _CORRECT_UNIT = (
     "remove it from etcd's unit, if `systemctl cat etcd` on the member shows it. Then run:"
-    " imagegen apply SPEC --ssh --restart --member NAME"
+    f" {_RESTART}"
 )
-_KEEP_IDENTITY = (
-    "change the value back, in the spec or on the member. A new value needs a new machine: see"
-    " `imagegen docs maintenance members`"
+_FIND_CAUSE = "find the cause: imagegen status SPEC --ssh"
+_REVERT_SPEC = (
+    "change the spec back. A new value needs a new machine: see `imagegen docs maintenance members`"
+)
+_KEEP_DIRECTORY = (
+    "etcd already writes to this directory, so do not change it back. Put it into the spec, or"
+    " replace the member: see `imagegen docs maintenance members`"
 )
 
 
@@ -54,12 +61,30 @@ def compare_settings(pair: MemberPair) -> Iterator[Difference]:
 def _judge_setting(pair: MemberPair, name: str) -> tuple[DifferenceKind, str]:
     """Return the kind and the remedy for a setting that differs."""
     if name in IDENTITY:
-        return DifferenceKind.SETTING, _KEEP_IDENTITY
-    if name in CRL_SETTINGS.values() and name not in pair.settings:
+        return DifferenceKind.SETTING, _advise_on_identity(pair, name)
+    cluster = pair.sources.cluster
+    has_stores_crl = pair.state.settings.get(name) in (cluster.crl_path, cluster.peer_crl_path)
+    if name in CRL_SETTINGS.values() and name not in pair.settings and has_stores_crl:
         return DifferenceKind.OLD_STORE, CATCH_UP
     if name in pair.settings or name in pair.received.settings:
         return DifferenceKind.SETTING, APPLY
     return DifferenceKind.UNKNOWN_SETTING, REMOVE_UNKNOWN
+
+
+def _advise_on_identity(pair: MemberPair, name: str) -> str:
+    """Return the remedy for a name, a peer URL or a directory. It depends on what was edited."""
+    saved, etcd = pair.state.settings.get(name, ""), pair.state.report["etcd"]
+    if not etcd:
+        return _FIND_CAUSE
+    if (running := etcd["settings"].get(name, "")) != saved:
+        return suggest_undoing(name, running)
+    delivered = pair.received.settings.get(name, Item())
+    is_seed_known = "ETCD_NAME" in pair.received.settings
+    if saved in delivered.possible_values or not is_seed_known:
+        return _REVERT_SPEC
+    if name in DIRECTORIES:
+        return _KEEP_DIRECTORY
+    return f"{suggest_undoing(name, delivered.value)}. Then run: {_RESTART}"
 
 
 def _may_keep(pair: MemberPair, name: str, value: str) -> bool:
@@ -78,10 +103,9 @@ def compare_services(pair: MemberPair) -> Iterator[Difference]:
     if etcd := report["etcd"]:
         yield from _compare_process(pair, etcd)
     else:
-        remedy = "find the cause: imagegen status SPEC"
-        yield pair.differ(DifferenceKind.SERVICE, "etcd", "is not running", remedy)
+        yield pair.differ(DifferenceKind.SERVICE, "etcd", "is not running", _FIND_CAUSE)
     if "etcd" not in report["enabled_units"]:
-        remedy = "run this on the member: systemctl enable etcd"
+        remedy = "run this on the member: `sudo systemctl enable etcd`"
         yield pair.differ(DifferenceKind.SERVICE, "etcd", "does not start at boot", remedy)
     timers = {guest.BACKUP_TIMER: spec.backup, guest.RENEWAL_TIMER: spec.renewal}
     installed = (path for path, section in timers.items() if section and path in report["files"])
@@ -98,7 +122,7 @@ def _compare_process(pair: MemberPair, etcd: ProcessReport) -> Iterator[Differen
     with suppress(ValueError):  # the version is not known
         if not spec.allows_etcd(Version.parse(etcd["version"])):
             what = f"is version {etcd['version']}, but the spec asks for {spec.etcd_version}"
-            remedy = "correct the spec, or run: imagegen upgrade SPEC --ssh"
+            remedy = f"{suggest_spec_version(spec)} --ssh"
             yield pair.differ(DifferenceKind.VERSION, "etcd", what, remedy)
     if etcd["arguments"]:
         what = f"runs with the arguments {' '.join(etcd['arguments'])}"

@@ -32,11 +32,15 @@ def add_repairs(update: MemberUpdate, repairs: Sequence[Difference]) -> MemberUp
         return [difference.subject for difference in repairs if difference.kind in kinds]
 
     unset = [name for name in select(DifferenceKind.SETTING) if not update.settings.get(name)]
-    files = list_member_files(update.sources.cluster)
+    removed = dict.fromkeys((*unset, *select(DifferenceKind.UNKNOWN_SETTING)), "")
+    files = list(list_member_files(update.sources.cluster))
+    paths = select(*_INSTALLED)
+    # A script installs a key only together with its certificate.
+    paths += [file.path for file in files if file.key in paths]
     return replace(
         update,
-        settings={**update.settings, **dict.fromkeys(select(DifferenceKind.UNKNOWN_SETTING), "")},
-        repaired_paths=select(*_INSTALLED),
+        settings={**update.settings, **removed},
+        repaired_paths=paths,
         wrong_permissions=[
             file for file in files if file.path in select(DifferenceKind.PERMISSIONS)
         ],

@@ -31,6 +31,7 @@ from imagegen.on_member.common.contract import MemberReport, ReportConfig
 from imagegen.on_member.common.environment import parse_environment
 from imagegen.pki.model import Role
 from imagegen.pki.pem import parse_certificates
+from imagegen.specification.first_boot import FirstBoot
 
 #: Seconds for a member to report. It reads about thirty small files.
 REPORT_TIMEOUT = 120.0
@@ -70,6 +71,14 @@ class MemberState:
     def settings(self) -> dict[str, str]:
         """Return the variables in /etc/default/etcd."""
         return parse_environment(self.read(guest.ETCD_DEFAULTS).decode(errors="replace"))
+
+    @property
+    def first_boot(self) -> FirstBoot:
+        """Return the kind of this member, as `is_plain_member` in its scripts finds it."""
+        is_guarded = guest.PROGRAM in self.report["files"]
+        if dropin := self.read(guest.ETCD_DROPIN):
+            is_guarded = guest.PROGRAM.encode() in dropin
+        return FirstBoot.GUARDED if is_guarded else FirstBoot.PLAIN
 
     @property
     def stamp(self) -> MemberStamp:
@@ -160,7 +169,7 @@ def _render_script(cluster: Cluster, member: Member) -> ScriptFolder:
     public_kinds = (FileKind.CA, FileKind.CERTIFICATE, FileKind.CRL)
     public_paths = [
         *(file.path for file in files if file.kind in public_kinds),
-        *(guest.ETCD_DEFAULTS, guest.ETCD_DROPIN, guest.ETCD_UNIT),
+        *(guest.ETCD_DEFAULTS, guest.ETCD_DROPIN, guest.ETCD_UNIT, guest.SEED_DROPIN),
         *(guest.BACKUP_CERTIFICATE, guest.STAMP),
     ]
     paths = [file.path for file in files]

@@ -19,6 +19,7 @@ from imagegen.base.callbacks import do_nothing
 from imagegen.base.problems import ImagegenError, ProblemsError, raise_errors
 from imagegen.base.values import frozen
 from imagegen.cluster.identity import RecordedMember
+from imagegen.day2.backup_password import warn_of_password_in_seed
 from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.day2.member.executor import MembershipExecutor
 from imagegen.day2.member.planner import (
@@ -303,6 +304,8 @@ def _make_plan(request: MemberRequest, session: Session) -> MembershipPlan:
     else:
         plan = _check_store(request, session, expected, _plan_joining(request, expected))
         _check_new_member(replace(request, name=plan.subject.name), plan, expected)
+        if plan.steps:
+            plan = replace(plan, notes=(*plan.notes, *warn_of_password_in_seed(session)))
     return _compare_removed_data(plan, request)
 
 
@@ -315,9 +318,7 @@ def _check_store(
     caller, now = request.executor.caller, request.options.now
     machines = refuse_old_store(expected, session.known_stamps, plan.view, caller, now)
     if machines.stamps:
-        return replace(
-            plan, notes=tuple(find_unsafe_settings(expected.cluster, plan.view, machines))
-        )
+        return replace(plan, notes=tuple(find_unsafe_settings(expected, plan.view, machines)))
     return replace(plan, notes=(note_unchecked_store(expected, caller),))
 
 

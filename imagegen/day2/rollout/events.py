@@ -52,6 +52,6 @@ class Observer:
     def confirm(self) -> None:
         """Raise an exception if the members may not be changed."""
 
-    def watch(self, names: Sequence[str], /) -> AbstractContextManager[object]:
-        """Return the context in which the members of a cluster are changed."""
+    def watch(self, names: Sequence[str], _hint: str, /) -> AbstractContextManager[object]:
+        """Return the context in which members are changed. The hint is for an interruption."""
         return nullcontext(names)

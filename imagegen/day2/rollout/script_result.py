@@ -49,7 +49,7 @@ def run_for_result(
             "the SSH connection was lost; if the script has already started, it will keep running"
             " on the member"
         )
-        hint = "Run this command again. It resumes where this run stopped"
+        hint = "Check the connection to this member"
         raise ImagegenError(message, where=name, hint=hint)
     result = results[-1] if results else _guess_result(lines, status)
     if result["state"] == "failed":

@@ -7,6 +7,7 @@ The program in it is :mod:`imagegen.on_member.scripts.apply`.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
 from imagegen.cluster.cluster import TOKEN_KEY, Cluster, Member
@@ -18,7 +19,7 @@ from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
 from imagegen.documents.firstboot_config import compose_tls_config
 from imagegen.documents.launcher import compose_change_config, render_launcher
-from imagegen.documents.member_files import RenderedFile
+from imagegen.documents.member_files import RenderedFile, render_member_files
 from imagegen.documents.output_names import SCRIPT
 from imagegen.on_member.common.contract import ApplyConfig, ChangeConfig, FileEntry
 from imagegen.output.artifacts import Artifact
@@ -26,6 +27,7 @@ from imagegen.output.session import OutputFiles, Session
 from imagegen.output.wanted_state import add_stamps
 from imagegen.pki import pem
 from imagegen.pki.model import Pki
+from imagegen.specification.first_boot import FirstBoot
 from imagegen.store.runs import Task
 
 #: Every name that a secret next to a script can have.
@@ -174,10 +176,14 @@ def _describe_file(update: MemberUpdate, item: RenderedFile) -> FileEntry:
         "ca": file.ca,
         "urls": update.list_served_urls(file.path),
         # Members with `first_boot: plain` do not get the program.
-        "only_replace": file.path == guest.PROGRAM,
+        "only_replace": file.path == guest.PROGRAM and file.path not in update.repaired_paths,
         "only_from_seed": file.path in guest.SEED_FILES,
         "only_from_old_seed": file.path in (guest.OLD_SEED_PROGRAM, guest.SEED_GUARD),
     }
+    if file.path in (guest.SEED_SCRIPT, guest.SEED_DROPIN):
+        plain = replace(update.sources.with_first_boot(FirstBoot.PLAIN), is_running=True)
+        [form] = render_member_files(plain, lambda other: other.path == file.path)
+        entry["content_if_plain"] = form.encoded
     if file.is_secret:
         return {**entry, "beside": update.name_beside(file)}
     return {**entry, "encoding": file.encoding, "content": item.encoded}

@@ -81,7 +81,10 @@ class LockedError(SshError):
     """Another run is changing the member. ``owner`` is as from :func:`describe_owner`."""
 
     def __init__(self, name: str, owner: str) -> None:
-        hint = "Wait for that imagegen process to finish, then run this command again"
+        hint = (
+            "Wait for that imagegen process to finish. It may be making the same change, so check"
+            " `imagegen status SPEC` before you start another"
+        )
         super().__init__(f"is locked by {owner}", where=name, hint=hint, kind="locked")
         self.owner = owner
 
@@ -229,7 +232,7 @@ class SshHost:
             status = self._run(program, reported, output.append)
         if status:
             reason = " ".join(output) or "the SSH connection was lost"
-            hint = "Fix this, then run this command again"
+            hint = "Check the connection, and the free space on this member"
             raise SshError(f"cannot write {path}: {reason}", where=self.member.name, hint=hint)
 
     def read_file(self, path: str) -> Iterator[bytes]:

@@ -13,9 +13,10 @@ from imagegen.live.access.ssh_connection import SshConnection
 #: Prompts in one run. A third wrong password often locks the account.
 PROMPTS = 2
 
-#: LANGUAGE keeps the messages of sudo in English, so that they can be recognised.
+#: LANGUAGE keeps the messages of sudo in English, so that they can be recognised. The program
+#: is not $0, because the shell quotes that in its errors.
 _AS_ROOT = (
-    'if [ "$(id -u)" = 0 ]; then exec sh -c "$0"; else LANGUAGE=C exec sudo -n sh -c "$0"; fi'
+    'if [ "$(id -u)" = 0 ]; then exec sh -c "$1"; else LANGUAGE=C exec sudo -n sh -c "$1"; fi'
 )
 #: -k makes sudo read the password even if it remembers the last one.
 _ASKING_SUDO = ("sudo", "-k", "-S", "-p", "")
@@ -27,7 +28,7 @@ _SKIP_TO_DATA = f'while read -r line && [ "$line" != {_DATA_FOLLOWS} ]; do :; do
 def compose_root_command(program: str, password: bytes | None) -> tuple[str, bytes]:
     """Return the command that runs a shell program as root, and the beginning of its input."""
     if password is None:
-        return shlex.join(("sh", "-c", _AS_ROOT, program)), b""
+        return shlex.join(("sh", "-c", _AS_ROOT, "sh", program)), b""
     command = shlex.join((*_ASKING_SUDO, "sh", "-c", _SKIP_TO_DATA + program))
     return command, password + f"\n{_DATA_FOLLOWS}\n".encode()
 

@@ -37,6 +37,7 @@ _HINTS = {
     "must have a tty": "Add `Defaults:{user} !requiretty` to sudoers on the members, or set "
     "ssh.user to root",
     **dict.fromkeys(_SUDO_PASSWORD, _TYPE_PASSWORD),
+    "sudo: not found": "Install sudo on the member, or set ssh.user to root",
     **dict.fromkeys(("sudo:", "sudo-rs:", "sudoers"), _ALLOW_SUDO),
     **dict.fromkeys(_DENIALS, f"{_TRY_LOGIN}. Without a terminal, ssh cannot ask for a password"),
 }

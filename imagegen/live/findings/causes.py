@@ -2,23 +2,38 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from shlex import quote
 
+from imagegen.base.problems import ImagegenError
 from imagegen.cluster.cluster import Member
 from imagegen.cluster.identity import compute_instance_id, read_generation
 from imagegen.documents import guest
-from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
+from imagegen.etcd.destructive_advice import REUSE_MACHINE, Advice, Evidence, give_advice
 from imagegen.live.diagnosis import Diagnosis
-from imagegen.live.findings.context import Finding, FindingContext, error, warning
+from imagegen.live.findings.context import HIDDEN_DATA, Finding, FindingContext, error, warning
+from imagegen.live.findings.restore import NO_QUORUM
 from imagegen.live.machine_check import MachineFacts
+from imagegen.live.old_store import ABANDONED, suggest_leaving_old_cluster
 from imagegen.live.probe import MemberProbe
+from imagegen.on_member.common.hazards import suggest_undoing
+from imagegen.store.former_members import read_generations
+from imagegen.store.runs import read_runs
 
 #: The findings whose hints only guess, once a member's cause is known.
-_SYMPTOMS = ("link", "unreachable", "first-boot", "refused-start", "not-started", "wrong-machine")
-_START = "If it was stopped by mistake, run `sudo systemctl start etcd`."
-_MOUNT = "On the member, check the disk and /etc/fstab. Then run `mount -a; systemctl start etcd`."
+_SYMPTOMS = (
+    *("link", "unreachable", "first-boot", "refused-start", "not-started"),
+    *("wrong-machine", "wrong-token"),
+)
+#: Without --no-block, the command would not return before there is a quorum.
+_START_ETCD = "sudo systemctl start --no-block etcd"
+_START = f"If it was stopped by mistake, run `{_START_ETCD}`."
+_MOUNT = f"On the member, check the disk and /etc/fstab. Then run `sudo mount -a; {_START_ETCD}`."
+_IGNORES_SEED = f"ignores its new seed, because {guest.CLOUD_INIT_OFF} exists, as after `scrub`"
+#: What etcd and the start check log for the data of a member that was removed.
+_REMOVED = re.compile("permanently removed|before this member was replaced")
 
 
 def explain_by_machines(
@@ -36,12 +51,17 @@ def explain_by_machines(
         diagnosis = machines.diagnoses.get(finding.where)
         if finding.where in causes and finding.kind in _SYMPTOMS:
             yield replace(finding, hint=f"Fix `{causes[finding.where].kind}` first.")
+        elif finding.kind in NO_QUORUM and len(causes) == len(context.view.probes):
+            yield replace(finding, hint="Fix the other errors first.")
         elif finding.kind == "unreachable" and machines.missing_mounts.get(finding.where):
             points = ", ".join(machines.missing_mounts[finding.where])
             yield replace(finding, what=f"etcd needs a mount at {points}", hint=_MOUNT)
         elif finding.kind == "unreachable" and diagnosis and diagnosis.log:
             log = "".join(f"\n  {line}" for line in diagnosis.summarize_log())
-            hint = f"etcd is not running. Its log ends with:{log}\n{_START} {finding.hint}"
+            step = _START
+            if "used to contain data" in log and not diagnosis.has_idle_data:
+                step = HIDDEN_DATA
+            hint = f"etcd is not running. Its log ends with:{log}\n{step} {finding.hint}"
             yield replace(finding, hint=hint)
         else:
             yield finding
@@ -63,9 +83,11 @@ class _Case:
             return self._find_wrong_source() or self._find_ignored_seed()
         return (
             self._find_foreign_data()
+            or self._find_old_cluster()
             or self._find_replaced_data()
             or self._find_old_disk()
             or self._find_ignored_seed()
+            or self._find_edited_directory()
             or self._find_missing_modules()
             or self._find_wrong_source()
         )
@@ -115,10 +137,9 @@ class _Case:
         is_raised = generations and self.member.plan.generation not in generations
         if not self.diagnosis.is_disabled or not (is_raised or self._lacks_joining_seed()):
             return None
-        message = "ignores its new seed, because cloud-init is disabled, as by `after_boot: scrub`"
         hint = f"Attach that seed. On the member, run `sudo rm {guest.CLOUD_INIT_OFF}`, and reboot."
         create = warning if self.probe.status else error
-        return create("ignored-seed", self.member.name, message, hint)
+        return create("ignored-seed", self.member.name, _IGNORES_SEED, hint)
 
     def _lacks_joining_seed(self) -> bool:
         """Tell whether this member is to join, on a machine that has taken only other seeds."""
@@ -131,25 +152,61 @@ class _Case:
             compute_instance_id(*names, member.plan.generation, joined.replaced_count) not in seeds
         )
 
-    def _format_release(self, ending: str) -> str:
-        """Return the commands after which this machine takes another seed. They keep its data."""
-        settings = self.machines.settings.get(self.member.name, {})
-        data = f"{settings.get('ETCD_DATA_DIR', self.context.known.cluster.data_directory)}/member"
-        paths = map(quote, filter(None, (data, settings.get("ETCD_WAL_DIR"))))
-        commands = [f"sudo mv -T {path} {path}.{ending}" for path in paths]
+    def _find_old_cluster(self) -> Finding | None:
+        """Report a machine that has not taken its seed after a restore, or after starting over."""
+        known, name = self.context.known, self.member.name
+        token = self._get_setting("ETCD_INITIAL_CLUSTER_TOKEN")
+        has_run = self.diagnosis.data_owner or self.diagnosis.is_disabled
+        if token == known.record.token or not has_run or self._awaits_restore_script():
+            return None
+        generations = read_generations(known.history)
+        number = next((number for number, old in generations if old.token == token), None)
+        if number is None:
+            return None
+        hint = suggest_leaving_old_cluster(known.record, number, name)
         if self.diagnosis.is_disabled:
-            commands.append(f"sudo rm {guest.CLOUD_INIT_OFF}")
-        return " && ".join(commands)
+            return error("ignored-seed", name, _IGNORES_SEED, hint)
+        message = "has not taken its new seed, and still has the settings of the old cluster"
+        return error(ABANDONED, name, message, hint)
+
+    def _awaits_restore_script(self) -> bool:
+        known = self.context.known
+        with suppress(ImagegenError):  # findings.runs reports a damaged file
+            restore = read_runs(known.store_path, known.record).restore
+            return restore is not None and self.member.name in restore.remaining
+        return False
+
+    def _get_setting(self, name: str) -> str:
+        return self.machines.settings.get(self.member.name, {}).get(name, "")
+
+    def _find_edited_directory(self) -> Finding | None:
+        name, saved = self.member.name, self._get_setting("ETCD_DATA_DIR")
+        last, first_boot = self.diagnosis.last_directory, self.machines.first_boots.get(name)
+        has_new_seed = first_boot and first_boot.state != "healthy"
+        if not (saved and last) or saved == last or has_new_seed:
+            return None
+        message = f"etcd has last run in {last}, but ETCD_DATA_DIR is now {saved}"
+        hint = (
+            f"{suggest_undoing('ETCD_DATA_DIR', last)}. If you have moved the data, move it back."
+            f" Then run `{_START_ETCD}`."
+        )
+        return error("unsafe-setting", name, message, hint)
 
     def _find_replaced_data(self) -> Finding | None:
-        if not (self.diagnosis.has_idle_data and self._lacks_joining_seed()):
+        name = self.member.name
+        joined = self.context.known.record.joined_members.get(name)
+        if not joined or joined.promoted or not self.diagnosis.has_idle_data:
             return None
-        message = "is a new member, but its machine still has an earlier seed and its data"
-        hint = (
-            "Power it off, and boot a new machine with the new seed. Or run"
-            f" `{self._format_release('replaced')}` on this one, and reboot it with that seed."
+        was_removed = any(_REMOVED.search(line) for line in self.diagnosis.log)
+        has_never_started = any(
+            entry.member_id == joined.member_id and not entry.client_urls
+            for entry in self.context.view.members
         )
-        return error("old-disk", self.member.name, message, hint)
+        if not (self._lacks_joining_seed() or (was_removed and has_never_started)):
+            return None
+        message = "is a new member, but its machine still has the data of the old one"
+        hint = f"Power it off, and boot a new machine with the new seed. Or {REUSE_MACHINE}."
+        return error("old-disk", name, message, hint)
 
     def _find_foreign_data(self) -> Finding | None:
         name, owner, view = self.member.name, self.diagnosis.data_owner, self.context.view
@@ -161,7 +218,6 @@ class _Case:
             {Evidence.OWNER_SERVES} if owner_id in view.serving else (),
             otherwise=f"Keep this disk, and boot its machine with the seed of {owner}.",
             name=name,
-            move=self._format_release("copy"),
         )
         return error("foreign-data", name, f"its machine has the data of {owner}", hint)
 

@@ -22,10 +22,15 @@ from imagegen.live.findings.trust import CHECK_STORE
 from imagegen.live.handshake import Chain
 from imagegen.live.old_store import USE_NEWEST_COPY
 from imagegen.live.probe import MemberProbe
+from imagegen.live.renewal_advice import (
+    IMPORT_CERTIFICATE,
+    is_member_imported,
+    suggest_importing_ca,
+)
 from imagegen.pki.leaves import plan_member_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
 from imagegen.pki.pem import get_sans, name_certificate_file, parse_certificates
-from imagegen.store.generation import name_client_pair, name_member_pair
+from imagegen.store.generation import name_client_pair
 from imagegen.store.store import parse_stored_certificate
 
 #: The hint if only this member has a certificate of another CA.
@@ -65,6 +70,10 @@ def _check_client_certificate(context: FindingContext) -> Iterator[Finding]:
     authorities = [certificate for file, certificate in certificates.items() if file != where]
     if any(authority.not_valid_after_utc - context.at < SOON for authority in authorities):
         hint = "renew all certificates, because a CA is expiring: imagegen certs renew SPEC"
+    elif (imports := context.known.cluster.spec.pki.imports) and imports.client:
+        hint = IMPORT_CERTIFICATE
+    for role in (Role.PEER, Role.CLIENT):
+        hint = suggest_importing_ca(context.known, role, context.at) or hint
     for fault in context.known.find_client_certificate_faults(context.at):
         message = f"imagegen's client certificate {fault}"
         yield error("client-certificate", where, message, _choose_remedy(fault, hint))
@@ -80,7 +89,7 @@ def _check_other_clients(context: FindingContext) -> Iterator[Finding]:
             f"client {name}",
             pki.clients[name].certificate_pem if name in pki.clients else "",
         )
-        hint = (
+        hint = suggest_importing_ca(context.known, Role.CLIENT, context.at) or (
             f"Run `imagegen certs renew SPEC --client {name}`, then distribute the new certificate."
         )
         for certificate in parse_stored_certificate(text):
@@ -209,14 +218,19 @@ def _suggest_remedy(context: FindingContext, port: _Port, *, is_confirmed: bool)
         evidence.add(Evidence.IN_PLACE)
     elif not is_store_ca and Evidence.SAME_CA in evidence:
         return IDENTIFY_MACHINE
-    renew = give_advice(Advice.RENEW, evidence, otherwise=CHECK_STORE)
+    renewal = _suggest_renewal(context, port)
+    renew = give_advice(Advice.RENEW, evidence, renewal=renewal, otherwise=CHECK_STORE)
     if is_store_ca and port.stored:
-        has_same_key = port.presented[0].public_key() == port.stored[0].public_key()
-        keys = "" if has_same_key else " --new-keys"
-        return give_advice(Advice.BRING, evidence, keys=keys, otherwise=renew)
-    pair = name_member_pair(port.probe.name, context.known.stored.pki.get_role_at(port.role))
-    path = context.known.store_path / name_certificate_file(pair)
-    return give_advice(Advice.PLACE, evidence, path=str(path), otherwise=renew)
+        return give_advice(Advice.BRING, evidence, otherwise=renew)
+    return give_advice(Advice.PLACE, evidence, name=port.probe.name, otherwise=renew)
+
+
+def _suggest_renewal(context: FindingContext, port: _Port) -> str:
+    if hint := suggest_importing_ca(context.known, port.role, context.at):
+        return hint
+    if is_member_imported(context.known.cluster.spec, port.probe.name):
+        return IMPORT_CERTIFICATE
+    return "reissue the certificate: imagegen certs renew SPEC"
 
 
 def _compare_with_store(context: FindingContext, port: _Port, remedy: str) -> Iterator[Finding]:

@@ -15,6 +15,7 @@ from imagegen.live.errors import NO_ROUTE_HINT, Cause, DeniedError, get_cause
 from imagegen.live.findings.adopted import has_left
 from imagegen.live.findings.context import (
     FIX_CERTIFICATE_FIRST,
+    HIDDEN_DATA,
     RESTORE_QUORUM_FIRST,
     Finding,
     FindingContext,
@@ -24,7 +25,9 @@ from imagegen.live.findings.context import (
     warning,
 )
 from imagegen.live.findings.first_boot import ASK_FIRST_BOOT
+from imagegen.live.old_store import suggest_leaving_old_cluster
 from imagegen.live.probe import MemberProbe
+from imagegen.store.former_members import find_generation
 
 CORRECT_SETTINGS = "Run `imagegen apply SPEC`, then run the generated script on the member."
 #: The cluster ID that etcd computes from the default settings of its package: one member,
@@ -84,10 +87,7 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
                 f" `{RESCUE.format(name=name)}`. {hint}"
             )
         elif "used to contain data" in probe.peer.refusal_reason:
-            mount = (
-                "A mount may be missing, or hide the data: see `imagegen docs seeds hidden-data`."
-            )
-            hint = f"{mount} If the data is lost: {hint}"
+            hint = f"{HIDDEN_DATA} If the data is lost: {hint}"
         yield error("refused-start", name, message, hint)
     elif probe.peer.waiting:
         hint = f"{ASK_FIRST_BOOT}The reason is on the member's console, and in {guest.RESULT}."
@@ -279,10 +279,16 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
         )
         message = (
             f"belongs to cluster {foreign_id} instead of {format_id(record.cluster_id)}: it was "
-            f"bootstrapped with {token}, or has a data directory left from an earlier bootstrap"
+            f"bootstrapped with {token}"
         )
-        hint = f"Set ETCD_INITIAL_CLUSTER_TOKEN to {record.token} if it differs. {replacement}"
-        hint = replacement if record.is_adopted else hint  # the token is unknown
+        hint = replacement
+        if probe.peer.waiting:
+            hint = (
+                "etcd is not running there. Boot the machine with this cluster's seed. If it"
+                " ignores that seed, `imagegen status SPEC --ssh` shows why."
+            )
+        elif earlier := find_generation(context.known.history, probe.cluster_id):
+            hint = suggest_leaving_old_cluster(record, earlier[0], name)
         return error("wrong-token", name, message, hint)
     peer_urls = ", ".join(sorted(urls)) or "peer URLs unknown"
     message = f"the etcd at this address belongs to a different cluster, {foreign_id} ({peer_urls})"

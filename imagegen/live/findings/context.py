@@ -27,6 +27,7 @@ RESTORE_QUORUM_FIRST = "Restore quorum first: a member can be replaced only whil
 FIX_CERTIFICATE_FIRST = (
     "Fix the `peer-certificate` error first: members reject a peer whose certificate is invalid."
 )
+HIDDEN_DATA = "A mount may be missing, or hide the data: see `imagegen docs seeds hidden-data`."
 RECLAIM = (
     "Run `imagegen reclaim SPEC` to compact old revisions and defragment one member at a time."
     " Each disk needs space for a second copy of the data."

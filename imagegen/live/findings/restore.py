@@ -13,7 +13,7 @@ from imagegen.store.runs import Run
 #: Findings that only say, with a wrong cause, that some members are still in the old cluster.
 OTHER_CLUSTER = (
     *("foreign-cluster", "wrong-token", "second-cluster", "member-id", "accidental-cluster"),
-    *("not-started", "link", "unknown-cluster"),
+    *("not-started", "link", "unknown-cluster", "abandoned-cluster"),
 )
 NO_QUORUM = ("no-quorum", "quorum-unknown")
 

@@ -7,14 +7,15 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from imagegen.base.problems import ImagegenError
-from imagegen.live.findings.context import Finding, FindingContext, error, warning
+from imagegen.live.findings.context import Finding, FindingContext, error, note, warning
 from imagegen.live.findings.restore import (
     describe_restore,
     find_unexpected_clusters,
     is_caused_by_restore,
 )
 from imagegen.live.machine_check import MachineFacts
-from imagegen.store.runs import RESTORE_COMMAND, Run, UnfinishedRuns, read_runs
+from imagegen.pki.model import Pki
+from imagegen.store.runs import RESTORE_COMMAND, ROTATION, Run, UnfinishedRuns, read_runs
 
 KIND = "unfinished-run"
 _CERTIFICATES = ("server-certificate", "peer-certificate", "certificate-expiry", "revocation-list")
@@ -42,6 +43,7 @@ def confirm_runs(
                 name
                 for name, stamp in machines.stamps.items()
                 if stamp.is_done and stamp.command == run.task.summary
+                if stamp.time >= run.started  # an earlier repair has left the same stamp
                 if stamp.id in context.known.stamps.list_ids(name)[-1:]
             ]
         unfinished = unfinished.confirm(run, done)
@@ -67,10 +69,24 @@ def explain_by_runs(
             hint = f"Unless it is still running, continue it: {run.task}"
             hint = _explain_blocked_run(context, run) or hint
             yield warning(KIND, where, _describe_progress(run), hint)
+    if all(run.task != ROTATION for run in unfinished.runs):
+        yield from _find_paused_rotation(known.stored.pki)
     for finding in findings:
         if not (unfinished.restore and is_caused_by_restore(context, finding, unfinished.restore)):
             hints = (_explain(finding, run, context) for run in reversed(unfinished.runs))
             yield replace(finding, hint=next(filter(None, hints), finding.hint))
+
+
+def _find_paused_rotation(pki: Pki) -> Iterator[Finding]:
+    """Report a rotation between two steps. Only that of the clients' CA has a reason to wait."""
+    if not pki.rotation:
+        return
+    name, message = pki.rotation.name, f"its rotation is at step {pki.rotation.step} of 3"
+    if name == pki.ca.name:
+        hint = "To see what clients need now, run `imagegen certs rotate-ca SPEC --dry-run`"
+        yield note("ca-rotation", name, message, hint)
+    else:
+        yield warning(KIND, name, message, f"Unless it is still running, continue it: {ROTATION}")
 
 
 def _explain_blocked_run(context: FindingContext, run: Run) -> str:

@@ -7,7 +7,20 @@ from collections.abc import Iterator
 from imagegen.etcd.advisories import check_release
 from imagegen.etcd.versions import check_upgrade_step, is_corrupting
 from imagegen.live.findings.context import Finding, FindingContext, error, warning
+from imagegen.specification.model import Spec
 from imagegen.store.program_faults import check_member_programs
+
+_PIN_AND_UPGRADE = "pin a release with `imagegen pin FILE`, then run: imagegen upgrade SPEC"
+
+
+def suggest_spec_version(spec: Spec) -> str:
+    """Return the hint for members that do not run the spec's version. It ends with a command."""
+    if spec.install.release_version or spec.install.pinned_etcd_version:
+        return "Correct the spec, or change the members: imagegen upgrade SPEC"
+    return (
+        "`etcd.version` only describes the members' etcd, so correct it in the spec. To install"
+        f" another version than their package sources have, {_PIN_AND_UPGRADE}"
+    )
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
@@ -36,15 +49,14 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     for name, version in running.items():
         if is_corrupting(version):
             message = f"runs etcd {version}, which can corrupt data under load"
-            yield error("versions", name, message, "use 3.5.3 or newer: imagegen upgrade SPEC")
+            yield error("versions", name, message, f"Use 3.5.3 or newer: {_PIN_AND_UPGRADE}")
     spec = context.known.cluster.spec
     tracker = spec.package_tracker
     for version in sorted(set(running.values())):
         names = ", ".join(name for name, release in running.items() if release == version)
         if not (target or spec.allows_etcd(version)) and len(set(running.values())) == 1:
             message = f"run etcd {version}, but the spec asks for {spec.etcd_version}"
-            hint = "Correct the spec, or change the members: imagegen upgrade SPEC"
-            yield warning("versions", names, message, hint)
+            yield warning("versions", names, message, suggest_spec_version(spec))
         for problem in check_release(
             version, now=context.at, where=names, tracker=tracker, settings=spec.etcd.settings
         ):

@@ -239,6 +239,7 @@ class FileEntry(TypedDict):
     beside: NotRequired[str]
     encoding: NotRequired[str]
     content: NotRequired[str]
+    content_if_plain: NotRequired[str]
 
 
 class ApplyConfig(SettingsConfig):
@@ -276,6 +277,8 @@ class UpgradeConfig(ChangeConfig, EtcdConfig):
 
     unit: str
     units: dict[str, str]
+    #: Further units, for a "plain" and for a "guarded" member. They replace those in ``units``.
+    units_by_kind: dict[str, dict[str, str]]
     #: The variables that the new release does not know.
     unknown: list[str]
     releases: str

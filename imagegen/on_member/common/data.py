@@ -59,7 +59,7 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
     if owner[1] == expected[1] and f"{owner[0]:x}" in config.get("earlier_ids", ()):
         raise StrangeDataError(
             f"{path.parent} contains old data from before this member was replaced",
-            f"the old member ID was removed. Back up {config['data_dir']}, empty it, and reboot",
+            "see: imagegen docs seeds use-a-machine-again",
         )
     if owner != expected:
         names = {int(member["member_id"], 16): member["name"] for member in config["others"]}

@@ -107,8 +107,13 @@ class Contents:
                 int.from_bytes(meta.get(name, b"")[:8], "big")
                 for name in (b"finishedCompactRev", b"scheduledCompactRev")
             )
-            members = (json.loads(value) for _, value in database.list_items(b"members"))
+            members = [json.loads(value) for _, value in database.list_items(b"members")]
             self.members = sorted(str(member.get("name", "")) for member in members)
+            #: For people. etcd may not have saved the name of a member that has joined later.
+            self.member_labels = sorted(
+                str(member.get("name") or ",".join(member.get("peerURLs", ())))
+                for member in members
+            )
             keys = sum(self._count(*item, finished) for item in database.list_items(b"key"))
         except (LookupError, AttributeError, TypeError):
             raise ValueError("an entry is damaged") from None

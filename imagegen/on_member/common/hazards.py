@@ -9,10 +9,7 @@ from contextlib import suppress
 UNSAFE_SETTING = "unsafe-setting"
 #: The variable that sets the quota in bytes, and etcd's quota if it is missing or 0.
 QUOTA, DEFAULT_QUOTA = "ETCD_QUOTA_BACKEND_BYTES", 2 * 1024**3
-_REMOVE = (
-    "Remove it on the member: from /etc/default/etcd, or from the file that `systemctl cat etcd`"
-    " shows"
-)
+_PLACES = "/etc/default/etcd, or the file that `systemctl cat etcd` shows"
 DIRECTORIES = ("ETCD_DATA_DIR", "ETCD_WAL_DIR")
 
 
@@ -27,17 +24,19 @@ def find_hazards(
         effect = (
             "this member would form a cluster of its own, and acknowledged writes would be lost"
         )
-        yield f"ETCD_FORCE_NEW_CLUSTER is set. After a restart, {effect}", _REMOVE
+        hint = suggest_undoing("ETCD_FORCE_NEW_CLUSTER", "")
+        yield f"ETCD_FORCE_NEW_CLUSTER is set. After a restart, {effect}", hint
     if settings.get("ETCD_CONFIG_FILE"):
         effect = "etcd would ignore all other settings, so imagegen cannot check them"
-        yield f"ETCD_CONFIG_FILE is set. After a restart, {effect}", _REMOVE
+        hint = suggest_undoing("ETCD_CONFIG_FILE", "")
+        yield f"ETCD_CONFIG_FILE is set. After a restart, {effect}", hint
     for name in DIRECTORIES:
         old, new = present.get(name, "").rstrip("/"), settings.get(name, "").rstrip("/")
         if new != old:
             yield (
                 f"a restart would change {name} from {old or 'the default'} to"
                 f" {new or 'the default'}, so etcd would start without its newest data",
-                "Change it back on the member. To move the data, stop etcd first",
+                suggest_undoing(name, old),
             )
     # A database that is already full may restart with the same quota, such as to defragment it.
     quota = _read_limit(settings)
@@ -48,6 +47,13 @@ def find_hazards(
             "Set a larger `etcd.quota` in the spec, and run `imagegen apply SPEC`. To shrink the"
             " database instead, run `imagegen reclaim SPEC`",
         )
+
+
+def suggest_undoing(name: str, value: str) -> str:
+    """Return how to undo an edit that was made on a member."""
+    if not value:
+        return f"On the member, remove {name} from {_PLACES}"
+    return f"On the member, set {name} back to {value} in {_PLACES}"
 
 
 def _read_limit(settings: Mapping[str, str]) -> float:

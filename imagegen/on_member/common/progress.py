@@ -63,6 +63,8 @@ class Progress:
                 result = self.read()
                 is_settled = result.get("state") == "refused" and self.step != "start-check"
                 if not final and (is_settled or (exists(self.finished) and state != "refused")):
+                    if state == "failed":
+                        self.say(state, reason, hint)
                     return
                 self._write(result, {"state": state, "reason": reason, "hint": hint, **details})
                 if state == "healthy":

@@ -25,6 +25,12 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
     disk = config["data_disk"]
     if disk and not Path(disk["mount_point"]).is_mount():
         raise FailedError(f"the data disk is not mounted at {disk['mount_point']}", "attach it")
+    # The checks below look only in `data_dir`. A copy of the data, or a link to it, may start.
+    directory = Path(os.environ.get("ETCD_DATA_DIR", config["data_dir"]))
+    if directory != Path(config["data_dir"]) and not (
+        has_data(config) and exists(directory / "member")
+    ):
+        raise FailedError(f"ETCD_DATA_DIR is not {config['data_dir']}", "set etcd.data_directory")
     if has_data(config):
         wait_for_own_address(config, progress)
         check_owner(config, progress)
@@ -32,9 +38,6 @@ def start_check(config: FirstBootConfig, progress: Progress) -> None:
         if warning := describe_missing_addresses(config) or describe_small_disk(config):
             progress.say("starting", warning)
         return
-    # The checks below would look for the data in the wrong directory.
-    if Path(os.environ.get("ETCD_DATA_DIR", config["data_dir"])) != Path(config["data_dir"]):
-        raise FailedError(f"ETCD_DATA_DIR is not {config['data_dir']}", "set etcd.data_directory")
     if is_refused(config, progress):
         result = progress.read()
         raise RefusedError(result["reason"], result["hint"])

@@ -20,7 +20,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from imagegen.on_member.common.certificates import install_certificate
-from imagegen.on_member.common.contract import ApplyConfig, ScriptResult
+from imagegen.on_member.common.contract import ApplyConfig, FileEntry, ScriptResult
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import EXISTING, exists, locate, open_path, write_file
 from imagegen.on_member.common.openssl import read_field
@@ -39,7 +39,7 @@ from imagegen.on_member.scripts.questions import (
     wait_until,
 )
 from imagegen.on_member.scripts.restart import Restart
-from imagegen.on_member.scripts.script import announce, run_script
+from imagegen.on_member.scripts.script import announce, is_plain_member, run_script
 from imagegen.on_member.scripts.seed_notes import has_script_from_seed, prepare_seed_script
 from imagegen.on_member.scripts.settings import (
     change_settings,
@@ -58,7 +58,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
     check_stamp(config)
     if not shutil.which("openssl"):
         raise FailedError("openssl is not installed")
-    files = [NewFile(entry, folder) for entry in config["files"]]
+    files = [NewFile(choose_form(config, entry), folder) for entry in config["files"]]
     settings = list_changed_settings(config)
     with TemporaryDirectory() as scratch:
         staged = stage_credentials(files, Path(scratch))
@@ -113,6 +113,13 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
     }
 
 
+def choose_form(config: ApplyConfig, entry: FileEntry) -> FileEntry:
+    """Return the file for this kind of member. A plain one has its only start check in seed.sh."""
+    if "content_if_plain" in entry and is_plain_member(config):
+        return {**entry, "content": entry["content_if_plain"]}
+    return entry
+
+
 def read_digest(path: Path) -> str:
     """Return the SHA-256 of a file, or an empty text if it does not exist."""
     return hashlib.sha256(path.read_bytes()).hexdigest() if exists(path) else ""
@@ -147,6 +154,8 @@ def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
             prepare_seed_script(config, file.content.decode())
         if file.kind == "certificate":
             new_key = key.content if key and key.content else b""
+            if key and not exists(key.path):  # there is no pair to keep valid meanwhile
+                write_file(key.path, new_key, key.mode, find_owner(config, key))
             install_certificate(file.path, file.content, Path(file.entry["key"]), new_key)
         else:
             write_file(file.path, file.content, file.mode, find_owner(config, file))
@@ -166,11 +175,14 @@ def is_unused(config: ApplyConfig, file: NewFile) -> bool:
 
 
 def find_owner(config: ApplyConfig, file: NewFile) -> tuple[int, int]:
-    """Return the user and the group of a file. etcd's files get those of its private key."""
+    """Return the user and the group of a file. etcd's files get those of its private keys."""
     if file.entry["owner"] == "root:root":
         return 0, 0
-    status = Path(config["tls"]["client_key"]).stat()
-    return status.st_uid, status.st_gid
+    for key in map(Path, (config["tls"]["client_key"], config["tls"]["peer_key"])):
+        if exists(key):
+            return key.stat().st_uid, key.stat().st_gid
+    user = pwd.getpwnam(file.entry["owner"].partition(":")[0])
+    return user.pw_uid, user.pw_gid
 
 
 def check_result(

@@ -18,7 +18,7 @@ from imagegen.on_member.common.health import get_alarm
 from imagegen.on_member.common.system import get_last_line, run_program, run_systemctl, show_unit
 from imagegen.on_member.scripts.journal import explain_exit
 from imagegen.on_member.scripts.restart_safety import find_unsafe_alarm, read_versions
-from imagegen.on_member.scripts.script import say
+from imagegen.on_member.scripts.script import is_plain_member, say
 
 HEALTH_TIMEOUT = 300  # seconds; reading a large database takes etcd minutes
 ENDED = ("failed", "inactive")
@@ -79,7 +79,8 @@ class Etcd:
             path.unlink(missing_ok=True)
         activate_release(self.config, release)
         if not exists(self.unit):  # etcd came in a package, and used its unit until now
-            for unit, text in self.config["units"].items():
+            kind = "plain" if is_plain_member(self.config) else "guarded"
+            for unit, text in (self.config["units"] | self.config["units_by_kind"][kind]).items():
                 write_file(Path(unit), text)
             run_systemctl("daemon-reload")
         os.sync()

@@ -83,6 +83,15 @@ def check_machine(config: ScriptConfig) -> None:
         )
 
 
+def is_plain_member(config: ScriptConfig) -> bool:
+    """Tell whether etcd starts without the first-boot program here, whatever the spec says now."""
+    program = "usr/local/lib/imagegen/firstboot"
+    dropin = locate(config, "etc/systemd/system/etcd.service.d/10-imagegen.conf")
+    if exists(dropin):
+        return program not in dropin.read_text(errors="replace")
+    return not exists(locate(config, program))
+
+
 def stop(number: int, _: object) -> None:
     """Raise SystemExit after a signal, so that temporary files and settings are removed."""
     for other in STOP_SIGNALS:

@@ -32,13 +32,13 @@ def install_restic(config: ApplyConfig) -> None:
     if shutil.which("restic"):
         return
     if not has_apt():
-        hint = "install restic 0.14 or newer on each member, then run this again"
+        hint = "install restic 0.14 or newer on each member"
         raise FailedError("backups need restic, which this member does not have", hint)
     announce(config, "installing restic")
     # With this variable, Ubuntu does not restart etcd because of earlier updates.
     os.environ["NEEDRESTART_SUSPEND"] = "1"
     if problem := try_install(["restic"]):
-        raise FailedError(f"cannot install restic: {problem}", "install it, then run this again")
+        raise FailedError(f"cannot install restic: {problem}", "install it by hand")
 
 
 def update_timers(config: ApplyConfig) -> None:

@@ -443,3 +443,10 @@ def test_a_snapshot_above_the_next_quota_is_refused_before_the_store_changes(clu
         f"ETCD_QUOTA_BACKEND_BYTES={len(SNAPSHOT)}\n",
     )
     operator.refuse(cluster, *RESTORE, *SSH, kind="unsafe-setting")
+
+
+def test_a_member_without_a_name_is_shown_by_its_address(cluster):
+    (cluster.folder / "saved.db").write_bytes(make_snapshot("key", members="a2c"))
+    output = cluster.imagegen(*RESTORE, "--dry-run")
+    assert " a, c, https://192.0.2.2:2380" in output
+    assert "are not in" not in output

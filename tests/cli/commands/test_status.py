@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -160,3 +161,12 @@ def test_the_rows_of_a_moved_member_show_both_addresses(simulated):
     output = simulated.imagegen("status", "cluster.yaml", status=1)
     assert "b at 192.0.2.12 " in output
     assert "b at 192.0.2.22 " in output
+
+
+def test_without_a_store_the_missing_route_is_not_reported(simulated, monkeypatch):
+    shutil.rmtree(simulated.pki)
+    simulated.etcd.servers.clear()
+    monkeypatch.setattr("imagegen.cli.access.RouteWitness.lacks_route", True)
+    output = simulated.imagegen("status", status=1)
+    assert "no store found" in output
+    assert "--ssh" not in output

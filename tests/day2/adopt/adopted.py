@@ -90,16 +90,16 @@ class AdoptedCluster:
 
     def add(self, name: str) -> JoinResult:
         """Add a member, and boot its machine."""
-        return add_member(self.loaded, self.options, name, who=self.who, wait=60, wrote=self._boot)
+        return add_member(self.loaded, self.options, name, who=self.who, wait=60, wrote=self.boot)
 
     def replace(self, name: str, old_name: str) -> JoinResult:
         """Replace a running old member, and boot the new machine."""
         lost = self.cluster.server(old_name).member_id
         return replace_member(
-            self.loaded, self.options, name, lost=lost, who=self.who, wait=60, wrote=self._boot
+            self.loaded, self.options, name, lost=lost, who=self.who, wait=60, wrote=self.boot
         )
 
-    def _boot(self, result: JoinResult) -> None:
+    def boot(self, result: JoinResult) -> None:
         assert result.built
         name = result.plan.subject.name
         self.cluster.boot(next(m for m in result.built.cluster.members if m.name == name))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
@@ -142,9 +143,12 @@ def test_a_running_old_member_is_replaced_only_by_its_id(adopted):
 def test_the_hint_for_a_lost_old_member_works(adopted):
     adopted.cluster.stop("Node_3")
     [finding] = (item for item in adopted.check_status().findings if item.kind == "unreachable")
-    assert "`imagegen member replace SPEC node-3`" in finding.hint
-    plan = replace_member(adopted.loaded, adopted.options, "node-3", who=adopted.who).plan
-    assert "rescue" not in plan.warnings[0].hint
+    [name] = re.findall(r"`imagegen member replace SPEC (\S+)`", finding.hint)
+    result = replace_member(
+        adopted.loaded, adopted.options, name, who=adopted.who, wait=60, wrote=adopted.boot
+    )
+    assert "rescue" not in result.plan.warnings[0].hint
+    assert adopted.check_status().healthy
 
 
 def test_the_machine_of_a_removed_old_member_is_kept(adopted, monkeypatch, capsys):

@@ -50,11 +50,18 @@ def test_quotes_do_not_cause_a_restart(simulated):
 
 def test_cas_are_not_repaired_before_certificates(simulated):
     simulated.imagegen(*RENEW, "--member", "b")
-    ca = simulated["b"].server.locate("/etc/etcd/peer-ca.pem")
-    ca.write_text("")
+    for name in "bc":  # so most members do not confirm the store's CA
+        simulated[name].write("/etc/etcd/peer-ca.pem", b"")
     report = json.loads(simulated.try_imagegen(*DIFF, "--json").stdout)
-    [remedy] = (item["remedy"] for item in report["differences"] if item["kind"] == "ca")
+    remedy, _ = (item["remedy"] for item in report["differences"] if item["kind"] == "ca")
     assert remedy.startswith("first correct the member's certificates")
+
+
+def test_a_ca_that_the_others_use_is_repaired_with_the_certificates(simulated):
+    simulated.imagegen(*RENEW, "--member", "b")
+    simulated["b"].write("/etc/etcd/peer-ca.pem", b"")
+    simulated.imagegen(*APPLY, *SSH)
+    simulated.imagegen(*DIFF)
 
 
 @pytest.mark.slow

@@ -16,7 +16,7 @@ from imagegen.base.problems import ImagegenError, ProblemsError
 from imagegen.day2.reboot import NEEDS_REBOOT, reboot_members
 from imagegen.day2.rollout.events import MemberEvent, Observer, Progress
 from imagegen.day2.rollout.plan import ScriptFolder
-from imagegen.day2.rollout.runner import Rollout
+from imagegen.day2.rollout.runner import SEE_WHAT_IS_LEFT, Rollout
 from imagegen.day2.rollout.ssh import LOST, LockedError, SshHost
 from imagegen.live.access.ssh_errors import SshError
 from imagegen.output.session import Session
@@ -331,7 +331,7 @@ def test_the_result_of_a_script_counts_and_not_its_last_words(cluster: ScriptedC
         cluster.roll_out()
     assert (error.value.problems[0].what, error.value.problems[0].hint) == (
         result["error"],
-        result["hint"],
+        f"{result['hint']}. {SEE_WHAT_IS_LEFT}",
     )
     assert not any("imagegen-result" in event.message for event in cluster.events)
 

@@ -1,6 +1,8 @@
 """What SshHost makes of a member's answers. test_ssh.py has a real sshd."""
 
 import os
+import shlex
+import shutil
 from contextlib import closing
 from unittest.mock import Mock
 
@@ -79,3 +81,14 @@ def test_files_are_copied_and_a_failure_has_its_reason(tmp_path):
         assert list(host.read_file("/file")) == [b"back"]
         with pytest.raises(SshError, match="disk full"):
             host.upload(file, "/file")
+
+
+def test_a_machine_without_sudo_is_not_locked(tmp_path):
+    (tmp_path / "sh").symlink_to(shutil.which("sh"))
+    without_sudo = f'PATH={shlex.quote(str(tmp_path))}; eval "$0"'
+    with (
+        open_host(without_sudo) as host,
+        pytest.raises(SshError, match="sudo: not found") as caught,
+    ):
+        host.connect()
+    assert caught.value.problems[0].hint.startswith("Install sudo")

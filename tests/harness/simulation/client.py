@@ -363,7 +363,7 @@ class SimulatedEtcd:
                 "cut off", where=self._server.client_url, cause=Cause.DISCONNECTED
             )
         if self._server.foreign:
-            return State(members=(), index=5)
+            return State(members=self._server.foreign_members, index=5)
         state = self._server.apart or self._server.state
         assert state
         return state

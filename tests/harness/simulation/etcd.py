@@ -88,6 +88,7 @@ class Server:
     behind: int = 0
     #: ID of another cluster whose machine has its address; else 0.
     foreign: int = 0
+    foreign_members: tuple[ListedMember, ...] = ()
     version: str = ""
     #: The format of its data, which etcd converts some time after a downgrade is enabled.
     storage_version: str = "unknown"

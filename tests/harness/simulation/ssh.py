@@ -31,6 +31,10 @@ class SimulatedHost:
         if not self._cluster.etcd.server(self._name).reachable:
             raise SshError("Connection timed out", where=self._name)
 
+    @property
+    def boot_id(self) -> str:
+        return str(self._cluster.etcd.server(self._name).starts)
+
     def close(self) -> None:
         pass
 
@@ -46,6 +50,11 @@ class SimulatedHost:
             return self._run([f"{copy}/{w}" if w.endswith(".sh") else w for w in command], say)
 
     def _run(self, command: Sequence[str], say: Say) -> int:
+        if "/var/lib/dpkg/lock-frontend" in command[-1]:  # a program of `imagegen reboot`
+            if '"reboot"' in command[-1]:
+                say("rebooting")
+                self._cluster[self._name].restart()
+            return 0
         done = self._cluster.run(self._name, *command)
         for line in (done.stdout + done.stderr).splitlines():
             say(line)

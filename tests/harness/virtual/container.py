@@ -15,6 +15,7 @@ from tests.harness.virtual.host import BootError, run, wait_for
 from tests.harness.virtual.testbed import Testbed
 from tests.packer.images import write_files
 
+DATA_DISK = "/dev/disk/by-id/virtio-etcd-data"
 #: systemd-nspawn reports a reboot with exit status 133. All mounts end with their namespace.
 _BOOT = f"""
     name=$0 disk=$1 offset=$2
@@ -28,7 +29,15 @@ _BOOT = f"""
     while :; do
         echo >>boots
         ip link delete vb-$name 2>/dev/null || true
-        systemd-nspawn --boot --directory=root --machine=$name --register=no --keep-unit \\
+        set --
+        if [ -e data-disk ]; then
+            # The kernel frees the device once it is closed. A container lacks udev for its names.
+            device=$(losetup --find --show data-disk)
+            exec 7<"$device"
+            losetup --detach "$device"
+            set -- "--bind=$device:{DATA_DISK}" "--bind=$device:/dev/disk/by-label/etcd-data"
+        fi
+        systemd-nspawn --boot --directory=root --machine=$name --register=no --keep-unit "$@" \\
             --console=read-only --resolv-conf=off --network-bridge={BRIDGE} && exit
         [ $? = 133 ]
     done
@@ -52,6 +61,7 @@ class Container:
         seed: Path,
         files: Mapping[str, str] = {},
         original: Self | None = None,
+        has_data_disk: bool = False,
     ) -> None:
         self.name = seed.name
         self._testbed, self._folder = testbed, testbed.work / f"container-{self.name}"
@@ -63,6 +73,14 @@ class Container:
         for name in ("lower", "work", "root", "upper/etc"):
             (self._folder / name).mkdir(exist_ok=True)
         (self._folder / "upper/etc/fstab").touch()  # a container does not have a root disk
+        if has_data_disk:
+            self.attach_blank_disk()
+
+    def attach_blank_disk(self) -> None:
+        """Give the machine a new data disk from its next boot on."""
+        disk = self._folder / "data-disk"
+        disk.unlink(missing_ok=True)
+        run("truncate", "--size=8G", str(disk))
 
     def __enter__(self) -> Self:
         lan = ("nsenter", f"--target={self._testbed.network.lan.process}", "--net")

@@ -1,6 +1,7 @@
 """An operator's directory, and a container for each member of its spec."""
 
 import json
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -56,7 +57,7 @@ class ContainerCluster:
         """Start a new machine for each member."""
         self.imagegen("build")
         for member in self.spec["members"]:
-            self.boot(self.get_seed(member["name"]))
+            self.boot(self.get_seed(member["name"]), has_data_disk="data_disk" in self.spec)
 
     def boot_existing(self) -> None:
         """Start machines that imagegen has not set up, and change the spec to that target."""
@@ -118,6 +119,12 @@ class ContainerCluster:
             consoles = "\n".join(machine.console[-2000:] for machine in self.machines)
             raise BootError(f"{script}: {done.stdout}{done.stderr}\n{consoles}")
         return done.stdout
+
+    def type_on(self, name: str, command: str, stdin: str = "/dev/null") -> str:
+        """Run a command on a member as the image's user, who has logged in over SSH."""
+        [address] = (member["address"] for member in self.spec["members"] if member["name"] == name)
+        login = f"ssh -o ConnectionAttempts=60 {self.spec['ssh']['user']}@{address}"
+        return self.sh(f"{login} {shlex.quote(command)} <{stdin}")
 
     def imagegen(self, arguments: str) -> str:
         """Run a command of imagegen that must succeed."""

@@ -3,7 +3,11 @@
 import json
 import shutil
 
+import pytest
+
 from imagegen.documents import guest
+from imagegen.etcd.destructive_advice import REUSE_MACHINE
+from tests.helpers.command import append
 
 PANIC = b"panic: tocommit(31) is out of range [lastIndex(12)]. Was the raft log corrupted?\n"
 LEASE = b"192.0.2.1 dev ens18 src 192.0.2.201 uid 1000 \\    cache\n"
@@ -56,10 +60,10 @@ def test_a_copy_of_the_data_is_moved_only_while_its_owner_serves(simulated):
     for path in (guest.ETCD_DEFAULTS, guest.STAMP):
         simulated["b"].write(path, simulated["c"].server.locate(path).read_bytes())
     findings = find(simulated)
-    assert "mv -T /var/lib/etcd/member" in findings["foreign-data"]["hint"]
+    assert REUSE_MACHINE in findings["foreign-data"]["hint"]
     assert "old-store" not in findings
     simulated.stop("c")
-    assert "mv " not in find(simulated)["foreign-data"]["hint"]
+    assert REUSE_MACHINE not in find(simulated)["foreign-data"]["hint"]
 
 
 def test_a_scrubbed_member_ignores_another_generation(simulated):
@@ -76,7 +80,7 @@ def test_any_other_failure_shows_the_log_without_control_characters(simulated):
     hint = find(simulated)["unreachable"]["hint"]
     assert "cannot listen:  [2Jin use\n  2\n  3\n  exited\n" in hint
     assert "imagegen diff" not in hint
-    assert "systemctl start etcd" in hint
+    assert "systemctl start --no-block etcd" in hint
 
 
 def test_an_image_that_writes_no_files_is_named(simulated):
@@ -95,6 +99,66 @@ def test_the_machine_of_a_replaced_member_is_told_how_to_take_its_seed(simulated
     simulated.etcd.pass_time(30)
     simulated.imagegen("member", "replace", "cluster.yaml", "b")
     hint = find(simulated)["old-disk"]["hint"]
-    assert f"member.replaced && sudo rm {guest.CLOUD_INIT_OFF}" in hint
+    assert REUSE_MACHINE in hint
     shutil.rmtree(simulated["b"].server.disk / "var/lib/etcd/member")
     assert "ignored-seed" in find(simulated)
+
+
+def note_start(machine) -> None:
+    text = f"/ /var/lib/etcd {machine.server.name} token\n"
+    machine.write(f"{guest.STATE_DIRECTORY}/ran", text.encode())
+
+
+def test_a_replacement_that_has_taken_its_seed_is_told_of_the_old_data(simulated):
+    simulated.stop("b")
+    simulated.etcd.pass_time(30)
+    assert REUSE_MACHINE in simulated.imagegen("member", "replace", "cluster.yaml", "b")
+    assert "old-disk" not in find(simulated)
+    simulated["b"].write("/journal", b"the member has been permanently removed from the cluster\n")
+    assert REUSE_MACHINE in find(simulated)["old-disk"]["hint"]
+
+
+def test_machines_that_skip_the_seeds_of_a_restore_are_led_to_one_procedure(simulated):
+    simulated.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
+    options = ("--from-snapshot", "saved.db", "--new-cluster", "--force", "--offline")
+    assert REUSE_MACHINE in simulated.imagegen("build", *options)
+    [running] = find(simulated).values()
+    assert (running["kind"], REUSE_MACHINE in running["hint"]) == ("abandoned-cluster", True)
+    for name in simulated.names:
+        simulated.stop(name)
+        note_start(simulated[name])
+    simulated["b"].write(guest.CLOUD_INIT_OFF, b"")
+    findings = find(simulated)
+    for kind in ("abandoned-cluster", "ignored-seed"):
+        assert REUSE_MACHINE in findings[kind]["hint"]
+    assert "systemctl start" not in str(findings)
+
+
+@pytest.mark.parametrize("options", [(), ("--ssh",)], ids=["unfinished", "finished"])
+def test_a_restore_in_place_does_not_ask_for_new_seeds(simulated, options):
+    simulated.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
+    simulated.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", "--yes", *options)
+    simulated.stop("b")
+    note_start(simulated["b"])
+    simulated["b"].write(guest.CLOUD_INIT_OFF, b"")
+    assert REUSE_MACHINE not in str(find(simulated))
+
+
+def test_a_directory_is_judged_by_the_last_start_and_not_by_the_spec(simulated):
+    note_start(simulated["b"])
+    append(simulated.path, "etcd: {data_directory: /var/lib/etcd/new}\n")
+    assert not find(simulated)
+    assert "on the member" not in simulated.imagegen("diff", "--ssh").lower()
+    append(simulated["b"].server.locate(guest.ETCD_DEFAULTS), "ETCD_DATA_DIR=/var/lib/etcd/new\n")
+    assert "back to /var/lib/etcd in" in find(simulated)["unsafe-setting"]["hint"]
+    simulated.stop("b")
+    assert "back to /var/lib/etcd in" in find(simulated)["unsafe-setting"]["hint"]
+
+
+def test_no_hint_leaves_a_directory_that_etcd_already_uses(simulated):
+    machine = simulated["b"]
+    shutil.copytree(machine.data, machine.server.locate("/srv/copy"))
+    append(machine.server.locate(guest.ETCD_DEFAULTS), "ETCD_DATA_DIR=/srv/copy\n")
+    machine.restart()
+    assert "back to" not in str(find(simulated))
+    assert "do not change it back" in simulated.imagegen("diff", "--ssh")

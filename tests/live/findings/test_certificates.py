@@ -75,7 +75,7 @@ def test_a_member_with_the_certificate_of_another_cluster(
         probe = replace(probe, peer=answering("c").peer)
     findings = build_report(*others, probe).findings
     [hint] = {item.hint for item in findings if item.where == "c: server certificate"}
-    assert ("pki/made/members/c/server.pem and its key" in hint) is is_member
+    assert ("imagegen apply SPEC --ssh" in hint) is is_member
     assert (hint == IDENTIFY_MACHINE) is not is_member
 
 
@@ -107,7 +107,7 @@ def test_an_expiring_certificate_is_replaced_only_by_a_newer_one() -> None:
     new, with_new_keys = renew(old, soon), renew(old, soon, new_keys=True)
     assert "imagegen certs renew SPEC (" in get_hint(old, soon, old)
     assert "imagegen certs renew SPEC --before 0`" in get_hint(new, soon, old)
-    assert "imagegen certs renew SPEC --before 0 --new-keys`" in get_hint(with_new_keys, soon, old)
+    assert "imagegen certs renew SPEC --before 0`" in get_hint(with_new_keys, soon, old)
     # If the member's certificate is newer than the store's, there are two copies of the store.
     for copy in new, with_new_keys:
         assert "imagegen store catch-up SPEC" in get_hint(old, soon, copy)

@@ -2,52 +2,11 @@
 
 from __future__ import annotations
 
-import ast
 import re
-from collections.abc import Iterator
 
-from imagegen.live import old_store
-from imagegen.live.findings import runs
-from imagegen.pki.model import Role
 from tests.conftest import ROOT
 from tests.live.builders import answering, build_report, get_finding, silent
-
-#: Functions whose first argument is the kind of a finding.
-CONSTRUCTORS = {"error", "warning", "note", "create"}
-#: Problems of other commands than `status`, which may also have a kind.
-OTHER_PROBLEMS = {"Problem", "ImagegenError"}
-#: The values of expressions in kinds that are f-strings.
-VALUES = {"self.role": (Role.SERVER, Role.PEER), "alarm.lower()": ("corrupt", "nospace")}
-
-
-def expand_kinds(node: ast.expr) -> Iterator[str]:
-    """Return the kind in a string, or all possible kinds of an f-string."""
-    if isinstance(node, ast.Constant):
-        yield str(node.value)
-    elif isinstance(node, ast.JoinedStr):
-        text = ast.unparse(node)[2:-1]
-        [(expression, values)] = [item for item in VALUES.items() if item[0] in text]
-        for value in values:
-            yield text.replace(f"{{{expression}}}", value)
-
-
-def find_kinds_in_code() -> set[str]:
-    kinds = set[str]()
-    for path in (ROOT / "imagegen/live").rglob("*.py"):
-        if path.parent.name == "access":  # errors of SSH are not findings about the cluster
-            continue
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Call) and ast.unparse(node.func) not in OTHER_PROBLEMS:
-                arguments = [k.value for k in node.keywords if k.arg == "kind"]
-                if getattr(node.func, "id", "") in CONSTRUCTORS:
-                    arguments += node.args[:1]
-                for argument in arguments:
-                    kinds |= set(expand_kinds(argument))
-            elif isinstance(node, ast.FunctionDef) and node.name == "kind":
-                [returned] = [n for n in ast.walk(node) if isinstance(n, ast.Return)]
-                assert returned.value
-                kinds |= set(expand_kinds(returned.value))
-    return kinds
+from tests.live.kinds import find_kinds_in_code
 
 
 def test_the_page_lists_every_finding():
@@ -56,7 +15,7 @@ def test_the_page_lists_every_finding():
     cells = [row.split("|")[1] for row in table.splitlines() if row.startswith("| `")]
     listed = [name for cell in cells for name in re.findall(r"`([a-z-]+)`", cell)]
     assert len(listed) > 30
-    assert set(listed) == find_kinds_in_code() | {runs.KIND, old_store.KIND, old_store.ABANDONED}
+    assert set(listed) == find_kinds_in_code()
     assert listed == sorted(listed)
 
 

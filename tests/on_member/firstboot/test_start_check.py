@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import shutil
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -180,3 +181,44 @@ def test_a_member_outlasts_an_address_conflict_unless_it_is_a_clone(config, cloc
     assert read_result(config)["state"] == "starting"
     with pytest.raises(StrangeDataError):
         check(config)
+
+
+@pytest.mark.parametrize("has_wal_directory", [False, True])
+@pytest.mark.parametrize(
+    ("data", "may_start"), [("left", False), ("copied", True), ("linked", True), ("moved", False)]
+)
+def test_another_data_directory_needs_the_data(
+    config, tmp_path, monkeypatch, data, may_start, has_wal_directory
+):
+    old, new = Path(config["data_dir"]), tmp_path / "new"
+    write_data(config, "wal/0.wal", encode_wal(OWN, CLUSTER))
+    if has_wal_directory:
+        config["wal_dir"] = str((old / "member/wal").rename(tmp_path / "wal"))
+    if data == "left":
+        new.mkdir()
+    elif data == "copied":
+        shutil.copytree(old, new)
+    else:
+        old.rename(new)
+    if data == "linked":
+        old.symlink_to(new)
+    monkeypatch.setenv("ETCD_DATA_DIR", str(new))
+    # The check finds a separate WAL even if the rest has moved, and etcd then has all its data.
+    if may_start or (data == "moved" and has_wal_directory):
+        check(config)
+        return
+    with pytest.raises(FailedError, match="ETCD_DATA_DIR is not"):
+        check(config)
+    if data == "moved":
+        new.rename(old)
+    monkeypatch.setenv("ETCD_DATA_DIR", str(old))
+    check(config)
+
+
+def test_a_failure_after_first_boot_reaches_the_console(config):
+    Path(config["console"]).touch()
+    progress = Progress(config, "start-check")
+    progress.report("healthy", "it serves", final=True)
+    progress.report("failed", "the directory differs")
+    assert "the directory differs" in Path(config["console"]).read_text()
+    assert read_result(config)["state"] == "healthy"

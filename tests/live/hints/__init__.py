@@ -1,0 +1,1 @@
+"""An operator who follows printed hints, and the situations in which they are printed."""

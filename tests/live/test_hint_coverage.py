@@ -1,0 +1,48 @@
+"""Each kind of finding has a test that follows its hint, or a reason why it does not need one."""
+
+from imagegen.day2.drift.difference import DifferenceKind
+from tests.conftest import ROOT
+from tests.live.hints.faults import FAULTS
+from tests.live.hints.incidents import INCIDENTS
+from tests.live.hints.operator import DIFF
+from tests.live.kinds import find_kinds_in_code
+
+_REMEDIES = "day2/drift/test_comparison.py:test_a_change_is_named_and_its_remedy_removes_it"
+#: The kinds whose printed hint another test than test_hints.py follows.
+FOLLOWED_ELSEWHERE = {
+    "abandoned-cluster ignored-seed": "machines/reuse.py:restored_without_steps",
+    "foreign-data": "machines/causes.py:cloned_for_new_member",
+    "never-started": "machines/causes.py:fewer_modules",
+    "old-disk": "machines/causes.py:rolled_back",
+    "old-members shared-ca": "real_etcd/test_adopt.py:test_kubeadm_to_new_machines",
+    "wrong-store": "real_etcd/test_recovery.py:test_the_store_is_lost",
+    "diff:unknown-ca diff:unwanted-file diff:permissions": _REMEDIES,
+}
+NOT_FOLLOWED = {
+    "the hint only looks": (
+        "authentication ca-rotation cut-off data-not-compared etcd-error lag link member-id"
+        " odd-answer refused slow store-unchecked diff:cluster"
+    ),
+    "the hint comes from the member, and the tests of first boot have its causes": "first-boot",
+    "the repair is outside imagegen, and can be undone": (
+        "clock-skew disk-full second-cluster slow-disk source-address wrong-machine"
+    ),
+    "the repair is `apply`, `backup now` or enabling a unit, which can be repeated and undone": (
+        "backup member-programs no-tls open-to-anyone diff:arguments diff:restart diff:service"
+    ),
+    "the hint names a release, but not a command": "etcd-release",
+    "the hint is that of `old-store`": "unknown-cluster",
+}
+
+
+def test_every_kind_has_a_test_or_a_reason():
+    situations = (*INCIDENTS.values(), *FAULTS.values())
+    lists = (*(item.kinds for item in situations), *FOLLOWED_ELSEWHERE, *NOT_FOLLOWED.values())
+    kinds = find_kinds_in_code() | {f"{DIFF}{kind}" for kind in DifferenceKind}
+    assert {*" ".join(lists).split()} == kinds
+
+
+def test_the_other_tests_exist():
+    for place in FOLLOWED_ELSEWHERE.values():
+        file, function = place.split(":")
+        assert f"def {function}(" in (ROOT / "tests" / file).read_text()
