@@ -84,13 +84,14 @@ etcd:
   settings:
     ETCD_LOG_LEVEL: warn
     ETCD_TLS_MIN_VERSION: TLS1.2
-    ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK: "true"
+    # Compare the members' data after each compaction. A difference stops all writes.
+    ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED: "true"
 
 install:
   mode: package
   packages: [etcd-server, etcd-client]
   extra_packages: [chrony]
-  minimum_version: "3.5.6"
+  minimum_version: "3.5.10"
   apt:
     mirror: http://mirror.example.org/debian
     security_mirror: http://mirror.example.org/debian-security

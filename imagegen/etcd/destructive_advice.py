@@ -58,6 +58,10 @@ _E = Evidence
 #: The commands that save a member's data: from its etcd, and from its disk.
 SAVE = "imagegen snapshot save SPEC FILE --from {name}"
 RESCUE = "imagegen snapshot rescue SPEC FILE --from {name}"
+_CHOOSE = (
+    "stop all clients, save the data of each running member with `imagegen snapshot save SPEC FILE"
+    " --from NAME`, and decide which copy to keep (`imagegen docs recovery choose-a-copy`)."
+)
 #: The only procedure after which a machine with data takes another seed.
 REUSE_MACHINE = "follow `imagegen docs seeds use-a-machine-again`"
 
@@ -157,10 +161,13 @@ class Advice(Enum):
     )
     #: Destroys writes that only the other members have.
     CHOOSE_DATA = (
-        "stop all clients, save the data of each member with `imagegen snapshot save SPEC FILE"
-        " --from NAME`, and decide which copy to keep. Then stop etcd on all members and start a"
-        " new cluster with that data: imagegen build SPEC --from-snapshot FILE --new-cluster"
-        " --force",
+        f"{_CHOOSE} Then restore it: imagegen snapshot restore SPEC FILE --ssh",
+        {_E.NO_MAJORITY},
+    )
+    #: The same while there are adopted members, whose machines imagegen does not change.
+    CHOOSE_ADOPTED_DATA = (
+        f"{_CHOOSE} Then stop etcd on all members, and restore it onto new machines: imagegen build"
+        " SPEC --from-snapshot FILE --new-cluster --force",
         {_E.NO_MAJORITY},
     )
     #: Destroys everything that was written to this member after it separated from the others.

@@ -19,13 +19,17 @@ from imagegen.etcd.variables import (
 )
 from imagegen.etcd.versions import Version
 
+_GATES = "ETCD_FEATURE_GATES"
 
-def check_setting(name: str, value: str, version: Version) -> list[tuple[str, str]]:
-    """Return the problems of a variable set in the spec, each with a hint."""
+
+def check_setting(
+    name: str, value: str, version: Version, others: Mapping[str, str] = {}
+) -> list[tuple[str, str]]:
+    """Return the problems of a variable set in the spec, each with a hint that keeps the others."""
     if name in MANAGED:
         hint = "remove it, and change the corresponding setting in the spec"
         return [(f"imagegen sets this based on {MANAGED[name]}", hint)]
-    return check_refused(name, value) or check_variable(name, value, version)
+    return check_refused(name, value) or check_variable(name, value, version, others)
 
 
 def check_refused(name: str, value: str) -> list[tuple[str, str]]:
@@ -36,13 +40,15 @@ def check_refused(name: str, value: str) -> list[tuple[str, str]]:
     return []
 
 
-def check_variable(name: str, value: str, version: Version) -> list[tuple[str, str]]:
+def check_variable(
+    name: str, value: str, version: Version, others: Mapping[str, str] = {}
+) -> list[tuple[str, str]]:
     """Return the reasons why etcd would ignore or reject a variable, each with a hint."""
     setting = SETTINGS.get(name)
     if setting is None:
         return [("etcd does not support this variable", _suggest_variable(name))]
     if not setting.releases.includes(version):
-        return [_explain_unsupported(name, value, version)]
+        return [_explain_unsupported(name, value, version, others)]
     if not value:
         return [("is empty, so etcd ignores it", "set a value, or remove the variable")]
     choices = {name: span for name, span in setting.choices.items() if span.includes(version)}
@@ -61,9 +67,23 @@ def _suggest_variable(name: str) -> str:
     return f"did you mean {guesses[0]}?" if guesses else "remove it: etcd would ignore it"
 
 
-def _explain_unsupported(name: str, value: str, version: Version) -> tuple[str, str]:
+def _join_gates(settings: Mapping[str, str]) -> str:
+    """Return one value with the present feature gates, and those that replace older variables."""
+    gates = dict(item.partition("=")[::2] for item in settings.get(_GATES, "").split(",") if item)
+    for name in sorted(settings.keys() & SETTINGS.keys()):
+        variable, gate = SETTINGS[name].successor
+        if variable == _GATES:
+            gates.setdefault(gate, str(BOOLEANS.get(settings[name], True)).lower())
+    return ",".join(f"{gate}={state}" for gate, state in gates.items())
+
+
+def _explain_unsupported(
+    name: str, value: str, version: Version, others: Mapping[str, str]
+) -> tuple[str, str]:
     releases, successor = SETTINGS[name].releases, SETTINGS[name].successor_text
     if releases.until and version >= releases.until:
+        if successor.startswith(_GATES):
+            successor = f"{_GATES}={_join_gates({**others, name: value})}"
         return (
             f"does not exist in etcd {version}: it was removed in {releases.until.branch}",
             f"use {successor}" if successor else "remove it",

@@ -37,7 +37,8 @@ def check_settings(settings: Variables, versions: Sequence[Version]) -> list[Var
         problems: list[VariableProblem] = [
             ((name,), Problem(where=name, what=message, hint=hint))
             for name, value in settings.items()
-            for message, hint in check_refused(name, value) or check_variable(name, value, version)
+            for message, hint in check_refused(name, value)
+            or check_variable(name, value, version, settings)
         ]
         problems += check_combination(settings, version)
         by_version.append({(names, problem.severity): problem for names, problem in problems})

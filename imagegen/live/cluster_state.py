@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 
@@ -504,6 +504,20 @@ class ClusterState:
     def quorum_size(self) -> int:
         """Return how many voting members are a majority."""
         return self.voter_count // 2 + 1
+
+
+def is_joining(member: ListedMember, first_ids: Container[int]) -> bool:
+    """Tell whether a member was added, and has not finished joining.
+
+    A first member of a new or restored cluster was not added, even if it has never started.
+    """
+    return member.is_learner or not (member.client_urls or member.member_id in first_ids)
+
+
+def find_name(view: ClusterState, member: ListedMember) -> str:
+    """Return a member's name, from the spec if it has never started; else its ID."""
+    names = (p.name for p in view.probes if p.member and p.member.peer_url in member.peer_urls)
+    return member.name or next(names, format_id(member.member_id))
 
 
 def suggest_saving_survivors(view: ClusterState) -> str:

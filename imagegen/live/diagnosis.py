@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 
@@ -103,18 +103,23 @@ class Diagnosis:
     @property
     def has_old_disk(self) -> bool:
         """Tell whether etcd has crashed because it lacks writes that it had acknowledged."""
-        for line in reversed(self.log):
-            if _LOST_ENTRIES.search(line):
-                return True
-            if "closed etcd server" in line:  # a later run has ended in order
-                break
-        return False
+        return has_ended_with(self.log, _LOST_ENTRIES)
 
     def summarize_log(self) -> list[str]:
         """Return the last lines of the log, after etcd's last fatal error if there is one."""
         fatal = [line for line in self.log if re.search(r'"(fatal|panic)"|^panic: ', line)]
         lines = dict.fromkeys((*fatal[-1:], *self.log[-_LOG_LINES:]))
         return [_make_printable(_extract_message(line))[:_LINE_LENGTH] for line in lines]
+
+
+def has_ended_with(log: Sequence[str], failure: re.Pattern[str]) -> bool:
+    """Tell whether etcd has logged a failure, and no later run has ended in order."""
+    for line in reversed(log):
+        if failure.search(line):
+            return True
+        if "closed etcd server" in line:
+            break
+    return False
 
 
 def _extract_message(line: str) -> str:

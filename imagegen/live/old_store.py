@@ -186,7 +186,8 @@ def suggest_leaving_old_cluster(record: ClusterRecord, generation: int, name: st
     if not record.had_quorum:
         hint += (
             f" To keep the old cluster instead, run `imagegen store use {generation} SPEC` with its"
-            " earlier spec."
+            " earlier spec. If you have already moved data aside, see `imagegen docs seeds"
+            " return-to-data-that-was-moved-aside`."
         )
     return hint
 

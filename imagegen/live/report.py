@@ -100,7 +100,8 @@ class StatusReport(FindingContext):
             findings += find_backup_problems(
                 self.known.cluster.name, self.backups, backup.interval, self.at
             )
-        return tuple(dict.fromkeys(runs.explain_by_runs(self, self.machines, findings)))
+        findings = list(runs.explain_by_runs(self, self.machines, findings))
+        return tuple(dict.fromkeys(data.postpone_new_members(self, findings)))
 
     @property
     def findings(self) -> tuple[Finding, ...]:

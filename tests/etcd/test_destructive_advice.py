@@ -30,6 +30,7 @@ ENOUGH: dict[Advice, list[set[Evidence]]] = {
     Advice.MOVE_COPY: [{E.OWNER_SERVES}],
     Advice.STOP_NEWER: [{E.ALONE}],
     Advice.CHOOSE_DATA: [{E.NO_MAJORITY}],
+    Advice.CHOOSE_ADOPTED_DATA: [{E.NO_MAJORITY}],
     Advice.REUNITE: [{E.OTHERS_SERVE, E.APART}],
     Advice.REPLACE_RUNNING: [{E.OTHERS_SERVE, E.CHOSEN}],
     Advice.REPLACE_LEARNER: [{E.LEARNER, E.GONE}, {E.LEARNER, E.EMPTY}],

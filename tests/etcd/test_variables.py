@@ -831,3 +831,14 @@ def test_a_member_exits_without_a_cipher_suite_for_http_2(etcd: Etcd, tmp_path: 
     }
     expected = "missing an HTTP/2-required AES_128_GCM_SHA256 cipher"
     assert expected in str(etcd.find_failure(tls | suites, tmp_path, expected=expected))
+
+
+def test_one_hint_keeps_all_feature_gates():
+    settings = {
+        "ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED": "true",
+        "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "false",
+        "ETCD_FEATURE_GATES": "StopGRPCServiceOnDefrag=true",
+    }
+    gates = "StopGRPCServiceOnDefrag=true,CompactHashCheck=true,InitialCorruptCheck=false"
+    hints = {problem.hint for _, problem in check_settings(settings, [Version(3, 7)])}
+    assert hints == {f"use ETCD_FEATURE_GATES={gates}"}

@@ -34,6 +34,7 @@ def wait_for_cause(cluster: ContainerCluster, kind: str, where: str = "") -> dic
 
 def type_hint(cluster: ContainerCluster, name: str, hint: str) -> None:
     """Take a hint's steps on a member: edits, commands, and those of the section that it names."""
+    hint = hint.partition("To keep the old cluster")[0]  # that is an alternative
     commands = [
         f"sudo sed -i 's,^{setting}=.*,{setting}={value},' {file}"
         for setting, value, file in re.findall(r"set (ETCD_\w+) back to (\S+) in ([\w/]+)", hint)

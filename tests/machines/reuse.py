@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from imagegen.documents import guest
+from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.virtual.container import DATA_DISK, Container
 from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.testbed import Testbed
@@ -123,6 +124,24 @@ def one_machine_forgotten(testbed: Testbed) -> str:
     return finding["what"]
 
 
+def given_up(testbed: Testbed) -> str:
+    """Start over on the same machine, and return to the old cluster by the manual."""
+    with ContainerCluster(testbed, 1) as cluster:
+        start_cluster(cluster)
+        generation = cluster.sh("basename $(readlink pki/demo/current)").strip()
+        steps = _build_new_cluster(cluster)
+        type_hint(cluster, "demo-1", steps)
+        cluster.reboot(with_new_seeds=True)
+        cluster.wait_until_healthy()
+        type_hint(cluster, "demo-1", steps)
+        cluster.sh(f"imagegen store use {generation} cluster.yaml; imagegen build --force")
+        [move] = list_shell_lines(read_section("seeds", "Return to data that was moved aside"))
+        cluster.type_on("demo-1", move.replace(".old", ".old.~1~"))
+        cluster.reboot(with_new_seeds=True)
+        check_repaired(cluster)
+    return "the old cluster came back with its data"
+
+
 def replaced_without_steps(testbed: Testbed, **settings: object) -> str:
     """Boot a replacement's seed on the machine with the old data, and follow `status`."""
     with ContainerCluster(testbed, 3, **settings) as cluster:
@@ -146,6 +165,7 @@ REUSES = {
         restored_without_steps, shortcut=_delete_data, kind="ignored-seed", **_SCRUB
     ),
     "reuse-forgotten": one_machine_forgotten,
+    "reuse-given-up": given_up,
     "reuse-replaced": replaced_without_steps,
     "reuse-replaced-plain": partial(replaced_without_steps, first_boot="plain"),
 }

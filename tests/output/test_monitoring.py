@@ -133,6 +133,13 @@ CASES: dict[str, tuple[dict[str, str], set[str]]] = {
         },
         {"EtcdBackupOld"},
     ),
+    "different data, and then successful runs": (
+        {
+            BACKUP.format('failed{cluster="c",reason="data"}'): "_x12 1 1 stale",
+            BACKUP.format('failed{cluster="c"}'): "0x11 stale _ 0x286",
+        },
+        {"EtcdDataDiffers"},
+    ),
     "backups that have never worked": (
         {
             BACKUP.format('due_since_timestamp_seconds{cluster="c"}'): "0x300",

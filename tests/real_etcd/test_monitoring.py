@@ -14,6 +14,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from imagegen.documents import guest
+from imagegen.on_member.timers.backup import FIRST_STATUS
+from imagegen.on_member.timers.backup_tools import FAILURES
 from imagegen.store.generation import CRL
 from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.harness.namespaces.cluster import (
@@ -134,7 +136,7 @@ def cause_faults_of_timers(cluster: NamespaceCluster, server: Prometheus, folder
     assert fetch(first) == {"server.pem": "fetch", "peer.pem": "fetch"}
     report_client_file(first, cluster.client / "app.pem")
     for member in cluster.members:
-        report_backup(member, timedelta(days=20), 10)
+        report_backup(member, timedelta(days=20), FIRST_STATUS + FAILURES.index("data"))
     # Only one member has the CRL of a revocation.
     cluster.imagegen("certs", "revoke", "cluster.yaml", "--serial", "1234")
     crl = x509.load_pem_x509_crl((folder / "pki/small" / CRL).read_bytes())
@@ -145,7 +147,7 @@ def cause_faults_of_timers(cluster: NamespaceCluster, server: Prometheus, folder
     second.run("sh", "-c", "head -c 2M /dev/zero >/srv/full")
     server.wait_for(
         *("EtcdRenewalFails", "EtcdCertificateExpires", "EtcdClientCertificateExpires"),
-        *("EtcdBackupOld", "EtcdBackupUnproven", "EtcdBackupFails"),
+        *("EtcdBackupOld", "EtcdBackupUnproven", "EtcdBackupFails", "EtcdDataDiffers"),
         *("EtcdClockWrong", "EtcdRenewalStopped", "EtcdDiskNearlyFull"),
         "EtcdRevocationMissing",
     )

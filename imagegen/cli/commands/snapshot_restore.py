@@ -101,7 +101,7 @@ def _restore_over_ssh(
         review = review_restore(loaded, options, request, rollout.who)
         check_restore(loaded, options, review)
         _show_and_ask(review, yes=yes)
-        restore_over_ssh(
+        alarms = restore_over_ssh(
             rollout,
             loaded,
             review,
@@ -111,6 +111,7 @@ def _restore_over_ssh(
         )
     print_message(f"restored {request.file}: all members are serving the restored data")
     _print_client_steps(loaded)
+    print_problems(alarms)
 
 
 def _show_and_ask(review: RestoreReview, *, yes: bool) -> None:

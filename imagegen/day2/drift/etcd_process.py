@@ -17,6 +17,7 @@ from imagegen.day2.drift.difference import (
 from imagegen.documents import guest
 from imagegen.etcd.variables import REFUSED, SETTINGS
 from imagegen.etcd.versions import Version
+from imagegen.live.findings.next_start import CHANGED_DIRECTORY
 from imagegen.live.findings.versions import suggest_spec_version
 from imagegen.on_member.common.contract import ProcessReport
 from imagegen.on_member.common.hazards import DIRECTORIES, suggest_undoing
@@ -32,10 +33,7 @@ _FIND_CAUSE = "find the cause: imagegen status SPEC --ssh"
 _REVERT_SPEC = (
     "change the spec back. A new value needs a new machine: see `imagegen docs maintenance members`"
 )
-_KEEP_DIRECTORY = (
-    "etcd already writes to this directory, so do not change it back. Put it into the spec, or"
-    " replace the member: see `imagegen docs maintenance members`"
-)
+_KEEP_DIRECTORY = f"etcd already writes to this directory, so first {CHANGED_DIRECTORY}"
 
 
 def compare_settings(pair: MemberPair) -> Iterator[Difference]:

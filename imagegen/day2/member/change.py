@@ -51,6 +51,7 @@ from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.next_start import find_unsafe_settings
 from imagegen.live.findings.trust import find_unknown_cas
 from imagegen.live.hash_check import hash_members
+from imagegen.live.leader_data import choose_next_leader, explain_doubtful_leader
 from imagegen.live.messages import ListedMember
 from imagegen.live.old_store import note_unchecked_store, refuse_old_store
 from imagegen.live.returned_members import find_returned_members
@@ -306,7 +307,7 @@ def _make_plan(request: MemberRequest, session: Session) -> MembershipPlan:
         _check_new_member(replace(request, name=plan.subject.name), plan, expected)
         if plan.steps:
             plan = replace(plan, notes=(*plan.notes, *warn_of_password_in_seed(session)))
-    return _compare_removed_data(plan, request)
+    return _compare_data(plan, request)
 
 
 def _check_store(
@@ -322,10 +323,17 @@ def _check_store(
     return replace(plan, notes=(note_unchecked_store(expected, caller),))
 
 
+def _list_first_ids(expected: ExpectedCluster) -> list[int]:
+    """Return the IDs with which the cluster was bootstrapped or restored."""
+    return [member.member_id for member in expected.record.members]
+
+
 def _plan_leaving(request: MemberRequest, expected: ExpectedCluster) -> MembershipPlan:
     view = wait_for_agreement(expected, request.executor.caller)
     subject = find_leaving_member(request.name, expected.cluster, expected.record, view)
-    return MembershipPlan(subject=subject, view=view, steps=plan_remove(view, subject))
+    return MembershipPlan(
+        subject=subject, view=view, steps=plan_remove(view, subject, _list_first_ids(expected))
+    )
 
 
 def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> MembershipPlan:
@@ -342,7 +350,11 @@ def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> Membersh
             hint=hint,
         )
     _check_builder_is_known(expected, view, subject)
-    steps = plan_add(view, subject) if is_new else plan_replace(view, subject, request.lost)
+    steps = (
+        plan_add(view, subject, _list_first_ids(expected))
+        if is_new
+        else plan_replace(view, subject, request.lost, _list_first_ids(expected))
+    )
     return MembershipPlan(subject=subject, view=view, steps=steps)
 
 
@@ -382,12 +394,21 @@ def _check_new_member(
         _check_seed(request, session, plan, _predict_store(request, plan, expected.stored))
 
 
-def _compare_removed_data(plan: MembershipPlan, request: MemberRequest) -> MembershipPlan:
-    """Return the plan with hashes of the members' data, if it removes a running member."""
+def _compare_data(plan: MembershipPlan, request: MemberRequest) -> MembershipPlan:
+    """Return the plan with hashes of the members' data, and refuse to copy doubtful data."""
     removed_ids = {step.member_id for step in plan.steps if step.act is StepKind.REMOVE}
-    if not removed_ids & plan.view.serving:
+    adds_learner = any(step.act is StepKind.ADD for step in plan.steps)
+    if not (adds_learner or removed_ids & plan.view.serving):
         return plan
-    return replace(plan, view=hash_members(plan.view, request.executor.caller))
+    view = hash_members(plan.view, request.executor.caller)
+    if adds_learner and (doubt := explain_doubtful_leader(view, min(removed_ids, default=0))):
+        hint = "Nothing has changed. To see how to choose the data, run `imagegen status SPEC`"
+        raise ImagegenError(doubt, where=plan.subject.name, hint=hint, kind="data-differs")
+    steps = list(plan.steps)
+    for index, step in enumerate(steps):
+        if step.act is StepKind.MOVE_LEADER:  # the hashes may rule out the planned leader
+            steps[index] = replace(step, member_id=choose_next_leader(view, view.leader))
+    return replace(plan, view=view, steps=tuple(steps))
 
 
 def _check_output_locations(session: Session, name: str) -> None:

@@ -8,7 +8,7 @@ cluster's own member list, so an interrupted change continues where it stopped.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from enum import StrEnum
 
@@ -19,6 +19,7 @@ from imagegen.day2.member import safety
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice, suggest_move
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState
+from imagegen.live.leader_data import choose_next_leader
 from imagegen.live.messages import ListedMember
 from imagegen.store.record import ClusterRecord
 
@@ -212,10 +213,12 @@ def _make_planned_member(
     )
 
 
-def plan_add(view: ClusterState, subject: PlannedMember) -> tuple[MembershipStep, ...]:
+def plan_add(
+    view: ClusterState, subject: PlannedMember, first_ids: Collection[int] = ()
+) -> tuple[MembershipStep, ...]:
     """Return the remaining steps to add a new member."""
     matching = [m for m in view.members if subject.matches(m) or subject.peer_url in m.peer_urls]
-    problems = list(safety.find_other_changes(view, matching, subject.names))
+    problems = list(safety.find_other_changes(view, matching, subject.names, first_ids))
     for member in matching:
         is_same = subject.matches(member) and subject.peer_url in member.peer_urls
         if not (is_same or member.is_learner or subject.is_recorded(member)):
@@ -230,7 +233,10 @@ def plan_add(view: ClusterState, subject: PlannedMember) -> tuple[MembershipStep
 
 
 def plan_replace(
-    view: ClusterState, subject: PlannedMember, lost: int | None = None
+    view: ClusterState,
+    subject: PlannedMember,
+    lost: int | None = None,
+    first_ids: Collection[int] = (),
 ) -> tuple[MembershipStep, ...]:
     """Return the remaining steps to replace a member whose machine or disk is lost.
 
@@ -240,7 +246,7 @@ def plan_replace(
     matching = [member for member in view.members if subject.matches(member)]
     url_owners = [m for m in view.members if m not in matching and subject.peer_url in m.peer_urls]
     problems = [
-        *safety.find_other_changes(view, matching, subject.names),
+        *safety.find_other_changes(view, matching, subject.names, first_ids),
         *safety.find_foreign_member(view, subject.adopted_name or subject.name),
     ]
     problems += [safety.explain_conflict(subject.name, member) for member in url_owners]
@@ -321,7 +327,9 @@ def _find_prerequisite(view: ClusterState, removed: Sequence[ListedMember]) -> s
     )
 
 
-def plan_remove(view: ClusterState, subject: PlannedMember) -> tuple[MembershipStep, ...]:
+def plan_remove(
+    view: ClusterState, subject: PlannedMember, first_ids: Collection[int] = ()
+) -> tuple[MembershipStep, ...]:
     """Return the remaining steps to remove a member; none if the cluster does not list it."""
     matching = [member for member in view.members if subject.matches(member)]
     namesakes = [member for member in matching if member.name == subject.name]
@@ -330,7 +338,11 @@ def plan_remove(view: ClusterState, subject: PlannedMember) -> tuple[MembershipS
         message = f"{len(namesakes)} members have this name: {'; '.join(members)}"
         hint = "Specify the member to remove by ID instead of by name"
         raise ImagegenError(message, where=subject.name, hint=hint)
-    problems = list(safety.find_other_changes(view, matching, subject.names)) if matching else []
+    problems = (
+        list(safety.find_other_changes(view, matching, subject.names, first_ids))
+        if matching
+        else []
+    )
     steps: list[MembershipStep] = []
     for member in matching:
         problems += safety.find_quorum_loss(view, member)
@@ -344,7 +356,7 @@ def _plan_removal(view: ClusterState, member: ListedMember, cause: str) -> Itera
     # A leader that this machine cannot reach cannot transfer its leadership. After its removal, the
     # other members elect a new leader.
     if member.member_id == view.leader and member.member_id in view.urls and candidates:
-        heir = max(candidates, key=lambda member_id: view.statuses[member_id].raft_index)
+        heir = choose_next_leader(view, member.member_id)
         why = "the current leader will be removed"
         yield MembershipStep(act=StepKind.MOVE_LEADER, member_id=heir, why=why)
     yield MembershipStep(act=StepKind.REMOVE, member_id=member.member_id, why=cause)

@@ -12,7 +12,7 @@ from imagegen.etcd import versions
 from imagegen.etcd.destructive_advice import RESCUE, Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.quota import NO_QUOTA, QUOTA, format_quota, read_quota
-from imagegen.live.cluster_state import ClusterState
+from imagegen.live.cluster_state import ClusterState, find_name, is_joining
 from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.findings.performance import format_size
 from imagegen.live.messages import ListedMember
@@ -20,14 +20,17 @@ from imagegen.specification.model import Release, Spec
 
 
 def find_other_changes(
-    view: ClusterState, subjects: Sequence[ListedMember], names: Mapping[str, str]
+    view: ClusterState,
+    subjects: Sequence[ListedMember],
+    names: Mapping[str, str],
+    first_ids: Collection[int],
 ) -> Iterator[Problem]:
     """Yield a problem for each member, except ``subjects``, that has not finished joining.
 
     ``names`` has the names of the spec's members by peer URL.
     """
     for member in view.members:
-        if member not in subjects and (member.is_learner or not member.client_urls):
+        if member not in subjects and is_joining(member, first_ids):
             state = "is a learner" if member.is_learner else "was added but has never started"
             name = member.name or ", ".join(member.peer_urls)
             label = member.name or format_id(member.member_id)
@@ -85,9 +88,10 @@ def find_down_members(view: ClusterState) -> Iterator[Problem]:
     if len(view.voters) - len(down) >= needed:
         return
     for member in down:
-        command = give_advice(Advice.REPLACE, view.collect_evidence(member), name=member.name)
+        name = find_name(view, member)
+        command = give_advice(Advice.REPLACE, view.collect_evidence(member), name=name)
         yield Problem(
-            where=member.name or format_id(member.member_id),
+            where=name,
             what=f"is down: {view.explain_down(member)}",
             hint="etcd cannot add a member while this many are down. "
             "Start this member"

@@ -11,21 +11,21 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cluster.cluster import Member
 from imagegen.cluster.identity import compute_instance_id, read_generation
 from imagegen.documents import guest
-from imagegen.etcd.destructive_advice import REUSE_MACHINE, Advice, Evidence, give_advice
-from imagegen.live.diagnosis import Diagnosis
+from imagegen.etcd.destructive_advice import RESCUE, REUSE_MACHINE, Advice, Evidence, give_advice
+from imagegen.live.diagnosis import Diagnosis, has_ended_with
 from imagegen.live.findings.context import HIDDEN_DATA, Finding, FindingContext, error, warning
+from imagegen.live.findings.next_start import find_edited_directories
 from imagegen.live.findings.restore import NO_QUORUM
 from imagegen.live.machine_check import MachineFacts
 from imagegen.live.old_store import ABANDONED, suggest_leaving_old_cluster
 from imagegen.live.probe import MemberProbe
-from imagegen.on_member.common.hazards import suggest_undoing
 from imagegen.store.former_members import read_generations
 from imagegen.store.runs import read_runs
 
 #: The findings whose hints only guess, once a member's cause is known.
 _SYMPTOMS = (
     *("link", "unreachable", "first-boot", "refused-start", "not-started"),
-    *("wrong-machine", "wrong-token"),
+    *("wrong-machine", "wrong-token", "refused"),
 )
 #: Without --no-block, the command would not return before there is a quorum.
 _START_ETCD = "sudo systemctl start --no-block etcd"
@@ -34,6 +34,7 @@ _MOUNT = f"On the member, check the disk and /etc/fstab. Then run `sudo mount -a
 _IGNORES_SEED = f"ignores its new seed, because {guest.CLOUD_INIT_OFF} exists, as after `scrub`"
 #: What etcd and the start check log for the data of a member that was removed.
 _REMOVED = re.compile("permanently removed|before this member was replaced")
+_INCONSISTENT = re.compile("found data inconsistency with peers")
 
 
 def explain_by_machines(
@@ -47,24 +48,32 @@ def explain_by_machines(
             if cause := case.find_cause():
                 causes[probe.name] = cause
     yield from causes.values()
+    running = {probe.name for probe in context.view.probes if context.view.has_not_joined(probe)}
     for finding in findings:
         diagnosis = machines.diagnoses.get(finding.where)
         if finding.where in causes and finding.kind in _SYMPTOMS:
             yield replace(finding, hint=f"Fix `{causes[finding.where].kind}` first.")
-        elif finding.kind in NO_QUORUM and len(causes) == len(context.view.probes):
+        elif finding.kind in NO_QUORUM and len(causes) >= context.view.quorum_size:
             yield replace(finding, hint="Fix the other errors first.")
         elif finding.kind == "unreachable" and machines.missing_mounts.get(finding.where):
             points = ", ".join(machines.missing_mounts[finding.where])
             yield replace(finding, what=f"etcd needs a mount at {points}", hint=_MOUNT)
         elif finding.kind == "unreachable" and diagnosis and diagnosis.log:
-            log = "".join(f"\n  {line}" for line in diagnosis.summarize_log())
-            step = _START
-            if "used to contain data" in log and not diagnosis.has_idle_data:
-                step = HIDDEN_DATA
-            hint = f"etcd is not running. Its log ends with:{log}\n{step} {finding.hint}"
-            yield replace(finding, hint=hint)
+            state = _describe_etcd(diagnosis, is_running=finding.where in running)
+            yield replace(finding, hint=f"{state}{finding.hint}")
         else:
             yield finding
+
+
+def _describe_etcd(diagnosis: Diagnosis, *, is_running: bool) -> str:
+    """Return the beginning of a hint, for an etcd that systemd does not report as ready."""
+    log = "".join(f"\n  {line}" for line in diagnosis.summarize_log())
+    if is_running:
+        return f"etcd is not ready. Its log ends with:{log}\n"
+    step = _START
+    if re.search("used to contain data|exec-condition", log) and not diagnosis.has_idle_data:
+        step = f"Its data directory is empty. {HIDDEN_DATA}"
+    return f"etcd is not running. Its log ends with:{log}\n{step} "
 
 
 @dataclass(frozen=True)
@@ -86,6 +95,7 @@ class _Case:
             or self._find_old_cluster()
             or self._find_replaced_data()
             or self._find_old_disk()
+            or self._find_failed_comparison()
             or self._find_ignored_seed()
             or self._find_edited_directory()
             or self._find_missing_modules()
@@ -155,7 +165,7 @@ class _Case:
     def _find_old_cluster(self) -> Finding | None:
         """Report a machine that has not taken its seed after a restore, or after starting over."""
         known, name = self.context.known, self.member.name
-        token = self._get_setting("ETCD_INITIAL_CLUSTER_TOKEN")
+        token = self.machines.settings.get(name, {}).get("ETCD_INITIAL_CLUSTER_TOKEN")
         has_run = self.diagnosis.data_owner or self.diagnosis.is_disabled
         if token == known.record.token or not has_run or self._awaits_restore_script():
             return None
@@ -176,21 +186,13 @@ class _Case:
             return restore is not None and self.member.name in restore.remaining
         return False
 
-    def _get_setting(self, name: str) -> str:
-        return self.machines.settings.get(self.member.name, {}).get(name, "")
-
     def _find_edited_directory(self) -> Finding | None:
-        name, saved = self.member.name, self._get_setting("ETCD_DATA_DIR")
-        last, first_boot = self.diagnosis.last_directory, self.machines.first_boots.get(name)
-        has_new_seed = first_boot and first_boot.state != "healthy"
-        if not (saved and last) or saved == last or has_new_seed:
+        first_boot = self.machines.first_boots.get(self.member.name)
+        if first_boot and first_boot.state != "healthy":  # a new seed has its own message
             return None
-        message = f"etcd has last run in {last}, but ETCD_DATA_DIR is now {saved}"
-        hint = (
-            f"{suggest_undoing('ETCD_DATA_DIR', last)}. If you have moved the data, move it back."
-            f" Then run `{_START_ETCD}`."
-        )
-        return error("unsafe-setting", name, message, hint)
+        for message, hint in find_edited_directories(self.context.known, self.machines, self.probe):
+            return error("unsafe-setting", self.member.name, message, hint)
+        return None
 
     def _find_replaced_data(self) -> Finding | None:
         name = self.member.name
@@ -231,3 +233,20 @@ class _Case:
         hint = self.context.advise(Advice.REPLACE_OLD_DISK, self.probe, Evidence.OLD_DISK)
         hint = hint or "Stop etcd on this member, keep its disk, and start the other members."
         return error("old-disk", self.member.name, message, hint)
+
+    def _find_failed_comparison(self) -> Finding | None:
+        if not has_ended_with(self.diagnosis.log, _INCONSISTENT):
+            return None
+        name = self.member.name
+        message = (
+            "etcd refuses to start, because a running member has other data. This member may be the"
+            " one with the good data"
+        )
+        hint = (
+            "On the member, run `sudo systemctl stop etcd`. Save its data:"
+            f" `{RESCUE.format(name=name)} --ssh`. Remove ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK"
+            " or the gate InitialCorruptCheck from `etcd.settings`, and start the member with"
+            f" `imagegen apply SPEC --ssh --member {name}`. Then compare the members:"
+            " `imagegen status SPEC --compare-data`."
+        )
+        return error("data-differs", name, message, hint)

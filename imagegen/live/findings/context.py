@@ -12,7 +12,7 @@ from imagegen.base.values import frozen, renamed
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.versions import Version
-from imagegen.live.cluster_state import ClusterState
+from imagegen.live.cluster_state import ClusterState, is_joining
 from imagegen.live.errors import Cause, get_cause
 from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.expected import ExpectedCluster
@@ -116,10 +116,13 @@ class FindingContext:
 
     def _suggest_undoing_addition(self, replaced: ListedMember | None) -> str:
         """Return how to end an addition that is stuck. It prevents any other change."""
-        view = self.view
+        view, first_ids = self.view, {first.member_id for first in self.known.record.members}
         for member in view.members:
-            is_joining = member.is_learner or not member.client_urls
-            if is_joining and member != replaced and member.member_id not in view.statuses:
+            if (
+                is_joining(member, first_ids)
+                and member != replaced
+                and member.member_id not in view.statuses
+            ):
                 name = self.member_names.get(member.member_id) or format_id(member.member_id)
                 undo = give_advice(Advice.TAKE_BACK, view.collect_evidence(member), name=name)
                 return (

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+import re
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+from itertools import takewhile
 
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.facts import Fact, bad, good, unknown
 from imagegen.live.findings.context import Finding, FindingContext, error, note
+from imagegen.live.leader_data import explain_doubtful_leader
 
 RETRY = "Run `imagegen status SPEC` again."
 CHECK_AGAIN = "Start the members that are down, then run `imagegen status SPEC` again."
+_NEW_MEMBER = re.compile(r"imagegen member (?P<verb>add|replace) SPEC (?P<name>[\w-]+)")
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
@@ -21,7 +26,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         for member_id in sorted(view.different_ids, key=view.get_name):
             yield _report_different_member(view, member_id)
     elif view.data.is_different:
-        yield error("data-differs", where, *_explain_difference(view))
+        yield error("data-differs", where, _describe_difference(view), _suggest_choice(context))
     elif view.hash_problem:
         message = f"the members' data was not compared: {view.hash_problem.what}"
         yield note("data-not-compared", where, message, view.hash_problem.hint or RETRY)
@@ -33,7 +38,7 @@ def describe_data(view: ClusterState) -> Fact:
         different, majority = join_names(view, view.different_ids), join_names(view, view.majority)
         return bad(f"the data on {different} differs from the data on {majority}")
     if view.data.is_different:
-        return bad(_explain_difference(view)[0])
+        return bad(_describe_difference(view))
     if view.hash_problem:
         return unknown(view.hash_problem.what)
     if len(view.serving) < 2:
@@ -60,22 +65,60 @@ def _report_different_member(view: ClusterState, member_id: int) -> Finding:
     return error("data-differs", name, message, hint)
 
 
-def _explain_difference(view: ClusterState) -> tuple[str, str]:
-    """Return the message and the hint if members differ, and no majority has the same data."""
+def _describe_difference(view: ClusterState) -> str:
+    """Return the message if members differ, and no majority has the same data."""
     if view.data.is_complete:
         groups = "; ".join(join_names(view, group) for group in view.data.groups)
-        message = (
+        return (
             "the members' data differs, and no version has a majority. Groups with identical"
             f" data: {groups}"
         )
-        evidence = {Evidence.NO_MAJORITY} if len(view.serving) == view.voter_count else ()
-        return message, give_advice(Advice.CHOOSE_DATA, evidence, otherwise=CHECK_AGAIN)
     positions = ", ".join(
         f"{view.get_name(number)} has revision {entry.revision} at raft index {entry.raft_index}"
         for number, entry in view.data.positions.items()
     )
-    hint = view.hash_problem.hint if view.hash_problem else RETRY
-    return f"the members have different data: {positions}", hint
+    return f"the members have different data: {positions}"
+
+
+def _suggest_choice(context: FindingContext) -> str:
+    """Return how to find a majority, or else how to continue with one member's data."""
+    view = context.view
+    if not view.data.is_complete:
+        return (view.hash_problem and view.hash_problem.hint) or RETRY
+    step = Advice.CHOOSE_ADOPTED_DATA if context.known.adopted else Advice.CHOOSE_DATA
+    choice = give_advice(step, {Evidence.NO_MAJORITY})
+    if len(view.serving) == view.voter_count:
+        return choice
+    return f"{CHECK_AGAIN} If they are lost, {choice}"
+
+
+def postpone_new_members(context: FindingContext, findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Yield the findings without the commands that would refuse to copy the leader's data."""
+    view = context.view
+    first = f" of {view.get_name(view.leader)}" if view.leader in view.different_ids else ""
+    for finding in findings:
+        doubts = (_find_doubt(context, command) for command in _NEW_MEMBER.finditer(finding.hint))
+        # The hint for a learner only promotes it.
+        if finding.kind == "learner" or not (doubt := next(filter(None, doubts), "")):
+            yield finding
+            continue
+        sentences = re.split(r"(?<=\.) ", finding.hint)
+        kept = takewhile(lambda text: not re.search("imagegen (member|snapshot)", text), sentences)
+        instead = f"First fix the `data-differs` error{first}, because {doubt}."
+        yield replace(finding, hint=" ".join((*kept, instead)))
+
+
+def _find_doubt(context: FindingContext, command: re.Match[str]) -> str:
+    name, view = command["name"], context.view
+    urls = {
+        member.peer_url for member in context.known.cluster.specified_members if member.name == name
+    }
+    listed = [item for item in view.members if item.name == name or urls & {*item.peer_urls}]
+    if not listed:
+        return explain_doubtful_leader(view)
+    if command["verb"] == "add":  # it continues an earlier addition
+        return ""
+    return explain_doubtful_leader(view, listed[0].member_id)
 
 
 def join_names(view: ClusterState, member_ids: Collection[int]) -> str:

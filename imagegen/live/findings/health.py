@@ -21,6 +21,7 @@ from imagegen.live.findings.context import (
 )
 from imagegen.live.findings.data import describe_data
 from imagegen.live.findings.membership import suggest_first_start
+from imagegen.live.findings.next_start import CHANGED_DIRECTORY
 from imagegen.live.messages import ListedMember
 from imagegen.store.record import DataLost
 
@@ -95,11 +96,12 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
     An alarm for member 0 may concern any member.
     """
     view, disarm = context.view, context.format_etcdctl("alarm disarm")
-    if view.different_ids:
+    if view.data.is_different:
         # etcd compares only with the leader, so its alarm may name the wrong member.
         hint = "First fix the `data-differs` error, then disarm the alarm."
         return f"the members have different data, and {WRITES_REJECTED}", hint
-    if describe_data(view).is_good and len(view.serving) == view.voter_count:
+    started = [member for member in view.voters if member.client_urls]
+    if describe_data(view).is_good and len(view.serving) == len(started):
         return f"the members have the same key-value data, but {WRITES_REJECTED}", disarm
     members = [member for member in view.members if member_id in (0, member.member_id)]
     if member_id and not members and view.serving:
@@ -248,8 +250,9 @@ def _report_data_loss(context: FindingContext) -> Iterator[Finding]:
             f" {loss.at:%Y-%m-%d})"
         )
         hint = (
-            f"{restore}. To continue without the lost data, such as after a trial: imagegen status"
-            " SPEC --accept-loss"
+            f"If ETCD_DATA_DIR was changed on the members, {CHANGED_DIRECTORY}. If not, {restore}."
+            " To continue without the lost data, such as after a trial: imagegen status SPEC"
+            " --accept-loss"
         )
         yield error("data-lost", where, message, hint)
     elif events and isinstance(accepted := events[-1], DataLost):

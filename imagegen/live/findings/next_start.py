@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator
 
 from imagegen.etcd.quota import QUOTA
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.context import Finding, warning
 from imagegen.live.machine_check import MachineFacts
-from imagegen.on_member.common.hazards import DIRECTORIES, find_hazards
-from imagegen.store.received import Item, Received
+from imagegen.live.probe import MemberProbe
+from imagegen.on_member.common.hazards import DIRECTORIES, find_hazards, suggest_undoing
+from imagegen.store.received import Item
+
+#: For the cases in which it is unknown which directory has the newest data.
+CHANGED_DIRECTORY = "see `imagegen docs maintenance a-changed-data-directory`"
+_DATA = "ETCD_DATA_DIR"
 
 
 def find_unsafe_settings(
@@ -20,30 +25,42 @@ def find_unsafe_settings(
     for probe in view.probes:
         if not (saved := machines.settings.get(probe.name)):
             continue
-        present, size, unknown = dict(saved), 0, list(DIRECTORIES)
-        diagnosis = machines.diagnoses.get(probe.name)
-        if probe.status and diagnosis and diagnosis.last_directory:
-            present["ETCD_DATA_DIR"] = diagnosis.last_directory
-            unknown.remove("ETCD_DATA_DIR")
+        present, size = dict(saved), 0
         if probe.status and probe.metrics.quota:
             present[QUOTA], size = str(probe.metrics.quota), probe.status.db_size
-        for finding, hint in find_hazards(saved, present, size):
+        hazards = list(find_hazards(saved, present, size))
+        if probe.status:  # for a stopped member, findings.causes reports this
+            hazards += find_edited_directories(known, machines, probe)
+        for finding, hint in hazards:
             yield warning("unsafe-setting", probe.name, finding, hint)
-        if received := known.received.find(probe.member_id):
-            yield from _find_edited_directories(received, saved, unknown)
 
 
-def _find_edited_directories(
-    received: Received, saved: Mapping[str, str], names: Iterable[str]
-) -> Iterator[Finding]:
-    """Report directories that no seed has set. It is unknown whether etcd already uses them."""
-    if "ETCD_NAME" not in received.settings:  # the store does not know this member's seed
+def find_edited_directories(
+    known: ExpectedCluster, machines: MachineFacts, probe: MemberProbe
+) -> Iterator[tuple[str, str]]:
+    """Yield a finding and a hint for each directory that somebody has changed on a member.
+
+    The evidence is the member's last start, and its seeds. The spec may have changed since.
+    """
+    saved, diagnosis = machines.settings.get(probe.name), machines.diagnoses.get(probe.name)
+    if not saved or _DATA not in saved:
         return
-    for name in names:
-        if (
-            saved.get(name, "").rstrip("/")
-            not in received.settings.get(name, Item()).possible_values
-        ):
-            message = f"{name} was changed on the member, so etcd may restart without its data"
-            hint = "Before it restarts, compare it with the running etcd: imagegen diff SPEC --ssh"
-            yield warning("unsafe-setting", received.name, message, hint)
+    received = known.received.find(known.member_ids.get(probe.name, 0))
+    from_seeds = received.settings if received else {}
+    start = "" if probe.status else ". Then run `sudo systemctl restart --no-block etcd`"
+    for name in DIRECTORIES:
+        value, given = saved.get(name, "").rstrip("/"), from_seeds.get(name, Item())
+        last = diagnosis.last_directory.rstrip("/") if diagnosis and name == _DATA else ""
+        if last and value != last:
+            message = f"etcd has last started in {last}, but {name} is now {value}"
+            hint = f"{suggest_undoing(name, last)}{start}. If you have moved the data,"
+            if value == given.value:  # this edit may undo a mistake
+                hint = "To choose the directory with the right data,"
+        elif _DATA in from_seeds and value not in given.possible_values:
+            message = f"{name} was changed on the member, from {given.value or 'the default'}"
+            hint = "The earlier data may still be there:"
+            if probe.status and not last:
+                hint = "Before etcd restarts, run `imagegen diff SPEC --ssh`. For more,"
+        else:
+            continue
+        yield message, f"{hint} {CHANGED_DIRECTORY}."

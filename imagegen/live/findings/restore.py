@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from imagegen.etcd.destructive_advice import Advice, give_advice
 from imagegen.etcd.ids import format_id
+from imagegen.live.cluster_state import ClusterState, find_name
 from imagegen.live.findings.context import Finding, FindingContext, error
 from imagegen.live.old_store import USE_NEWEST_COPY
 from imagegen.store.former_members import find_generation, list_replaced_ids
@@ -49,7 +51,19 @@ def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
             f"To abandon the restore and keep the current data, run `imagegen store use {number} "
             f"SPEC`. To continue the restore: {run.task}"
         )
-    return message, f"To return to the earlier data, see `imagegen docs restore go-back`. {hint}"
+    way_back = "To return to the earlier data, see `imagegen docs restore go-back`."
+    replacements = (suggest_replacing_unrestored(context.view, name) for name in run.remaining)
+    return message, " ".join((way_back, *filter(None, replacements), hint))
+
+
+def suggest_replacing_unrestored(view: ClusterState, name: str) -> str:
+    """Return how a member that a restore has missed returns if it is lost; else an empty text."""
+    if any(probe.name == name and view.is_foreign(probe) for probe in view.probes):
+        return ""
+    entry = next((member for member in view.members if find_name(view, member) == name), None)
+    if advice := give_advice(Advice.REPLACE, view.collect_evidence(entry), name=name):
+        return f"If the machine of {name} is lost, {advice}."
+    return ""
 
 
 def _find_unchanged_generation(context: FindingContext, run: Run) -> int | None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import hashlib
 import json
 import mmap
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,12 +22,14 @@ from imagegen.on_member.timers.backup_tools import (
 #: The size in bytes up to which the members' data is hashed, as by `imagegen snapshot save`.
 #: Hashing a larger database delays writes.
 HASHED_SIZE = 64 * 1024**2
+#: Seconds for a hash, for which a member reads its whole database.
+HASH_TIMEOUT = 600
 
 
-def ask_etcd(*arguments: str, url: str = "") -> Any:
+def ask_etcd(*arguments: str, url: str = "", timeout: int = 120) -> Any:
     """Return etcdctl's answer from this member, or from the member at a URL."""
     environment = get_etcd_environment() | ({"ETCDCTL_ENDPOINTS": url} if url else {})
-    return json.loads(run_tool("etcd", "etcdctl", *arguments, env=environment))
+    return json.loads(run_tool("etcd", "etcdctl", *arguments, env=environment, timeout=timeout))
 
 
 def read_revision(url: str = "") -> int:
@@ -35,7 +39,8 @@ def read_revision(url: str = "") -> int:
 
 def read_hash(revision: int, url: str = "") -> tuple[int, int]:
     """Return a member's last compaction, and the hash of its keys up to a revision."""
-    [answer] = ask_etcd("endpoint", "hashkv", f"--rev={revision}", url=url)
+    options = f"--rev={revision}", f"--command-timeout={HASH_TIMEOUT}s"
+    [answer] = ask_etcd("endpoint", "hashkv", *options, url=url, timeout=HASH_TIMEOUT)
     return answer["HashKV"].get("compact_revision", 0), answer["HashKV"]["hash"]
 
 
@@ -54,21 +59,36 @@ def has_same_data(url: str, *, may_hash: bool) -> bool | None:
     return True
 
 
+def has_same_hash(url: str) -> bool | None:
+    """Compare all data while writes have stopped. Return None if that is not possible."""
+    try:
+        return read_hash(0, url) == read_hash(0)
+    except BackupError:
+        return None
+
+
 def check_majority(status: dict[str, Any]) -> None:
-    """Check that no member has other data, or that a majority has the data of this one."""
+    """Check that there is no sign of other data, or that a majority has the data of this member."""
     voters = [m for m in ask_etcd("member", "list")["members"] if not m.get("isLearner")]
+    has_alarm = "CORRUPT" in str(status.get("errors"))
+    compare: Callable[[str], bool | None] = has_same_hash
+    if not has_alarm:
+        compare = partial(has_same_data, may_hash=status["dbSize"] <= HASHED_SIZE)
     answers = {
-        member["name"]: has_same_data(
-            member["clientURLs"][0], may_hash=status["dbSize"] <= HASHED_SIZE
-        )
+        member["name"]: compare(member["clientURLs"][0])
         for member in voters
         if member["ID"] != status["header"]["member_id"] and member.get("clientURLs")
     }
-    different = [name for name, is_same in answers.items() if is_same is False]
-    agreeing = 1 + list(answers.values()).count(True)
-    if different and agreeing <= len(voters) // 2:
+    if different := [name for name, is_same in answers.items() if is_same is False]:
         finding = f"this member's data differs from {', '.join(different)}"
-        raise BackupError("data", f"{finding}; run: imagegen status SPEC --compare-data")
+    elif has_alarm:
+        finding = "etcd has raised the alarm CORRUPT"
+    else:
+        return
+    finding += "; run: imagegen status SPEC --compare-data"
+    if 1 + list(answers.values()).count(True) <= len(voters) // 2:
+        raise BackupError("data", finding)
+    print(f"warning: {finding}")
 
 
 def save_snapshot(config: BackupConfig, file: Path) -> str:

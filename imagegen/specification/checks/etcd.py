@@ -88,8 +88,9 @@ def check_each_setting(draft: Draft) -> Iterator[SettingProblem]:
         for name, source in section.explicit_settings()
         if source.path[1] != "settings"
     ]
+    values = {name: value for _, name, value in settings}
     for path, name, value in settings:
-        problems = [check_setting(name, value, version) for version in versions]
+        problems = [check_setting(name, value, version, values) for version in versions]
         if all(problems):
             yield from (SettingProblem(path, *problem) for problem in problems[-1])
 

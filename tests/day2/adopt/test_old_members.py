@@ -336,3 +336,11 @@ def test_the_certificates_of_old_members_are_left_to_their_own_tool(adopted):
         item.kind for item in findings.find_problems(later) if item.hint == findings.RENEW_YOURSELF
     ]
     assert kinds == ["server-certificate", "certificate-expiry"]
+
+
+def test_different_data_is_restored_onto_new_machines(adopted):
+    adopted.cluster.stop("Node_3")
+    adopted.cluster.server("etcd1").has_wrong_value = True
+    hints = {finding.kind: finding.hint for finding in adopted.check_status().findings}
+    assert "--from-snapshot" in hints["data-differs"]
+    assert "member replace" not in str(hints)

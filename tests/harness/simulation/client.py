@@ -286,7 +286,9 @@ class SimulatedEtcd:
         current = self._header(state).revision
         if revision > current:
             self._refuse(11, "etcdserver: mvcc: required revision is a future revision")
-        content = repr((revision or current, self._server.missing)).encode()
+        content = repr(
+            (revision or current, self._server.missing, self._server.has_wrong_value)
+        ).encode()
         return HashKvResponse(header=self._header(state), hash=crc32(content), compact_revision=0)
 
     def list_members(self) -> MemberList:

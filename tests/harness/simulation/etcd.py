@@ -94,6 +94,8 @@ class Server:
     storage_version: str = "unknown"
     #: Acknowledged writes that its data lacks. A new member copies the data of the leader.
     missing: int = 0
+    #: Whether a bad disk has changed a value, which only a hash shows.
+    has_wrong_value: bool = False
     #: Acknowledged writes that only its disk has, as after the others were restored from backups.
     own_writes: frozenset[str] = frozenset()
     #: Whether it has started without a quorum, so that it serves no clients until there is one.
@@ -337,6 +339,7 @@ class Simulated:
             if not server.behind and not server.is_stuck:
                 if server.state is None:
                     server.missing = self._leading.missing
+                    server.has_wrong_value = self._leading.has_wrong_value
                 server.state = self.state
         for server in self.servers:
             # A removed member learns of its removal from the others, and stops.
@@ -399,8 +402,14 @@ class Simulated:
     def restart_as(self, cluster: Cluster) -> None:
         """Become the new cluster that the machines form after a restore."""
         new = Simulated(cluster, version=self.version)
+        # A member publishes its client URLs when it starts. The snapshot has the old alarms.
+        unstarted = tuple(replace(member, client_urls=()) for member in new.state.members)
+        if Version.parse(self.version).minor < 6:  # these do not restore the names either
+            unstarted = tuple(replace(member, name="") for member in unstarted)
+        new.state = replace(new.state, members=unstarted, alarms=self.state.alarms)
         for server in self.servers:
             is_restored = server.foreign == new.cluster_id
+            server.missing, server.has_wrong_value = 0, False
             server.foreign = 0 if is_restored else self.cluster_id
             server.member_id, server.state = new.server(server.name).member_id, new.state
         self.cluster_id, self.state, self.leader = new.cluster_id, new.state, 0
@@ -470,7 +479,7 @@ class Simulated:
         removed = next(m for m in self.state.members if m.member_id == member_id)
         if self.strict and not removed.is_learner:
             remaining = [m for m in self.state.voters if m.member_id != member_id]
-            if len([m for m in remaining if m.client_urls]) < len(remaining) // 2 + 1:
+            if len([m for m in remaining if m.name]) < len(remaining) // 2 + 1:
                 text = "etcdserver: re-configuration failed due to not enough started members"
                 raise RefusalError(FAILED, text)
             active = any(voter.member_id == member_id for voter in self.voting)

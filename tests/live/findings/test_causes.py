@@ -7,6 +7,7 @@ import pytest
 
 from imagegen.documents import guest
 from imagegen.etcd.destructive_advice import REUSE_MACHINE
+from imagegen.live.findings.next_start import CHANGED_DIRECTORY
 from tests.helpers.command import append
 
 PANIC = b"panic: tocommit(31) is out of range [lastIndex(12)]. Was the raft log corrupted?\n"
@@ -155,10 +156,25 @@ def test_a_directory_is_judged_by_the_last_start_and_not_by_the_spec(simulated):
     assert "back to /var/lib/etcd in" in find(simulated)["unsafe-setting"]["hint"]
 
 
-def test_no_hint_leaves_a_directory_that_etcd_already_uses(simulated):
+def test_no_hint_guesses_between_two_directories_in_which_etcd_has_run(simulated):
     machine = simulated["b"]
     shutil.copytree(machine.data, machine.server.locate("/srv/copy"))
     append(machine.server.locate(guest.ETCD_DEFAULTS), "ETCD_DATA_DIR=/srv/copy\n")
     machine.restart()
-    assert "back to" not in str(find(simulated))
-    assert "do not change it back" in simulated.imagegen("diff", "--ssh")
+    machine.write(f"{guest.STATE_DIRECTORY}/ran", b"/ /srv/copy b token\n")
+    hints = [find(simulated)["unsafe-setting"]["hint"], simulated.imagegen("diff", "--ssh")]
+    simulated.stop("b")
+    hints.append(find(simulated)["unsafe-setting"]["hint"])
+    append(machine.server.locate(guest.ETCD_DEFAULTS), "ETCD_DATA_DIR=/var/lib/etcd\n")
+    hints.append(find(simulated)["unsafe-setting"]["hint"])
+    for hint in hints:
+        assert "back to" not in hint
+        assert CHANGED_DIRECTORY in hint
+
+
+def test_a_member_that_the_check_at_start_stops_is_not_replaced(simulated):
+    simulated.stop("b")
+    simulated["b"].write("/journal", b"1f found data inconsistency with peers\n")
+    findings = find(simulated)
+    assert "--compare-data" in findings["data-differs"]["hint"]
+    assert "member replace" not in str(findings)

@@ -65,7 +65,8 @@ def test_without_a_majority_the_operator_decides(is_down: bool) -> None:
     finding = get_finding(hashed(build_report(*probes), hashes), "data-differs")
     assert finding.where == "made"
     assert "no version has a majority" in finding.what
-    assert ("--new-cluster" in finding.hint) is not is_down
+    assert "snapshot restore" in finding.hint
+    assert finding.hint.startswith("Start the members that are down") is is_down
     assert ("Start the members" in finding.hint) is is_down
 
 

@@ -59,6 +59,12 @@ def change_data(operator: Operator, alarm: str | None = None, **missing: int) ->
         operator.etcd.raise_alarm(member_id, "CORRUPT")
 
 
+def lose_beside_wrong_leader(operator: Operator, name: str) -> None:
+    change_data(operator, a=1)
+    lose(operator, name)
+    operator.cluster.power_off(name)
+
+
 def add_own_writes(operator: Operator, name: str) -> None:
     operator.etcd.server(name).own_writes = frozenset(f"{name} {n}" for n in range(20))
 
@@ -219,6 +225,10 @@ INCIDENTS = {
     "corrupt-before": Situation("abc", happen=lambda o: change_data(o, "b")),
     "different-data": Situation("abc", happen=lambda o: change_data(o, c=1)),
     "all-different": Situation("abc", happen=lambda o: change_data(o, b=1, c=2)),
+    "wrong-leader-and-lost": Situation("abc", happen=lambda o: lose_beside_wrong_leader(o, "c")),
+    "wrong-leader-of-five-and-lost": Situation(
+        "abcde", format_spec("abcde"), lambda o: lose_beside_wrong_leader(o, "e")
+    ),
     "split": Situation("abc", happen=split, kinds="split"),
     "foreign": Situation("abc", happen=start_other_cluster, kinds="foreign-cluster"),
     "lost-data": Situation("abc", happen=lose_data, kinds="data-lost"),

@@ -137,6 +137,7 @@ class Operator:
         self.log.append(f"$ imagegen {command}")
         if "--wait" in command:
             self.etcd.pass_time(30)
+        cluster_id = self.etcd.cluster_id
         before = [server for server in self.etcd.voting if server not in self.etcd.different]
         done = self.cluster.try_imagegen(
             *command.split(), typed="y\n" if "--ssh" in command else None
@@ -152,6 +153,8 @@ class Operator:
             self.start_new_cluster()
             self.etcd.put(count_revisions(self.saved.get(newest, ())))
             self.cluster.install_seeds()
+        elif self.etcd.cluster_id != cluster_id:  # a restore in place
+            self.etcd.put(count_revisions(self.saved[newest]))
         if match := re.search(r"^wrote .*/members/(\w+) ", output, re.MULTILINE):
             for rescue in re.findall(r"hint: If the disk is .* `imagegen (.*)`", output):
                 assert self.save(fill_in(rescue))[0], self

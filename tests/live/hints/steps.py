@@ -85,6 +85,14 @@ def _run_command(operator, _, match):
     _run(operator, fill_in(match[1]))
 
 
+@_step(r"If the machine of (\w+) is lost")
+def _replace_if_lost(operator, _, match):
+    assert match[1] in operator.lost, operator
+    [command] = re.findall(r"imagegen (member [^(]*)", match.string)
+    _run(operator, fill_in(command))
+    return Outcome.ENOUGH
+
+
 @_step(r"imagegen (?:status|diff) \S+( --compare-data)?")
 def _look(operator, _, match):
     """Wait, because the operator looks again after each hint anyway, and compares the data."""

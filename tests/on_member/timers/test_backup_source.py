@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -27,6 +28,8 @@ class Etcdctl:
     cluster_id: int = 0xC1
     db_size: int = 4096
     snapshot: bytes = SNAPSHOT
+    errors: tuple[str, ...] = ()
+    hash_seconds: int = 0
 
     def run(self, _failure: str, _program: str, *arguments: str, env: dict, **_: object) -> str:
         data = self.members[int(env.get("ETCDCTL_ENDPOINTS", 0))]
@@ -35,11 +38,15 @@ class Etcdctl:
         match arguments:
             case "get", *_:
                 return json.dumps({"header": {"revision": data[0]}})
-            case "endpoint", "hashkv", _:
+            case "endpoint", "hashkv", *options:
+                [limit] = re.findall(r"--command-timeout=(\d+)s", str(options)) or ["5"]
+                if self.hash_seconds > int(limit):
+                    raise BackupError("etcd", "context deadline exceeded")
                 return json.dumps([{"HashKV": {"compact_revision": data[1], "hash": data[2]}}])
             case "endpoint", "status":
                 header = {"cluster_id": self.cluster_id, "member_id": 0}
-                return json.dumps([{"Status": {"header": header, "dbSize": self.db_size}}])
+                status = {"header": header, "dbSize": self.db_size, "errors": self.errors}
+                return json.dumps([{"Status": status}])
             case "member", "list":
                 members = [
                     {
@@ -112,4 +119,20 @@ def test_a_large_database_is_compared_only_by_its_revision(try_backup):
     ids=["no quorum", "other cluster", "damaged", "no space"],
 )
 def test_refusals(try_backup, etcdctl, failure):
+    assert try_backup(etcdctl) == failure
+
+
+@pytest.mark.parametrize(
+    ("members", "seconds", "failure"),
+    [
+        ([OTHER_HASH, SAME, SAME], 30, "data"),
+        ([SAME, OTHER_HASH, SAME], 30, ""),
+        ([SAME, SAME, SAME], 9999, "data"),
+        ([SAME, COMPACTED, None], 0, "data"),
+        ([SAME], 0, ""),
+    ],
+)
+def test_during_the_alarm_a_majority_must_confirm_the_hash(try_backup, members, seconds, failure):
+    errors = ("memberID:7 alarm:CORRUPT ",)
+    etcdctl = Etcdctl(members, db_size=HASHED_SIZE + 1, errors=errors, hash_seconds=seconds)
     assert try_backup(etcdctl) == failure
