@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from datetime import UTC, datetime
 
@@ -81,7 +82,8 @@ def test_only_a_plan_that_adds_a_learner_is_stopped(tmp_path):
 def test_data_that_was_not_compared_stops_nothing(tmp_path):
     cluster = prepare(tmp_path, "abc", wrong="a", lost="c")
     cluster.etcd.db_size = HASHED_SIZE + 1
-    cluster.imagegen(*format_replacement(cluster, "c"), "--dry-run")
+    plan = cluster.imagegen(*format_replacement(cluster, "c"), "--dry-run")
+    assert "data-not-compared" in list_kinds(plan)
     cluster.etcd.server("a").missing = 1
     refuse(cluster, *format_replacement(cluster, "c"), kind="data-differs")
 
@@ -100,3 +102,12 @@ def test_a_restore_names_its_alarm_and_its_lost_members(tmp_path, names, lost):
         assert {*re.findall(r"member replace \S+ (?:--ssh )?(\w+)", text)} == {*lost}
     for name in lost:
         cluster.imagegen("member", "replace", "cluster.yaml", name, "--dry-run")
+
+
+def test_an_unfinished_restore_names_a_replacement_that_has_only_begun(tmp_path):
+    cluster = prepare(tmp_path, "abc", lost="c")
+    cluster.imagegen("snapshot", "save", "cluster.yaml", "saved.db")
+    cluster.imagegen("snapshot", "restore", "cluster.yaml", "saved.db", *SSH, status=1)
+    cluster.etcd.remove(cluster["a"].server, cluster["c"].server.member_id)
+    cluster.etcd.pass_time(30)
+    assert "member replace SPEC c" in json.loads(read_status(cluster))["problems"][0]["hint"]

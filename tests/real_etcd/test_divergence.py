@@ -190,6 +190,26 @@ def test_a_good_member_that_the_check_at_start_stops(tmp_path):
         assert "member replace SPEC b" in site.recovery.find_hint("data-differs")
 
 
+def test_a_majority_that_the_check_at_start_stops(tmp_path):
+    section = {"settings": {"ETCD_SNAPSHOT_COUNT": "5"} | AT_START}
+    with open_site(tmp_path, "3.5", etcd=section) as site:
+        cluster = site.cluster
+        for number in range(10):
+            cluster.etcdctl("put", "load", str(number))
+        for name in "ac":
+            cluster[name].stop()
+        change_value(cluster["b"])
+        listens = ("sh", "-c", "journalctl --unit=etcd | grep -c 'serving peer traffic'")
+        eventually(lambda: int(cluster["b"].run(*listens).stdout) > 1, "b answers its peers")
+        for name in "ac":
+            cluster[name].run("systemctl", "start", "etcd")
+        output = site.type("imagegen status SPEC", "status", status=1)
+        [(command, name)] = {*re.findall(r"`sudo ([^`]*)` on (\w+),", output)}
+        cluster[name].run(*command.split())
+        site.replace(site.recovery.find_hint("unreachable", "member replace SPEC b"))
+        site.check_repaired()
+
+
 def test_an_upgrade_by_the_messages_keeps_both_checks(tmp_path):
     section = {"settings": FOR_3_5["settings"] | AT_START}
     with open_site(tmp_path, "3.5.36", 1, etcd=section) as site:

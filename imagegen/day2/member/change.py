@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Literal
 
 from imagegen.base.callbacks import do_nothing
-from imagegen.base.problems import ImagegenError, ProblemsError, raise_errors
+from imagegen.base.problems import ImagegenError, ProblemsError, create_note, raise_errors
 from imagegen.base.values import frozen
 from imagegen.cluster.identity import RecordedMember
 from imagegen.day2.backup_password import warn_of_password_in_seed
@@ -404,6 +404,10 @@ def _compare_data(plan: MembershipPlan, request: MemberRequest) -> MembershipPla
     if adds_learner and (doubt := explain_doubtful_leader(view, min(removed_ids, default=0))):
         hint = "Nothing has changed. To see how to choose the data, run `imagegen status SPEC`"
         raise ImagegenError(doubt, where=plan.subject.name, hint=hint, kind="data-differs")
+    if adds_learner and view.hash_problem:
+        message = f"only the members' revisions were compared: {view.hash_problem.what}"
+        note = create_note("", message, view.hash_problem.hint, kind="data-not-compared")
+        plan = replace(plan, notes=(*plan.notes, note))
     steps = list(plan.steps)
     for index, step in enumerate(steps):
         if step.act is StepKind.MOVE_LEADER:  # the hashes may rule out the planned leader

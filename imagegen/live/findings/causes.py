@@ -242,11 +242,24 @@ class _Case:
             "etcd refuses to start, because a running member has other data. This member may be the"
             " one with the good data"
         )
-        hint = (
-            "On the member, run `sudo systemctl stop etcd`. Save its data:"
-            f" `{RESCUE.format(name=name)} --ssh`. Remove ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK"
-            " or the gate InitialCorruptCheck from `etcd.settings`, and start the member with"
-            f" `imagegen apply SPEC --ssh --member {name}`. Then compare the members:"
-            " `imagegen status SPEC --compare-data`."
-        )
+        view, diagnoses = self.context.view, self.machines.diagnoses
+        refusing = {
+            other for other in diagnoses if has_ended_with(diagnoses[other].log, _INCONSISTENT)
+        }
+        others = [probe.name for probe in view.probes if probe.name not in refusing]
+        if others and len(refusing) >= view.quorum_size:
+            hint = (
+                "A majority refuses to start, and can form a quorum if its data agrees. Run `sudo"
+                f" systemctl stop etcd` on {', '.join(others)}, and keep the data there. Then run"
+                " `imagegen status SPEC --compare-data --wait 2m`."
+            )
+        else:
+            hint = (
+                "This member may copy the leader's data once it starts, so stop all clients, run"
+                " `sudo systemctl stop etcd` on it, and save its data:"
+                f" `{RESCUE.format(name=name)} --ssh`. Remove the gate InitialCorruptCheck or"
+                " ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK from `etcd.settings`, and start the"
+                f" member with `imagegen apply SPEC --ssh --member {name}`. Then compare the"
+                " members: `imagegen status SPEC --compare-data`."
+            )
         return error("data-differs", name, message, hint)

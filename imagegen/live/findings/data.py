@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 from itertools import takewhile
 
-from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
+from imagegen.etcd.destructive_advice import RESCUE, Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.facts import Fact, bad, good, unknown
@@ -16,6 +16,13 @@ from imagegen.live.leader_data import explain_doubtful_leader
 
 RETRY = "Run `imagegen status SPEC` again."
 CHECK_AGAIN = "Start the members that are down, then run `imagegen status SPEC` again."
+#: A member that is far behind gets the leader's whole database, so its agreement proves nothing.
+_SAVE_AND_START = (
+    "A member that returns may copy the leader's data, so first stop all clients, and save each"
+    f" readable disk of the members that are down: `{RESCUE.format(name='NAME')}`. Start the"
+    " members that are down, then run `imagegen status SPEC --compare-data`. If they agree with the"
+    " leader, check a value that differs before you replace another member."
+)
 _NEW_MEMBER = re.compile(r"imagegen member (?P<verb>add|replace) SPEC (?P<name>[\w-]+)")
 
 
@@ -89,7 +96,7 @@ def _suggest_choice(context: FindingContext) -> str:
     choice = give_advice(step, {Evidence.NO_MAJORITY})
     if len(view.serving) == view.voter_count:
         return choice
-    return f"{CHECK_AGAIN} If they are lost, {choice}"
+    return f"{_SAVE_AND_START} If they are lost, {choice}"
 
 
 def postpone_new_members(context: FindingContext, findings: Iterable[Finding]) -> Iterator[Finding]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from imagegen.etcd.destructive_advice import Advice, give_advice
+from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState, find_name
 from imagegen.live.findings.context import Finding, FindingContext, error
@@ -61,6 +61,9 @@ def suggest_replacing_unrestored(view: ClusterState, name: str) -> str:
     if any(probe.name == name and view.is_foreign(probe) for probe in view.probes):
         return ""
     entry = next((member for member in view.members if find_name(view, member) == name), None)
+    if view.serving and not entry:
+        advice = give_advice(Advice.REJOIN, {Evidence.UNLISTED, Evidence.NOTHING_NEWER}, name=name)
+        return f"{name} can no longer be restored, so {advice}."
     if advice := give_advice(Advice.REPLACE, view.collect_evidence(entry), name=name):
         return f"If the machine of {name} is lost, {advice}."
     return ""

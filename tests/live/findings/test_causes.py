@@ -178,3 +178,6 @@ def test_a_member_that_the_check_at_start_stops_is_not_replaced(simulated):
     findings = find(simulated)
     assert "--compare-data" in findings["data-differs"]["hint"]
     assert "member replace" not in str(findings)
+    simulated.stop("c")
+    simulated["c"].write("/journal", b"2f found data inconsistency with peers\n")
+    assert "stop etcd` on a," in find(simulated)["data-differs"]["hint"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -66,7 +67,10 @@ def test_without_a_majority_the_operator_decides(is_down: bool) -> None:
     assert finding.where == "made"
     assert "no version has a majority" in finding.what
     assert "snapshot restore" in finding.hint
-    assert finding.hint.startswith("Start the members that are down") is is_down
+    assert (
+        bool(re.search("snapshot rescue.*Start the members.*--compare-data", finding.hint))
+        is is_down
+    )
     assert ("Start the members" in finding.hint) is is_down
 
 

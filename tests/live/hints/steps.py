@@ -93,7 +93,7 @@ def _replace_if_lost(operator, _, match):
     return Outcome.ENOUGH
 
 
-@_step(r"imagegen (?:status|diff) \S+( --compare-data)?")
+@_step(r"(compare the members' data: `)?imagegen (?:status|diff) ")
 def _look(operator, _, match):
     """Wait, because the operator looks again after each hint anyway, and compares the data."""
     operator.etcd.pass_time(30)
