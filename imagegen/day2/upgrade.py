@@ -35,6 +35,7 @@ from imagegen.documents.contents import (
     render_etcd_dropin,
     render_etcd_unit,
     render_purge_guard,
+    render_release_dropin,
 )
 from imagegen.documents.launcher import compose_change_config, render_launcher
 from imagegen.documents.output_names import SCRIPT, UPGRADE
@@ -427,12 +428,7 @@ def build_upgrade_config(
         "unit": guest.ETCD_UNIT,
         "units": units,
         "units_by_kind": {
-            kind: {
-                guest.ETCD_DROPIN: render_etcd_dropin(
-                    sources.with_first_boot(kind), of_release=True
-                )
-            }
-            for kind in FirstBoot
+            kind: {guest.ETCD_DROPIN: render_release_dropin(sources, kind)} for kind in FirstBoot
         },
         "unknown": [name for name in SETTINGS if not SETTINGS[name].releases.includes(release)],
         "releases": guest.RELEASES,

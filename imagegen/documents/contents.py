@@ -11,7 +11,7 @@ from typing import Self
 
 from cryptography import x509
 
-from imagegen.base.problems import Problem, create_warning
+from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents import guest
@@ -291,6 +291,18 @@ def render_etcd_dropin(sources: MachineSources, *, of_release: bool = False) -> 
     if spec.data_disk:
         required["Unit/RequiresMountsFor"] = spec.data_disk.mount_point
     return _render_unit(sources, "etcd-dropin.conf.j2", required, of_release=of_release)
+
+
+def render_release_dropin(sources: MachineSources, kind: FirstBoot) -> str:
+    """Return the settings for a release's unit, on a machine that has booted as this kind."""
+    own = sources.with_first_boot(kind)
+    try:
+        return render_etcd_dropin(own, of_release=True)
+    except ImagegenError:
+        if kind == sources.cluster.spec.first_boot:
+            raise
+    # A changed template may support only the kind in its spec.
+    return render_etcd_dropin(replace(own, templates=Templates()), of_release=True)
 
 
 def render_mounts_dropin(sources: Sources) -> str | None:

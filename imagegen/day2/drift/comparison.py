@@ -17,7 +17,11 @@ from imagegen.day2.drift.etcd_process import compare_services, compare_settings
 from imagegen.day2.drift.reports import IDLE_PACKAGE, MemberState, Survey
 from imagegen.documents import guest
 from imagegen.documents.backup_files import list_missing_secrets
-from imagegen.documents.contents import Sources, render_etcd_dropin, render_settings
+from imagegen.documents.contents import (
+    Sources,
+    render_release_dropin,
+    render_settings,
+)
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.member_files import (
     TIMER_SECTIONS,
@@ -234,7 +238,7 @@ def _compare_unit(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
         return
     # An upgrade from a package to a release writes the other form.
     kind = pair.state.first_boot
-    forms = [item.encoded, render_etcd_dropin(pair.sources.with_first_boot(kind), of_release=True)]
+    forms = [item.encoded, render_release_dropin(pair.sources, kind)]
     with suppress(ValueError):
         if parse_unit(pair.state.read(item.path).decode()) in map(parse_unit, forms):
             return

@@ -77,7 +77,7 @@ def _advise_on_identity(pair: MemberPair, name: str) -> str:
     if (running := etcd["settings"].get(name, "")) != saved:
         return suggest_undoing(name, running)
     delivered = pair.received.settings.get(name, Item())
-    is_seed_known = "ETCD_NAME" in pair.received.settings
+    is_seed_known = bool(pair.received.settings.get("ETCD_NAME", Item()).value)
     if saved in delivered.possible_values or not is_seed_known:
         return _REVERT_SPEC
     if name in DIRECTORIES:

@@ -134,8 +134,9 @@ class _Installation:
         host = self._rollout.hosts[name]
         try:
             run_for_result(host, folder, lambda line, _: lines.append(line), arguments=arguments)
-        except ImagegenError:
+        except ImagegenError as error:
             raise_errors(_parse_refusals(name, lines))
+            error.problems = tuple(replace(p, hint=p.hint or _CONTINUE) for p in error.problems)
             raise
         return lines
 

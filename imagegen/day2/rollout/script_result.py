@@ -49,8 +49,7 @@ def run_for_result(
             "the SSH connection was lost; if the script has already started, it will keep running"
             " on the member"
         )
-        hint = "Check the connection to this member"
-        raise ImagegenError(message, where=name, hint=hint)
+        raise ImagegenError(message, where=name)  # the caller knows whether a repeat is safe
     result = results[-1] if results else _guess_result(lines, status)
     if result["state"] == "failed":
         raise ImagegenError(

@@ -72,7 +72,7 @@ def _describe_etcd(diagnosis: Diagnosis, *, is_running: bool) -> str:
         return f"etcd is not ready. Its log ends with:{log}\n"
     step = _START
     if re.search("used to contain data|exec-condition", log) and not diagnosis.has_idle_data:
-        step = f"Its data directory is empty. {HIDDEN_DATA}"
+        step = f"Its start check has refused, and its data was not found. {HIDDEN_DATA}"
     return f"etcd is not running. Its log ends with:{log}\n{step} "
 
 

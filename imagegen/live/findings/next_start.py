@@ -47,6 +47,7 @@ def find_edited_directories(
         return
     received = known.received.find(known.member_ids.get(probe.name, 0))
     from_seeds = received.settings if received else {}
+    is_seed_known = bool(from_seeds.get(_DATA, Item()).value)
     start = "" if probe.status else ". Then run `sudo systemctl restart --no-block etcd`"
     for name in DIRECTORIES:
         value, given = saved.get(name, "").rstrip("/"), from_seeds.get(name, Item())
@@ -56,7 +57,7 @@ def find_edited_directories(
             hint = f"{suggest_undoing(name, last)}{start}. If you have moved the data,"
             if value == given.value:  # this edit may undo a mistake
                 hint = "To choose the directory with the right data,"
-        elif _DATA in from_seeds and value not in given.possible_values:
+        elif is_seed_known and value not in given.possible_values:
             message = f"{name} was changed on the member, from {given.value or 'the default'}"
             hint = "The earlier data may still be there:"
             if probe.status and not last:

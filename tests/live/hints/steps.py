@@ -74,7 +74,8 @@ def _run(operator: Operator, command: str) -> None:
         if "run the same command again" in output:
             succeeded, output = operator.run(command)
     if not succeeded:
-        raise RefusedError(command, output)
+        # Warnings before the error are about other subjects.
+        raise RefusedError(command, re.sub(r"(?ms)\A.*?^(?=error)", "", output))
 
 
 # --- on the operator's machine --------------------------------------------------------

@@ -183,17 +183,15 @@ def test_a_member_outlasts_an_address_conflict_unless_it_is_a_clone(config, cloc
         check(config)
 
 
-@pytest.mark.parametrize("has_wal_directory", [False, True])
+@pytest.mark.parametrize("wal", [None, "data_dir/wal", "elsewhere"])
 @pytest.mark.parametrize(
     ("data", "may_start"), [("left", False), ("copied", True), ("linked", True), ("moved", False)]
 )
-def test_another_data_directory_needs_the_data(
-    config, tmp_path, monkeypatch, data, may_start, has_wal_directory
-):
+def test_another_data_directory_needs_the_data(config, tmp_path, monkeypatch, data, may_start, wal):
     old, new = Path(config["data_dir"]), tmp_path / "new"
     write_data(config, "wal/0.wal", encode_wal(OWN, CLUSTER))
-    if has_wal_directory:
-        config["wal_dir"] = str((old / "member/wal").rename(tmp_path / "wal"))
+    if wal:
+        config["wal_dir"] = str((old / "member/wal").rename(tmp_path / wal))
     if data == "left":
         new.mkdir()
     elif data == "copied":
@@ -204,7 +202,7 @@ def test_another_data_directory_needs_the_data(
         old.symlink_to(new)
     monkeypatch.setenv("ETCD_DATA_DIR", str(new))
     # The check finds a separate WAL even if the rest has moved, and etcd then has all its data.
-    if may_start or (data == "moved" and has_wal_directory):
+    if may_start or (data == "moved" and wal == "elsewhere"):
         check(config)
         return
     with pytest.raises(FailedError, match="ETCD_DATA_DIR is not"):
