@@ -42,7 +42,7 @@ def main() -> int:
     """Run one command, and record the error that ends it."""
     parser = argparse.ArgumentParser()
     parser.add_argument("command", choices=("run", "start-check", "fetch", "without"))
-    parser.add_argument("words", nargs="*", help="for `without`, the member to skip")
+    parser.add_argument("words", nargs="*")
     parser.add_argument("--config", type=Path, default=CONFIG)
     arguments = parser.parse_intermixed_args()
     try:
