@@ -292,8 +292,11 @@ class ClusterState:
 
         Ask only members with a quorum: a member without quorum may itself be disconnected.
         """
-        peers = [probe.metrics.peers for probe in self.own_probes if probe.quorum_read.is_good]
-        connections = [connected[member_id] for connected in peers if member_id in connected]
+        connections = {
+            probe.metrics.reaches(member_id)
+            for probe in self.own_probes
+            if probe.quorum_read.is_good and probe.member_id != member_id
+        } - {None}
         return any(connections) if connections else None
 
     def is_probe_connected(self, probe: MemberProbe) -> bool | None:

@@ -116,3 +116,9 @@ def read_section(page: str, heading: str) -> str:
     outside_code = _FENCE.sub(lambda block: " " * len(block[0]), rest)
     end = re.search(rf"^#{{1,{len(start[1])}}} ", outside_code, re.MULTILINE)
     return rest[: end.start()] if end else rest
+
+
+def read_named_section(hint: str) -> str:
+    """Return the section of the manual that a hint names, without its subsections."""
+    [(page, anchor)] = {*re.findall(r"`imagegen docs ([\w-]+) ([\w-]+)`", hint)}
+    return read_section(page, anchor.replace("-", " ").capitalize()).partition("\n### ")[0]

@@ -111,3 +111,10 @@ def test_an_unfinished_restore_names_a_replacement_that_has_only_begun(tmp_path)
     cluster.etcd.remove(cluster["a"].server, cluster["c"].server.member_id)
     cluster.etcd.pass_time(30)
     assert "member replace SPEC c" in json.loads(read_status(cluster))["problems"][0]["hint"]
+
+
+def test_a_member_that_the_others_have_not_reached_since_their_start_is_lost(tmp_path):
+    cluster = prepare(tmp_path, "abc", lost="b")
+    cluster.etcd.server("b").has_been_reached = False
+    assert "member replace SPEC b" in read_status(cluster)
+    cluster.imagegen("member", "replace", "cluster.yaml", "b")

@@ -4,19 +4,20 @@ import base64
 import gzip
 import json
 import random
+import re
 from functools import partial
 from pathlib import Path
 
 from imagegen.documents import guest
 from tests.conftest import ROOT
-from tests.docs.pages import list_shell_lines, read_section
+from tests.docs.pages import list_shell_lines, read_named_section, read_section
 from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.testbed import Testbed
 from tests.helpers.git import export
 
 from .drill import require
 from .events import CLIENTS, RELEASE_0_6, RELEASE_0_7, SITE, change_members, check_unchanged
-from .hints import list_findings, type_hint
+from .hints import list_findings, type_hint, wait_for_cause
 
 _DESCRIBE = "sha256sum /etc/etcd/* /etc/default/etcd /etc/passwd; readlink /etc/localtime"
 _OTHER_USE = {
@@ -53,8 +54,8 @@ def _take_next_generation(cluster: ContainerCluster) -> None:
     cluster.machines[0].wait_for_success(f"ls /var/lib/imagegen/finished-*-g{generation}")
 
 
-def _build_other_seed(cluster: ContainerCluster) -> Path:
-    member = cluster.spec["members"][0] | {"name": "other-1", "address": "10.240.0.21"}
+def _build_other_seed(cluster: ContainerCluster, address: str = "10.240.0.21") -> Path:
+    member = cluster.spec["members"][0] | {"name": "other-1", "address": address}
     spec = cluster.spec | {"cluster": "other", "members": [member], "extra_user_data": _OTHER_SITE}
     (cluster.folder / "other.json").write_text(json.dumps(spec))
     cluster.sh(
@@ -128,7 +129,8 @@ def _built_by_0_6(cluster: ContainerCluster) -> None:
     cluster.source = ROOT
     cluster.machines[0].wait_for_success(f"grep other-1 {guest.ETCD_DEFAULTS}")
     if cluster.spec["first_boot"] == "plain":
-        cluster.machines[0].sh("\n".join(list_shell_lines(read_section("seeds", "A wrong seed"))))
+        section = read_section("seeds", "If the wrong seed has replaced the member's files")
+        cluster.machines[0].sh("\n".join(list_shell_lines(section)))
     _take_next_generation(cluster)
 
 
@@ -276,9 +278,12 @@ def kept_disk(testbed: Testbed) -> str:
         old.sh("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl poweroff")
         machine = cluster.boot(write_seed(cluster, "new", {}))
         machine.wait_for_success(f"echo '{data}' | base64 -d | tar -xJ -C /")
-        cluster.reboot_with(_build_other_seed(cluster))
+        cluster.reboot_with(_build_other_seed(cluster, cluster.spec["members"][0]["address"]))
         machine.wait_for_text("other-1: refused")
-        cluster.reboot_with(cluster.get_seed("demo-1"))
+        steps = read_named_section(wait_for_cause(cluster, "refused-start", "demo-1")["hint"])
+        [seed] = re.findall(r"Attach .*`(\S+)/seed.iso`", steps)
+        cluster.reboot_with(cluster.folder / seed)
+        cluster.sh("\n".join(list_shell_lines(steps)))
         check_unchanged(cluster)
     return "the data's own seed made it the member"
 

@@ -15,6 +15,7 @@ import yaml
 from imagegen.documents import guest
 from imagegen.inputs.snapshot import read_snapshot
 from imagegen.pki.sign import create_authority
+from tests.docs.pages import list_shell_lines, read_named_section
 from tests.fixtures.older import VERSIONS as RELEASES
 from tests.fixtures.older import read_user_data
 from tests.harness.namespaces.cluster import NamespaceCluster, booted, build, require_namespaces
@@ -276,7 +277,6 @@ def test_move_one_member(etcd, tmp_path):
 @on_main_versions
 def test_the_store_is_lost(etcd, tmp_path):
     """Its only backup is older than a CA rotation."""
-    rescue, move_output, build_command = list_commands("The store is lost")
     with open_recovery(etcd, tmp_path, format_spec(1)) as recovery:
         recovery.run("imagegen store backup stores.tgz")
         cluster = recovery.cluster
@@ -289,7 +289,7 @@ def test_the_store_is_lost(etcd, tmp_path):
         recovery.run("imagegen store restore stores.tgz")
         output = recovery.run("imagegen status cluster.yaml", status=1)
         assert "wrong-store" in list_kinds(output, about="pki/demo")
-        assert '"The store is lost" in `imagegen docs recovery`' in output
+        rescue, move_output, build_command = list_shell_lines(read_named_section(output))
         assert "FORCE" not in output
         (tmp_path / "pki").rename(tmp_path / "pki.old")
         with recovery.cluster.written_to() as writer:
@@ -320,7 +320,7 @@ def test_data_is_older_than_before(etcd, tmp_path):
 @pytest.mark.parametrize("way", ["restore", "replace"])
 def test_members_with_different_data(etcd, way, tmp_path):
     """The newest backup starts last. With etcd 3.6 and newer, the others then keep restarting."""
-    rescue, replace = list_commands("Members with different data")
+    rescue, *_ = list_commands("Members with different data")
     with open_recovery(etcd, tmp_path) as recovery, ExitStack() as running:
         *older, newest = recovery.cluster.members
         for machine in older:
@@ -336,7 +336,12 @@ def test_members_with_different_data(etcd, way, tmp_path):
         eventually(lambda: has_quorum().returncode == 0, "a quorum", seconds=300)
         newest.start()
         hint = recovery.find_hint("", "member replace")
-        assert hint.index("snapshot rescue SPEC FILE --from") < hint.index("member replace")
+        assert "stop etcd" in hint.lower()
+        if way == "replace":  # only the page has the other way
+            text = hint.replace("SPEC", "cluster.yaml").replace("FILE", "newest.db")
+            rescue, replace = re.findall(
+                r"imagegen (?:snapshot|member) [^`(]*", text.replace("NAME", newest.name)
+            )
         newest.stop()
         recovery.rescue(rescue)
         if way == "restore":
@@ -345,7 +350,7 @@ def test_members_with_different_data(etcd, way, tmp_path):
             assert recovery.count_lost(writer) == 0
         else:
             eventually(lambda: has_quorum().returncode == 0, "a quorum", seconds=300)
-            recovery.replace(replace, newest.name)
+            recovery.replace(f"{replace} --wait 15m", newest.name)
             recovery.wait_until_healthy()
             assert recovery.count_lost(writer, "newest.db") == 0
 

@@ -19,7 +19,7 @@ CHECK_STORE = (
     "Do not install certificates from this store: clients and members would reject them. Look for "
     "the cluster's store in other directories (--pki DIR), backups (imagegen store restore FILE) "
     "and this store's other generations (imagegen store history SPEC). If you cannot find it, "
-    'follow "The store is lost" in `imagegen docs recovery`'
+    "follow `imagegen docs recovery the-store-is-lost`"
 )
 
 

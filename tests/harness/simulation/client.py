@@ -165,13 +165,14 @@ class SimulatedCaller(Caller):
             {other.member_id for other in self.cluster.together} if server.connected else set()
         )
         stopped = {other.member_id for other in self.cluster.servers if not other.running}
+        unreached = {s.member_id for s in self.cluster.servers if not s.has_been_reached}
         lines = [
             "process_start_time_seconds 1",
             f"etcd_server_quota_backend_bytes {self.cluster.quota}",
         ]
         for member in server.state.members if server.state else ():
             member_id, time = member.member_id, self.cluster.time
-            if member_id == server.member_id:
+            if member_id in (server.member_id, *unreached):
                 continue
             labels = f'Local="{server.member_id:x}",Remote="{member_id:x}"'
             pair = Random(repr((self.cluster.seed, server.member_id, member_id)))

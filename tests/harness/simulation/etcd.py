@@ -96,6 +96,8 @@ class Server:
     missing: int = 0
     #: Whether a bad disk has changed a value, which only a hash shows.
     has_wrong_value: bool = False
+    #: Whether the others have connected to it since their start. Otherwise they lack its metrics.
+    has_been_reached: bool = True
     #: Acknowledged writes that only its disk has, as after the others were restored from backups.
     own_writes: frozenset[str] = frozenset()
     #: Whether it has started without a quorum, so that it serves no clients until there is one.

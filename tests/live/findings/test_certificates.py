@@ -213,7 +213,7 @@ def test_a_store_from_before_a_ca_rotation(other_pki: Pki, role: Role) -> None:
     assert findings[0].kind == "wrong-store"
     assert findings[0].what.startswith("is out of date")
     assert f"the members' {role} certificates" in findings[0].what
-    assert '"The store is lost" in `imagegen docs recovery`' in findings[0].hint
+    assert "`imagegen docs recovery the-store-is-lost`" in findings[0].hint
     assert not any(
         "Start the members" in item.hint or "certs renew" in item.hint for item in findings
     )
