@@ -19,7 +19,12 @@ SLOW_PATHS = (
     *("live/test_client.py", "live/test_probe.py"),
 )
 SLOW_MARK = r"pytest\.mark\.(clients|crashes|etcd|kubernetes|programs)\b"
-SOURCES = (*MODULE_PATHS, *ROOT.glob("cloud_init_templates/*.j2"), *ROOT.glob("packer/*/*.*"))
+SOURCES = (
+    *MODULE_PATHS,
+    *ROOT.glob("cloud_init_templates/*.j2"),
+    *ROOT.glob("imagegen/targets/scripts/*/*"),
+    *ROOT.glob("packer/*/*.*"),
+)
 
 
 def find_slow_code(path: Path) -> Iterator[ast.AST]:

@@ -245,10 +245,11 @@ def _fill_in(text: str, build: Build, member: Member | None) -> str:
 def _list_attachments(build: Build, target: Target, secrets: Secrets) -> Iterator[str]:
     """Yield a sentence for each disk or file that first boot needs besides the seed."""
     spec, start, waits = build.spec, build.options.start, "first boot waits for it"
-    if spec.data_disk and _has_other_disk_path(target, spec.data_disk.device):
+    disk = spec.data_disk
+    if disk and target.attaches_data_disk and disk.device != target.data_disk_device:
         yield (
             f"These commands attach the data disk as {target.data_disk_device}, but the spec "
-            f"has {spec.data_disk.device}. Check that both paths refer to the same disk."
+            f"has {disk.device}. Check that both paths refer to the same disk."
         )
     if secrets == Secrets.SPLIT and target.keys_disk is KeysDisk.BY_OPERATOR:
         keys = build.format_path(f"{get_member_folder(build.any_member)}/{KEYS_DISC}")
@@ -266,14 +267,6 @@ def _list_attachments(build: Build, target: Target, secrets: Secrets) -> Iterato
         )
     if spec.install.bundled_files and not target.makes_seed:
         yield f"Also attach {build.format_path(BUNDLE_DISC)}; {waits}."
-
-
-def _has_other_disk_path(target: Target, device: str) -> bool:
-    """Tell whether the target's commands create a data disk that may not have this path."""
-    creates_disk = "`" in target.instructions and target.keys_disk is not KeysDisk.BY_OPERATOR
-    return (
-        creates_disk and "[[" in target.instructions and target.data_disk_device not in ("", device)
-    )
 
 
 def format_key_delivery(build: Build) -> str:

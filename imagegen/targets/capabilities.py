@@ -71,7 +71,7 @@ def _check_steps(spec: Spec, target: Target) -> Iterator[Problem]:
         )
         yield create_warning(where, message, "set install.mode to release or package")
     has_other_addresses = any(member.nics or member.address.version == 6 for member in spec.members)
-    if has_other_addresses and "ADDRESS" in target.instructions:
+    if has_other_addresses and target.assigns_one_address:
         yield create_note(
             where,
             "the printed commands assign only one IPv4 address to each machine",

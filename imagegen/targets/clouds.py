@@ -117,15 +117,18 @@ TARGETS = (
         " Google's Ubuntu images do, but its Debian images do not. Then run:"
         ' `gcloud compute instances create NAME --zone "$ZONE" --machine-type "$TYPE"'
         ' --image "$IMAGE" --subnet "$SUBNET" --private-network-ip ADDRESS'
-        ' --boot-disk-size <disk_gib>GB --boot-disk-type "${DISK_TYPE:-pd-ssd}"'
-        "[[ --create-disk name=NAME-data,device-name=etcd-data,size=<disk_gib>GB,"
-        'type="${DISK_TYPE:-pd-ssd}"]]'
+        ' --boot-disk-size {{ size.disk_gib }}GB --boot-disk-type "${DISK_TYPE:-pd-ssd}"'
+        "{% if data_disk %} --create-disk"
+        " name=NAME-data,device-name=etcd-data,size={{ size.disk_gib }}GB,"
+        'type="${DISK_TYPE:-pd-ssd}"{% endif %}'
         " --metadata-from-file user-data=members/NAME/gce/user-data`. For a machine type that"
         " supports only Hyperdisk, set DISK_TYPE=hyperdisk-balanced",
         source="https://cloud.google.com/compute/docs/reference/rest/v1/instances;"
         " https://github.com/andsens/bootstrap-vz/pull/469",
         unverified=_SIMULATED,
         data_disk_device="/dev/disk/by-id/google-etcd-data",
+        attaches_data_disk=True,
+        assigns_one_address=True,
         data_disk_names=("sd", "nvme"),
         temporary_disks=("/dev/nvme", "/dev/sd", "/dev/disk/by-id/google-local-"),
         provides=Need.DISK | Need.START_WITH_HOST,
@@ -143,19 +146,23 @@ TARGETS = (
         instructions="set GROUP, TYPE, IMAGE, VNET and SUBNET, and run:"
         ' `az vm create --name NAME --resource-group "$GROUP" --size "$TYPE" --image "$IMAGE"'
         ' --vnet-name "$VNET" --subnet "$SUBNET" --private-ip-address ADDRESS --generate-ssh-keys'
-        ' --admin-username <ssh_user> --storage-sku "${DISK_TYPE:-Premium_LRS}"'
-        "[[ --data-disk-sizes-gb <disk_gib>]] --custom-data members/NAME/azure/user-data`."
+        "{% if new_user %} --admin-username {{ new_user | shell }}{% endif %}"
+        ' --storage-sku "${DISK_TYPE:-Premium_LRS}"'
+        "{% if data_disk %} --data-disk-sizes-gb {{ size.disk_gib }}{% endif %}"
+        " --custom-data members/NAME/azure/user-data`."
         " For a size without premium storage, set DISK_TYPE=StandardSSD_LRS."
         " If you deploy with Bicep or Terraform instead, encode the custom data with"
         " loadFileAsBase64 or filebase64"
-        "[[. The data disk appears under /dev/disk/azure/data only if the image includes"
-        " azure-vm-utils]]",
+        "{% if data_disk %}. The data disk appears under /dev/disk/azure/data only if the image"
+        " includes azure-vm-utils{% endif %}",
         source="https://learn.microsoft.com/en-us/azure/virtual-machines/custom-data;"
         " https://github.com/Azure/WALinuxAgent/issues/1971",
         unverified="booting on this platform, and whether the metadata service exposes custom"
         " data to every process in the guest",
         # The path is the same for SCSI and NVMe disks.
         data_disk_device="/dev/disk/azure/data/by-lun/0",
+        attaches_data_disk=True,
+        assigns_one_address=True,
         data_disk_names=("sd", "nvme"),
         temporary_disks=(
             "/dev/nvme",
@@ -179,7 +186,8 @@ TARGETS = (
         ' --ssh-key "$SSH_KEY" --placement-group CLUSTER --start-after-create=false'
         " --user-data-from-file members/NAME/hetzner/user-data.gz.b64`"
         ' `hcloud server attach-to-network NAME --network "$NETWORK" --ip ADDRESS`'
-        "[[ `hcloud volume create --name NAME-data --size <disk_gib> --server NAME`]]"
+        "{% if data_disk %} `hcloud volume create --name NAME-data --size {{ size.disk_gib }}"
+        " --server NAME`{% endif %}"
         " `hcloud server poweron NAME`",
         provides=Need.START_WITH_HOST | Need.OWN_HOST,
         source="https://docs.hetzner.cloud/reference/cloud#servers-create-a-server;"
@@ -187,6 +195,8 @@ TARGETS = (
         unverified=_SIMULATED,
         # The path ends with the volume's ID, which differs for each member.
         data_disk_device="/dev/disk/by-id/scsi-0HC_Volume_*",
+        attaches_data_disk=True,
+        assigns_one_address=True,
         data_disk_names=("sd",),
         has_vendor_data=True,
         keys_disk=KeysDisk.IMPOSSIBLE,
@@ -223,15 +233,17 @@ TARGETS = (
         ' `oci compute instance launch --display-name NAME --compartment-id "$COMPARTMENT"'
         ' --availability-domain "$DOMAIN" --shape "$SHAPE" --image-id "$IMAGE"'
         ' --subnet-id "$SUBNET" --private-ip ADDRESS'
-        """[[ --launch-volume-attachments '[{"type": "paravirtualized","""
+        """{% if data_disk %} --launch-volume-attachments '[{"type": "paravirtualized","""
         """ "device": "/dev/oracleoci/oraclevdb", "launchCreateVolumeDetails":"""
-        """ {"volumeCreationType": "ATTRIBUTES", "sizeInGBs": 50}}]']]"""
+        """ {"volumeCreationType": "ATTRIBUTES", "sizeInGBs": 50}}]'{% endif %}"""
         " --metadata file://members/NAME/oci/metadata.json`."
         " A flexible shape also needs --shape-config",
         source="https://docs.oracle.com/en-us/iaas/Content/Compute/Tasks/updatinginstancemetada.htm;"
         " https://github.com/k3s-io/k3s/issues/977",
         files=_format_oci_metadata,
         data_disk_device="/dev/oracleoci/oraclevdb",
+        attaches_data_disk=True,
+        assigns_one_address=True,
         data_disk_names=("sd",),
         proof=Proof.CLIENT,
     ),
@@ -243,7 +255,7 @@ TARGETS = (
         ),
         instructions="send a deployVirtualMachine request using POST. Set userdata to the"
         " contents of members/NAME/cloudstack/user-data.gz.b64, and ipaddress to the member's"
-        " address[[. Set diskofferingid to add the data disk]]",
+        " address{% if data_disk %}. Set diskofferingid to add the data disk{% endif %}",
         source="https://cloudstack.apache.org/api/apidocs-4.20/apis/deployVirtualMachine.html",
     ),
     _create_cloud(
@@ -261,11 +273,14 @@ TARGETS = (
         """ '[{"purpose": "public"}, {"purpose": "vpc", "subnet_id": '"$SUBNET"',"""
         """ "ipv4": {"vpc": "ADDRESS"}}]'"""
         ' --metadata.user_data "$(cat members/NAME/linode/user-data.gz.b64)"`'
-        "[[ `linode-cli volumes create --label NAME-data --size <disk_gib> --linode_id"
-        ' "$(linode-cli linodes list --label NAME --text --no-headers --format id)"`]]',
+        "{% if data_disk %} `linode-cli volumes create --label NAME-data"
+        " --size {{ size.disk_gib }} --linode_id"
+        ' "$(linode-cli linodes list --label NAME --text --no-headers --format id)"`{% endif %}',
         source="https://techdocs.akamai.com/linode-api/reference/post-linode-instance;"
         " https://github.com/linode/cluster-api-provider-linode/pull/94",
         data_disk_device="/dev/disk/by-id/scsi-0Linode_Volume_*",
+        attaches_data_disk=True,
+        assigns_one_address=True,
         data_disk_names=("sd",),
         proof=Proof.CLIENT,
     ),
@@ -277,7 +292,8 @@ TARGETS = (
         instructions="with the v3 API, pass members/NAME/nutanix/cloud_init.json as the VM's"
         " guest_customization.cloud_init. With v4, pass guest_customization_v4.json (in the same"
         " directory) as guestCustomization. Give the NIC the member's address in a managed"
-        " subnet[[, and add a blank data disk]]. Alternatively, use target config-drive and"
+        " subnet{% if data_disk %}, and add a blank data disk{% endif %}."
+        " Alternatively, use target config-drive and"
         " attach its ISO as a CD. That target has no size limit and delivers the network settings",
         source="https://www.nutanix.dev/api_references/prism-central-v3/",
         unverified="booting on this platform; the size limit and what counts towards it. The v3"

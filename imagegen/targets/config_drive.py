@@ -152,7 +152,7 @@ TARGETS = (
         encoding="ISO 9660",
         instructions="attach members/NAME/config-drive/config-drive.iso to that member's machine"
         " as a CD or a read-only disk. If you upload it, name it CLUSTER.NAME.config-drive.iso"
-        "[[. Also attach a blank data disk]]",
+        "{% if data_disk %}. Also attach a blank data disk{% endif %}",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/configdrive.html",
         package=package,
         proof=Proof.BOOTED,

@@ -27,7 +27,7 @@ TARGETS = (
         output=f"members/NAME/{INSTALL_SCRIPT}, a script for a machine that is running",
         encoding="plain text",
         instructions=f"run members/NAME/{INSTALL_SCRIPT} with sh, as root on the member's machine"
-        "[[, which needs a blank data disk]]",
+        "{% if data_disk %}, which needs a blank data disk{% endif %}",
         seed_removal="if you have copied install.sh to a machine, delete it there",
         addressing=Addressing.BY_PLATFORM,
         keys_disk=KeysDisk.IMPOSSIBLE,

@@ -54,7 +54,7 @@ TARGETS = (
         has_unknown_limit=True,
         readers=Exposure.GUEST,
         instructions="pass the file in members/NAME/generic to the platform as user-data, and give"
-        " each machine its member's address[[ and a blank data disk]]",
+        " each machine its member's address{% if data_disk %} and a blank data disk{% endif %}",
         addressing=Addressing.BY_PLATFORM,
         source="https://docs.cloud-init.io/en/latest/explanation/format.html",
         package=package_generic,

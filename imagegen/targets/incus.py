@@ -22,7 +22,6 @@ keys (API extension custom_volume_iso, which LXD 5.0 lacks).
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator
 
 from imagegen.base.problems import Problem, create_warning
@@ -32,15 +31,19 @@ from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.yaml_layout import format_yaml_block, format_yaml_text
 from imagegen.specification.model import DataDisk, Spec
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.needs import Need, fill_in_size
+from imagegen.targets.needs import Need
+from imagegen.targets.rendering import render_script
 from imagegen.targets.target import KeysDisk, Payload, PayloadOptions, Proof, Target
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
     """Return the machine's configuration, and a script that creates and starts the machine."""
     folder = f"{documents.folder}/incus"
-    files = {"instance.yaml": render_instance(documents), "launch": render_launch_script(documents)}
-    return Payload(files={f"{folder}/{name}": text.encode() for name, text in files.items()})
+    files = {
+        f"{folder}/instance.yaml": render_instance(documents).encode(),
+        f"{folder}/launch": _render_launch_script(documents),
+    }
+    return Payload(files=files)
 
 
 def render_instance(documents: NodeDocuments) -> str:
@@ -57,56 +60,24 @@ def render_instance(documents: NodeDocuments) -> str:
     return f"config:\n{settings}{format_yaml_block({'devices': devices})}\n"
 
 
-def render_launch_script(documents: NodeDocuments) -> str:
-    """Return the launch script."""
-    name = documents.member.name
+def _render_launch_script(documents: NodeDocuments) -> bytes:
+    spec = documents.cluster.spec
     macs = list_mac_addresses(documents.cluster, documents.member)
-    nics = ", ".join(f"eth{index}" for index in range(len(macs)))
-    overrides = "".join(
-        f" --device {shlex.quote(f'eth{index},hwaddr={mac}')}"
-        for index, mac in enumerate(macs)
-        if mac
+    return render_script(
+        "incus/launch.sh.j2",
+        name=documents.member.name,
+        size=size_machine(spec),
+        nics={f"eth{index}": mac for index, mac in enumerate(macs)},
+        data_device=spec.data_disk and _name_device(spec.data_disk),
+        has_keys_disk=documents.secrets == Secrets.SPLIT,
+        embeds_keys=documents.secrets == Secrets.EMBED,
     )
-    split = documents.secrets == Secrets.SPLIT
-    disk = documents.cluster.spec.data_disk
-    pool = "pool=${POOL:-default}\n" if split or disk else ""
-    check = (_CHECK_KEYS if split else "") + (_CHECK_DATA if disk else "")
-    add = (_ADD_DATA.replace("DEVICE", _name_device(disk)) if disk else "") + (_ADD_KEYS * split)
-    unset = _UNSET_USER_DATA if documents.secrets == Secrets.EMBED else ""
-    script = f"""\
-#!/usr/bin/env bash
-# Creates and starts the virtual machine {name}, which also starts whenever its host boots.
-# Arguments, such as --target HOST in a cluster, are passed to `incus init`. Settings:
-#   IMAGE    an image with cloud-init, such as images:debian/13/cloud
-#   PROFILE  a profile with a disk named root and the NICs {nics} (default: default)
-#   CLIENT   incus (default), or lxc for LXD
-#   CPUS, MEMORY, DISK_SIZE  cores (default: <cores>), memory in MiB (default: <memory_mib>), and
-#            the size of the root disk (default: <disk_gib>GiB). They override the profile's
-{_ABOUT_POOL if pool else ""}{_ABOUT_SIZE if disk else ""}set -euo pipefail
-image=${{IMAGE:?set it to an image, such as images:debian/13/cloud}}
-profile=${{PROFILE:-default}}
-client=${{CLIENT:-incus}}
-{pool}name={shlex.quote(name)}
-cd "$(dirname "$0")"
-
-if "$client" info "$name" </dev/null >/dev/null 2>&1; then
-  echo "error: instance $name already exists" >&2
-  exit 1
-fi
-{check}"$client" init "$image" "$name" --vm --profile "$profile"{overrides} \\
-  --config "limits.cpu=${{CPUS:-<cores>}}" --config "limits.memory=${{MEMORY:-<memory_mib>}}MiB" \\
-  --config boot.autostart=true --device "root,size=${{DISK_SIZE:-<disk_gib>GiB}}" \\
-  "$@" <instance.yaml
-{add}"$client" start "$name"
-echo "When etcd is running: $client config device remove $name cloud-init"
-{unset}{_REMOVE_KEYS if split else ""}"""
-    return fill_in_size(script, size_machine(documents.cluster.spec))
 
 
 def _name_device(disk: DataDisk) -> str:
     """Return the name of the device that has the spec's path in the guest."""
     match = _DISK_PATH.fullmatch(disk.device)
-    return shlex.quote(match[1].replace("--", "-") if match else "data")
+    return match[1].replace("--", "-") if match else "data"
 
 
 def _check_data_disk(spec: Spec) -> Iterator[Problem]:
@@ -125,47 +96,6 @@ _DISK_PATH = re.compile(
     r"/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_(?=.{,20}$)(?:incus|lxd)_((?:\w|--)+)"
 )
 _DATA_DISK = "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_incus_data"
-_ABOUT_SIZE = "#   DATA_SIZE  the size of the data disk (default: <disk_gib>GiB)\n"
-_CHECK_DATA = """\
-data=$name-data
-if "$client" storage volume show "$pool" "$data" </dev/null >/dev/null 2>&1; then
-  echo "error: volume $data already exists, but a new member needs a blank disk. Rename it:" \\
-    "$client storage volume rename $pool $data $data-old" >&2
-  exit 1
-fi
-"""
-_ADD_DATA = """\
-"$client" storage volume create "$pool" "$data" --type=block \\
-  "size=${DATA_SIZE:-<disk_gib>GiB}" </dev/null
-"$client" config device add "$name" DEVICE disk "pool=$pool" "source=$data"
-"""
-_UNSET_USER_DATA = """\
-echo "then: $client config unset $name cloud-init.user-data"
-"""
-_ABOUT_POOL = "#   POOL     the storage pool for data and for private keys (default: default)\n"
-_CHECK_KEYS = """\
-keys=$name-keys
-case $("$client" storage volume import --help </dev/null) in
-*--type*) ;;
-*)
-  echo "error: this version of $client cannot import keys.iso (custom_volume_iso)" >&2
-  exit 1
-  ;;
-esac
-if "$client" storage volume show "$pool" "$keys" </dev/null >/dev/null 2>&1; then
-  echo "error: volume $keys already exists. If it is unused, delete it:" \\
-    "$client storage volume delete $pool $keys" >&2
-  exit 1
-fi
-"""
-_ADD_KEYS = """\
-"$client" storage volume import "$pool" ../keys.iso "$keys" --type=iso
-"$client" config device add "$name" keys disk "pool=$pool" "source=$keys"
-"""
-_REMOVE_KEYS = """\
-echo "then: $client config device remove $name keys"
-echo "then: $client storage volume delete $pool $keys"
-"""
 
 TARGETS = (
     Target(

@@ -23,7 +23,8 @@ from imagegen.cluster.hardware import (
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import SEED
 from imagegen.specification.secrets import Secrets
-from imagegen.targets.needs import SIZE_VARIABLES, Need, fill_in_size
+from imagegen.targets.needs import SIZE_VARIABLES, Need
+from imagegen.targets.rendering import render_script
 from imagegen.targets.target import (
     Addressing,
     KeysDisk,
@@ -31,125 +32,12 @@ from imagegen.targets.target import (
     PayloadOptions,
     Proof,
     Target,
-    render_bash_script,
 )
 
 #: With an empty URI, virsh uses its default.
 _VIRSH = 'virsh -c "${URI_N-}"'
 #: The usual directory of the storage pool named default.
 _POOL_DIRECTORY = "/var/lib/libvirt/images"
-
-_UPLOAD = r"""
-# Uploads the member's disks to a storage pool, also on a remote libvirt host. The root and
-# data disks are created once and never overwritten. The seed and the disk with private keys
-# are replaced; a running machine uses the new ones after its next start. Settings:
-#   IMAGE      a cloud image in qcow2 format; required for the first upload, and copied
-#   POOL       the storage pool, which must store files (default: default)
-#   DISK_SIZE  size of the root disk (default: <disk_gib>G, unless IMAGE is larger)
-#   DATA_SIZE  size of the data disk, if the spec has one (default: <disk_gib>G)
-#   CONNECT  libvirt's URI of the member's host (default: LIBVIRT_DEFAULT_URI)
-[ -z "${CONNECT:-}" ] || export LIBVIRT_DEFAULT_URI=$CONNECT
-here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
-pool=${POOL:-default}
-
-has() { virsh --quiet vol-info --pool "$pool" "$1" >/dev/null 2>&1; }
-
-upload() { # FILE VOLUME FORMAT
-  local size
-  size=$(($(wc -c <"$1")))
-  virsh --quiet vol-create-as "$pool" "$2" "${size}B" --format "$3"
-  if ! virsh --quiet vol-upload --pool "$pool" "$2" "$1"; then
-    virsh --quiet vol-delete --pool "$pool" "$2"
-    exit 1
-  fi
-}
-
-replace() { # FILE VOLUME
-  if has "$2"; then
-    virsh --quiet vol-delete --pool "$pool" "$2"
-  fi
-  upload "$1" "$2" raw
-}
-
-uri=$(virsh --quiet uri)
-if ! virsh --quiet pool-info "$pool" >/dev/null; then
-  if [[ $uri == *session* ]]; then
-    echo "$uri is your user's own daemon. For the host's pools and networks, join group libvirt" \
-      "and run: export LIBVIRT_DEFAULT_URI=qemu:///system" >&2
-  else
-    directory=/var/lib/libvirt/images
-    [ "$pool" = default ] || directory+=/$pool
-    echo "Set POOL to a pool from virsh pool-list, or create one:" \
-      "virsh pool-define-as $pool dir --target $directory &&" \
-      "virsh pool-build $pool && virsh pool-start $pool && virsh pool-autostart $pool" >&2
-  fi
-  exit 1
-fi
-if ! has "$root"; then
-  : "${IMAGE:?set it to a cloud image in qcow2 format}"
-  if [ "$(head -c 3 -- "$IMAGE" | LC_ALL=C tr -d '\0')" != QFI ]; then
-    echo "$IMAGE is not in qcow2 format: convert it with qemu-img convert -O qcow2" >&2
-    exit 1
-  fi
-  upload "$IMAGE" "$root" qcow2
-  # Bytes 24 to 31 of a qcow2 file are the size of its disk.
-  bytes=$((16#$(od -An -tx1 -j24 -N8 <"$IMAGE" | tr -d ' \n')))
-  if [ -n "${DISK_SIZE:-}" ] || ((bytes < <disk_gib> * 1024 ** 3)); then
-    virsh --quiet vol-resize --pool "$pool" "$root" "${DISK_SIZE:-<disk_gib>G}"
-  fi
-fi
-if [ -n "$data" ] && ! has "$data"; then
-  virsh --quiet vol-create-as "$pool" "$data" "${DATA_SIZE:-<disk_gib>G}" \
-    --allocation 0 --format qcow2
-fi
-replace "$here/seed.iso" "$seed"
-if [ -n "$keys" ] && [ -e "$here/../keys.iso" ]; then
-  replace "$here/../keys.iso" "$keys"
-fi
-"""
-
-_INSTALL = r"""
-# Creates the member's machine with the volumes that upload.sh created, and starts it now
-# and whenever its host boots.
-# Arguments, such as --print-xml or --boot uefi, are passed to virt-install. Settings:
-#   POOL    the storage pool (default: default)
-#   NET_0   value of virt-install's --network for the first NIC, such as bridge=br0
-#           (default: network=default); NET_1 for the second, and so on
-#   MEMORY  memory in MiB (default: <memory_mib>)
-#   CPUS    number of CPUs (default: <cores>)
-#   OSINFO  operating system of the image, see osinfo-query os (default: linux2020)
-#   CONNECT  libvirt's URI of the member's host (default: LIBVIRT_DEFAULT_URI)
-[ -z "${CONNECT:-}" ] || export LIBVIRT_DEFAULT_URI=$CONNECT
-pool=${POOL:-default}
-
-devices=(--disk "vol=$pool/$root,bus=virtio,driver.type=qcow2")
-if [ -n "$data" ]; then
-  devices+=(--disk "vol=$pool/$data,bus=virtio,driver.type=qcow2${serial:+,serial=$serial}")
-fi
-devices+=(--disk "vol=$pool/$seed,bus=virtio,driver.type=raw,readonly=on")
-# When the member has its keys, remove this disk: virsh detach-disk, then virsh vol-delete.
-if [ -n "$keys" ]; then
-  devices+=(--disk "vol=$pool/$keys,bus=virtio,driver.type=raw,readonly=on")
-fi
-for index in "${!macs[@]}"; do
-  network=NET_$index
-  devices+=(--network "${!network:-network=default},model=virtio,mac=${macs[index]}")
-done
-
-# Without KVM, QEMU's emulation of cmpxchg16b causes random failures of Linux 6.12 and later.
-host=$(virsh --quiet capabilities 2>/dev/null) || true
-if [[ $host == *"<arch>x86_64<"* && $host != *"<domain type='kvm'"* ]]; then
-  devices+=(--cpu "Westmere,-cx16")
-fi
-# With a BIOS, the GRUB of Debian 13's image needs a video device to start the kernel.
-if [[ $host != *"<arch>aarch64<"* ]]; then
-  devices+=(--video vga)
-fi
-
-exec virt-install --name "$name" --memory "${MEMORY:-<memory_mib>}" --vcpus "${CPUS:-<cores>}" \
-  --osinfo "${OSINFO:-linux2020}" --import --autostart --graphics none --noautoconsole \
-  --rng /dev/urandom "${devices[@]}" "$@"
-"""
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -165,9 +53,14 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
         "keys": f"{prefix}.keys.iso" if documents.secrets == Secrets.SPLIT else "",
     }
     files = {
-        "upload.sh": render_bash_script(fill_in_size(_UPLOAD, size), **volumes),
-        "virt-install.sh": render_bash_script(
-            fill_in_size(_INSTALL, size), **volumes, name=name, serial=serial or "", macs=macs
+        "upload.sh": render_script("libvirt/upload.sh.j2", size=size, **volumes),
+        "virt-install.sh": render_script(
+            "libvirt/virt-install.sh.j2",
+            size=size,
+            **volumes,
+            name=name,
+            serial=serial or "",
+            macs=macs,
         ),
         "domain.xml": _render_domain(name, size, macs, volumes, serial or ""),
         SEED: documents.seed(),

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
-from shlex import quote
 
 from imagegen.base.problems import Problem, create_warning
 from imagegen.specification.cloud_config.accounts import list_user_names
 from imagegen.specification.distributions import get_default_user
 from imagegen.specification.model import Spec
-
-_USER_OPTION = re.compile(r"( \S+) <ssh_user>")
 
 
 def creates_ssh_user(spec: Spec) -> bool:
@@ -20,11 +16,11 @@ def creates_ssh_user(spec: Spec) -> bool:
     return spec.ssh.user in names
 
 
-def fill_in_user(text: str, spec: Spec | None) -> str:
-    """Complete the option that names the platform's user, or remove it if it is not needed."""
-    if spec is None or not spec.ssh.user or spec.ssh.user == "root" or creates_ssh_user(spec):
-        return _USER_OPTION.sub("", text)
-    return text.replace("<ssh_user>", quote(spec.ssh.user))
+def find_user_to_create(spec: Spec) -> str | None:
+    """Return `ssh.user` if the platform has to create that user."""
+    if spec.ssh.user == "root" or creates_ssh_user(spec):
+        return None
+    return spec.ssh.user
 
 
 def suggest_ssh_user(spec: Spec, default_user: str | None) -> str:

@@ -66,8 +66,9 @@ TARGETS = (
         instructions="set BRIDGE to a bridge on this machine that connects to the members' network."
         " Set IMAGE to match the spec's distribution: an Ubuntu release such as 24.04, or the URL"
         " of a cloud image."
-        ' Then run: `multipass launch "$IMAGE" --name NAME --cpus <cores> --memory <memory_mib>M'
-        " --disk <disk_gib>G"
+        ' Then run: `multipass launch "$IMAGE" --name NAME --cpus {{ size.cores }}'
+        " --memory {{ size.memory_mib }}M"
+        " --disk {{ size.disk_gib }}G"
         ' --network "name=$BRIDGE,mode=manual,mac=MAC"'
         " --cloud-init members/NAME/multipass/user-data`"
         " `multipass transfer members/NAME/multipass/netplan.yaml NAME:netplan.yaml`"

@@ -22,16 +22,10 @@ class Need(Flag):
 
 #: For the instructions of targets whose scripts have these variables.
 SIZE_VARIABLES = (
-    "Each machine gets CPUS=<cores>, MEMORY=<memory_mib> (MiB) and DISK_SIZE=<disk_gib>G, unless"
-    " you export other values. MEMORY=1024 is enough for a trial"
+    "Each machine gets CPUS={{ size.cores }}, MEMORY={{ size.memory_mib }} (MiB) and"
+    " DISK_SIZE={{ size.disk_gib }}G, unless you export other values."
+    " MEMORY=1024 is enough for a trial"
 )
-
-
-def fill_in_size(text: str, size: MachineSize) -> str:
-    """Replace <cores>, <memory_mib> and <disk_gib> in a script or in instructions."""
-    for name, value in vars(size).items():
-        text = text.replace(f"<{name}>", str(value))
-    return text
 
 
 def describe_needs(needs: Need, size: MachineSize) -> Iterator[str]:

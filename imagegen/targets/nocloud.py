@@ -94,7 +94,7 @@ TARGETS = (
         package=partial(package_iso, file=SEED),
         instructions="attach members/NAME/seed.iso to that member's machine as a CD or a"
         " read-only disk. If you upload it, name it CLUSTER.NAME.seed.iso"
-        "[[. Also attach a blank data disk]]",
+        "{% if data_disk %}. Also attach a blank data disk{% endif %}",
         proof=Proof.BOOTED,
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
     ),
@@ -108,7 +108,7 @@ TARGETS = (
         " `xe vm-cd-add vm=NAME cd-name=CLUSTER.NAME.seed.iso device=3`."
         " For a machine that has an empty"
         " CD drive, use vm-cd-insert instead, without the device argument"
-        "[[. Give each machine a blank data disk]]",
+        "{% if data_disk %}. Give each machine a blank data disk{% endif %}",
         source="https://docs.xcp-ng.org/storage/#iso-sr; https://github.com/xcp-ng/xcp/issues/313",
         unverified="booting on this platform",
         data_disk_device="/dev/xvdb",
@@ -121,7 +121,7 @@ TARGETS = (
         instructions="create a folder C:\\seeds that only you and the administrators can read."
         " In WSL, run: `cp members/NAME/hyper-v/seed.iso /mnt/c/seeds/CLUSTER.NAME.iso`."
         " In PowerShell, run: `Add-VMDvdDrive -VMName NAME -Path C:\\seeds\\CLUSTER.NAME.iso`"
-        "[[. Give each machine a blank data disk]]",
+        "{% if data_disk %}. Give each machine a blank data disk{% endif %}",
         seed_removal="in PowerShell, run: `Get-VMDvdDrive -VMName NAME | Set-VMDvdDrive -Path"
         " $null; Remove-Item C:\\seeds\\CLUSTER.NAME.iso`",
         source="https://learn.microsoft.com/en-us/powershell/module/hyper-v/add-vmdvddrive",
@@ -136,8 +136,9 @@ TARGETS = (
         readers=Exposure.NETWORK,
         instructions="write each folder in OUT/CLUSTER/nocloud-dir to an ISO labelled cidata."
         " Alternatively, build with --seed-url, serve OUT/CLUSTER/nocloud-dir at that URL, and"
-        " boot each machine with one of the options in its boot-arguments file[[. Give each"
-        " machine a blank data disk]]",
+        " boot each machine with one of the options in its boot-arguments file"
+        "{% if data_disk %}. Give each"
+        " machine a blank data disk{% endif %}",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/nocloud.html",
         package=package_folder,
         proof=Proof.BOOTED,

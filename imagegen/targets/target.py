@@ -6,8 +6,6 @@ The modules that ``MODULES`` names list their targets in ``TARGETS``.
 from __future__ import annotations
 
 import importlib
-import re
-import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field
 from enum import Enum, StrEnum, auto
@@ -27,8 +25,9 @@ from imagegen.media.encodings import Encoding
 from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.suggestions import find_nearest
-from imagegen.targets.logins import fill_in_user
-from imagegen.targets.needs import Need, fill_in_size
+from imagegen.targets.logins import find_user_to_create
+from imagegen.targets.needs import Need
+from imagegen.targets.rendering import render_steps
 
 #: The target for machines that are already running.
 EXISTING = "existing"
@@ -67,7 +66,6 @@ _OTHER_NAMES = {
     "oracle": "oci",
     "pve": "proxmox",
 }
-_FOR_DATA_DISK = re.compile(r"\[\[(.*?)\]\]")
 
 
 @frozen
@@ -160,17 +158,6 @@ class Payload:
     guestinfo: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
-def render_bash_script(text: str, **variables: str | bool | Iterable[str]) -> bytes:
-    """Return a script that first sets these variables: booleans as yes or no, lists as arrays."""
-    lines = []
-    for name, value in variables.items():
-        if isinstance(value, bool):
-            value = "yes" if value else "no"
-        quoted = shlex.quote(value) if isinstance(value, str) else f"({shlex.join(value)})"
-        lines.append(f"{name}={quoted}\n")
-    return f"#!/usr/bin/env bash\nset -euo pipefail\n{''.join(lines)}{text}".encode()
-
-
 @frozen
 class Target:
     """A platform that members' documents can be packaged for.
@@ -179,9 +166,8 @@ class Target:
     primary source, and what was not tested.
 
     In instructions and removals, commands are between backticks. NAME, ADDRESS and MAC stand for
-    each member's, _N for its number, NAMES for all names, and CLUSTER for the cluster's name. Text
-    between [[ and ]] applies only to a spec with a data disk. `fill_in_size` has the sizes.
-    An option with the value <ssh_user> is left out unless the platform must create that user.
+    each member's, _N for its number, NAMES for all names, and CLUSTER for the cluster's name.
+    ``instructions`` is also a Jinja template, whose variables are in `get_instructions`.
     """
 
     name: str
@@ -190,6 +176,8 @@ class Target:
     package: Callable[[NodeDocuments, PayloadOptions], Payload]
     instructions: str
     source: str
+    #: A sentence about the output that the table of all targets leaves out.
+    output_note: str = ""
     limit: SizeLimit | None = None
     #: Whether only the operator knows the platform, whose limit may be tight.
     has_unknown_limit: bool = False
@@ -198,6 +186,8 @@ class Target:
     #: What the platform, the files and the instructions provide. The steps ask for the rest.
     provides: Need = Need.NONE
     addressing: Addressing = Addressing.BY_MAC
+    #: Whether the printed commands give a machine only one address, which is IPv4.
+    assigns_one_address: bool = False
     #: Returns the user who gets the SSH keys, if the platform's images rename the distribution's.
     default_user: Callable[[Spec], str | None] = lambda _: None
     #: How to keep a replaced machine from starting with its host, if there is a command.
@@ -209,6 +199,8 @@ class Target:
     makes_data_disk: bool = False
     #: An example of a data disk's path, if the platform does not attach it as a virtio disk.
     data_disk_device: str = ""
+    #: Whether the printed commands attach a data disk, which then has that path.
+    attaches_data_disk: bool = False
     #: Beginnings of the kernel's names for data disks on this platform, for example sd. Other names
     #: in the spec are reported as errors.
     data_disk_names: tuple[str, ...] = ()
@@ -250,16 +242,22 @@ class Target:
 
     def get_instructions(self, spec: Spec | None = None) -> str:
         """Return the instructions for a spec, or for one with the default settings."""
-        has_data_disk = spec is not None and spec.data_disk is not None
-        text = _FOR_DATA_DISK.sub(r"\1" if has_data_disk else "", self.instructions)
-        text = fill_in_user(text, spec)
-        return fill_in_size(text, size_machine(spec) if spec else MachineSize())
+        return render_steps(
+            self.instructions,
+            size=size_machine(spec) if spec else MachineSize(),
+            data_disk=spec and spec.data_disk,
+            new_user=spec and find_user_to_create(spec),
+        )
+
+    def describe_output(self) -> str:
+        """Return what the target writes, with its note."""
+        return ". ".join(filter(None, (self.output, self.output_note)))
 
     def to_json(self) -> dict[str, object]:
         """Return the facts as ``targets --json`` prints them."""
         return {
             "name": self.name,
-            "makes": self.output,
+            "makes": self.describe_output(),
             "encoding": self.encoding,
             "limit_bytes": self.limit.bytes if self.limit else None,
             "limit_of": self.limit.counted_data if self.limit else None,

@@ -125,9 +125,10 @@ def escape_template(text: str) -> str:
     return re.sub(r"([$%])(?=\{)", r"\1\1", text)
 
 
-_INSTRUCTIONS = f"""\
+_INSTRUCTIONS = (
+    """\
 add the module, and give the machines' resource the second line:
-       module "etcd" {{ source = "OUT/CLUSTER/terraform" }}
+       module "etcd" { source = "OUT/CLUSTER/terraform" }
        for_each = module.etcd
      Pass each.value.FIELD to the provider:
        user_data_base64: as user_data_base64 of aws_instance, and as user_data of hcloud_server
@@ -135,12 +136,16 @@ add the module, and give the machines' resource the second line:
        user_data, meta_data, network_config: to libvirt_cloudinit_disk, or each as source_raw.data
          of a proxmox_virtual_environment_file (bpg)
        cores, memory_mib, disk_gib: as the machine's size
-       address, mac: to the machine's NIC[[. Also give each machine a blank data disk]]
+       address, mac: to the machine's NIC
+     {%- if data_disk %}. Also give each machine a blank data disk{% endif +%}
      Without a limit, user-data is reduced to fit EC2. libvirt and Proxmox VE take --limit 1000000.
      Add these lines. Without them, Terraform replaces all machines after a later build, and
      etcd's data is lost:
-{indent(LIFECYCLE_LINES, " " * 7)}
+"""
+    + indent(LIFECYCLE_LINES, " " * 7)
+    + """
      Protect the state, which can contain these fields in plain text"""
+)
 
 TARGETS = (
     Target(

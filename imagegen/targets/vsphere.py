@@ -30,6 +30,7 @@ from imagegen.media.encodings import Encoding, encode_document
 from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.needs import Need
+from imagegen.targets.rendering import render_script
 from imagegen.targets.target import (
     Exposure,
     KeysDisk,
@@ -38,7 +39,6 @@ from imagegen.targets.target import (
     Proof,
     SizeLimit,
     Target,
-    render_bash_script,
 )
 
 #: Settings in user-data that cloud-init applies at every boot.
@@ -49,80 +49,6 @@ _LASTING = (
 _LASTING_PATH = "/etc/cloud/cloud.cfg.d/98-imagegen.cfg"
 #: This version of cloud-init tries datasource VMware before OVF (canonical/cloud-init#5912).
 _GUESTINFO_BEFORE_OVF = (25, 1)
-
-_SCRIPT = r"""
-# Sets the documents of the member's machine, which must exist and be powered off. Its image
-# needs open-vm-tools and cloud-init with datasource VMware. Settings:
-#   VM          inventory path of the machine
-#   GOVC_URL    the vCenter or ESXi host. Also set govc's other variables, such as the login.
-#               This script needs govc 0.27 or later (vm.change -f)
-#   DATASTORE, FOLDER  where to upload the ISO with private keys (default: govc's datastore,
-#               folder imagegen)
-#   CONTROLLER  controller of the machine's CD drive (default: the first IDE controller)
-#   ALLOW_VAPP  yes accepts a machine with vApp options, if its cloud-init is 25.1 or later
-here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
-: "${VM:?set it to the inventory path of the machine}" "${GOVC_URL:?set it to the vCenter}"
-
-state=$(govc vm.info "$VM")
-if [[ $state != *poweredOff* ]]; then
-  echo "$VM does not exist or is not powered off: guestinfo is read at boot" >&2
-  exit 1
-fi
-# With vApp options, vSphere gives the guest an OVF environment, which older cloud-init prefers.
-if [ "$prefers_ovf" = yes ] && [ "${ALLOW_VAPP:-}" != yes ]; then
-  settings=$(govc vm.info -json "$VM")
-  vapp='"[vV]AppConfig": *[{]'
-  if [[ $settings =~ $vapp ]]; then
-    cat >&2 <<MESSAGE
-$VM has vApp options: cloud-init before 25.1, as in Debian 12, reads them and ignores guestinfo.
-Remove them in the vSphere Client: select the machine, then Configure, vApp Options, Edit, and
-clear "Enable vApp options". If the image has cloud-init 25.1 or later, set ALLOW_VAPP=yes instead.
-MESSAGE
-    exit 1
-  fi
-fi
-if [ ${#macs[@]} -gt 0 ]; then
-  echo "The machine's NICs must have the MAC addresses in network-config: ${macs[*]}"
-fi
-
-# When the member has its keys, remove-keys.sh removes this ISO.
-if [ "$split" = yes ]; then
-  folder=${FOLDER:-imagegen}
-  govc datastore.mkdir ${DATASTORE:+-ds "$DATASTORE"} -p "$folder"
-  govc datastore.upload ${DATASTORE:+-ds "$DATASTORE"} "$here/../keys.iso" \
-    "$folder/$prefix.keys.iso"
-  drives=$(govc device.info -vm "$VM" 'cdrom-*' 2>/dev/null || true)
-  if [[ $drives != *"$folder/$prefix.keys.iso"* ]]; then
-    drive=$(govc device.cdrom.add -vm "$VM" ${CONTROLLER:+-controller "$CONTROLLER"})
-    govc device.cdrom.insert -vm "$VM" ${DATASTORE:+-ds "$DATASTORE"} -device "$drive" \
-      "$folder/$prefix.keys.iso"
-  fi
-fi
-
-# The values are read from files, because all users of this host can see command lines.
-govc vm.change -vm "$VM" \
-  -e guestinfo.metadata.encoding=base64 -f guestinfo.metadata="$here/metadata" \
-  -e guestinfo.userdata.encoding=gzip+base64 -f guestinfo.userdata="$here/userdata"
-"""
-
-_REMOVE_KEYS = r"""
-# Ejects the ISO with the member's private keys, and deletes it from its datastore. Settings:
-#   VM, GOVC_URL, DATASTORE, FOLDER  as for set-guestinfo.sh. While the ISO is in a drive, that
-#               drive shows its datastore and folder
-: "${VM:?set it to the inventory path of the machine}" "${GOVC_URL:?set it to the vCenter}"
-
-datastore=${DATASTORE:-} file=${FOLDER:-imagegen}/$prefix.keys.iso
-inserted="\"\[([^]\"]+)\] ([^\"]*/$prefix.keys.iso)\""
-drives=$(govc device.ls -vm "$VM" | awk '/^cdrom-/ { print $1 }')
-for drive in $drives; do
-  settings=$(govc device.info -json -vm "$VM" "$drive")
-  if [[ $settings =~ $inserted ]]; then
-    datastore=${BASH_REMATCH[1]} file=${BASH_REMATCH[2]}
-    govc device.cdrom.eject -vm "$VM" -device "$drive"
-  fi
-done
-govc datastore.rm ${datastore:+-ds "$datastore"} "$file"
-"""
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -139,8 +65,8 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     member = documents.member
     cloud_init = get_cloud_init_version(documents.cluster.spec.distribution)
     prefix = f"{documents.cluster.name}.{member.name}"
-    script = render_bash_script(
-        _SCRIPT,
+    script = render_script(
+        "vsphere/set-guestinfo.sh.j2",
         prefix=prefix,
         macs=[mac for mac in list_mac_addresses(documents.cluster, member) if mac],
         split=documents.secrets == Secrets.SPLIT,
@@ -148,7 +74,7 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     )
     files = values | {"set-guestinfo.sh": script}
     if documents.secrets == Secrets.SPLIT:
-        files["remove-keys.sh"] = render_bash_script(_REMOVE_KEYS, prefix=prefix)
+        files["remove-keys.sh"] = render_script("vsphere/remove-keys.sh.j2", prefix=prefix)
     folder = f"{documents.folder}/vsphere"
     return Payload(
         files={f"{folder}/{name}": data for name, data in files.items()},
@@ -192,9 +118,11 @@ TARGETS = (
         readers=Exposure.GUEST,
         instructions="export GOVC_URL and GOVC_DATASTORE. Set TEMPLATE to a template with"
         " cloud-init and open-vm-tools, and HOST_1, HOST_2 and so on to a different host for each"
-        ' member. Then run: `govc vm.clone -on=false -vm "$TEMPLATE" -host "$HOST_N" -c <cores>'
-        " -m <memory_mib> NAME`. Enlarge each disk, unless it is already larger:"
-        " `govc vm.disk.change -vm NAME -size <disk_gib>G`. With several hosts, set COMPUTE to"
+        ' member. Then run: `govc vm.clone -on=false -vm "$TEMPLATE" -host "$HOST_N"'
+        " -c {{ size.cores }}"
+        " -m {{ size.memory_mib }} NAME`. Enlarge each disk, unless it is already larger:"
+        " `govc vm.disk.change -vm NAME"
+        " -size {{ size.disk_gib }}G`. With several hosts, set COMPUTE to"
         " their vSphere cluster, and keep the members apart (if this rule exists, remove it first):"
         ' `govc cluster.rule.create -cluster "$COMPUTE" -name CLUSTER -enable -anti-affinity'
         " NAMES`. While the machines are powered off, run each member's"
@@ -202,8 +130,9 @@ TARGETS = (
         " members/NAME/vsphere/set-guestinfo.sh`. Or use another tool to set guestinfo.metadata"
         " (base64) and guestinfo.userdata (gzip+base64) from the files in members/NAME/vsphere."
         " If the member has a keys.iso, that tool must also upload it as CLUSTER.NAME.keys.iso and"
-        " attach it; otherwise send the keys with imagegen's command 'member send-keys'[[."
-        " Give each machine a blank data disk]]",
+        " attach it; otherwise send the keys with imagegen's command 'member send-keys'"
+        "{% if data_disk %}."
+        " Give each machine a blank data disk{% endif %}",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/vmware.html;"
         " https://github.com/vmware/open-vm-tools/issues/288;"
         " https://github.com/vmware-tanzu/vm-operator/issues/148",
@@ -217,6 +146,7 @@ TARGETS = (
         keys_removal="eject each keys.iso, and delete it from the datastore:"
         " `VM=NAME members/NAME/vsphere/remove-keys.sh`",
         provides=Need.SIZE | Need.OWN_HOST,
+        attaches_data_disk=True,
         data_disk_device="/dev/sdb",
         data_disk_names=("sd", "nvme"),
     ),

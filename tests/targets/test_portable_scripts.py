@@ -9,7 +9,6 @@ import re
 
 import pytest
 
-from imagegen.targets.target import list_targets
 from tests.conftest import EXAMPLES, ROOT
 from tests.targets.packaging import documents, package
 
@@ -58,9 +57,8 @@ def test_scripts_of_examples_are_portable():
 
 
 def test_all_targets_with_scripts_are_checked():
-    sources = (ROOT / "imagegen/targets").glob("*.py")
-    with_scripts = {p.stem for p in sources if re.search("env bash|_bash_script", p.read_text())}
-    assert with_scripts & {*list_targets()} == {*TARGETS, "proxmox"}
+    folders = (ROOT / "imagegen/targets/scripts").iterdir()
+    assert {folder.name for folder in folders} == {*TARGETS, "proxmox"}
 
 
 @pytest.mark.parametrize(

@@ -29,11 +29,11 @@ def targets(
         print(json.dumps([target.to_json() for target in platforms], indent=2))
         return
     if not names:
-        rows = ((t.name, _describe_proof(t), t.output.partition(". ")[0]) for t in platforms)
+        rows = ((t.name, _describe_proof(t), t.output) for t in platforms)
         print_table(("TARGET", "PROOF", "OUTPUT"), rows)
         return
     for target in platforms:
-        print_message(f"{target.name}: {target.output}")
+        print_message(f"{target.name}: {target.describe_output()}")
         print_message(f"  proof: {target.proof}")
         if target.dead_end:
             print_message(
