@@ -5,53 +5,150 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from difflib import get_close_matches
+from functools import partial
 
+from imagegen.base.values import frozen
 from imagegen.etcd.versions import EXAMPLE_RELEASE, Version
-from imagegen.specification.families import RED_HAT_CLOUD_INIT, RED_HAT_USERS
+from imagegen.specification.families import DEBIAN, RED_HAT, Family
 
-#: The etcd version of each supported release, which determines the available settings
-#: (packages.debian.org, packages.ubuntu.com). Debian 14 is still in testing and may get a newer
-#: etcd; `etcd.version` can then set it.
-DISTRIBUTIONS: Mapping[str, str] = {
-    "debian-12": "3.4.23",
-    "debian-13": "3.5.16",
-    "debian-14": "3.5.30",
-    "ubuntu-24.04": "3.4.30",
-    "ubuntu-25.10": "3.5.16",
-    "ubuntu-26.04": "3.5.16",
-    "ubuntu-26.10": "3.5.16",
+
+@frozen
+class Distribution:
+    """A release that members can run. No field has a default, so that none can be forgotten."""
+
+    #: Other names that a spec may use. The first is the code name, if the release has one.
+    aliases: tuple[str, ...]
+    family: Family
+    #: The user who gets the SSH keys in the cloud image.
+    default_user: str
+    #: The version of the etcd package (packages.debian.org, packages.ubuntu.com), if there is one.
+    etcd: str | None
+    #: This determines the network settings that work. Ubuntu gets newer versions as updates.
+    cloud_init: tuple[int, int]
+    #: Whether apt verifies signatures with Sequoia, which rejects weak keys.
+    has_strict_apt: bool
+    #: Whether the initrd takes a DHCP lease. cloud-init cannot rename a NIC that has an address
+    #: (canonical/cloud-init#6887).
+    has_early_dhcp: bool
+    #: Whether the cloud image boots with net.ifnames=0, so that its first NIC is eth0.
+    keeps_eth0: bool
+
+
+#: What the Red Hat family shares. Its cloud-init is that of 9.6 and later.
+_red_hat = partial(
+    Distribution,
+    family=RED_HAT,
+    etcd=None,
+    cloud_init=(24, 4),
+    has_strict_apt=False,
+    has_early_dhcp=False,
+)
+
+RELEASES: Mapping[str, Distribution] = {
+    "debian-12": Distribution(
+        aliases=("bookworm", "12"),
+        family=DEBIAN,
+        default_user="debian",
+        etcd="3.4.23",
+        cloud_init=(22, 4),
+        has_strict_apt=False,
+        has_early_dhcp=False,
+        keeps_eth0=False,
+    ),
+    "debian-13": Distribution(
+        aliases=("trixie", "13"),
+        family=DEBIAN,
+        default_user="debian",
+        etcd="3.5.16",
+        cloud_init=(25, 1),
+        has_strict_apt=True,
+        has_early_dhcp=False,
+        keeps_eth0=False,
+    ),
+    # Debian 14 is still in testing and may get a newer etcd; `etcd.version` can then set it.
+    "debian-14": Distribution(
+        aliases=("forky", "testing", "14"),
+        family=DEBIAN,
+        default_user="debian",
+        etcd="3.5.30",
+        cloud_init=(26, 2),
+        has_strict_apt=True,
+        has_early_dhcp=False,
+        keeps_eth0=False,
+    ),
+    "ubuntu-22.04": Distribution(
+        aliases=("jammy",),
+        family=DEBIAN,
+        default_user="ubuntu",
+        etcd="3.3.25",
+        cloud_init=(25, 1),
+        has_strict_apt=False,
+        has_early_dhcp=False,
+        keeps_eth0=False,
+    ),
+    "ubuntu-24.04": Distribution(
+        aliases=("noble", "24.04"),
+        family=DEBIAN,
+        default_user="ubuntu",
+        etcd="3.4.30",
+        cloud_init=(25, 1),
+        has_strict_apt=False,
+        has_early_dhcp=False,
+        keeps_eth0=False,
+    ),
+    "ubuntu-25.10": Distribution(
+        aliases=("questing", "25.10"),
+        family=DEBIAN,
+        default_user="ubuntu",
+        etcd="3.5.16",
+        cloud_init=(25, 1),
+        has_strict_apt=False,
+        has_early_dhcp=False,
+        keeps_eth0=False,
+    ),
+    "ubuntu-26.04": Distribution(
+        aliases=("resolute", "26.04"),
+        family=DEBIAN,
+        default_user="ubuntu",
+        etcd="3.5.16",
+        cloud_init=(26, 1),
+        has_strict_apt=False,
+        has_early_dhcp=True,
+        keeps_eth0=False,
+    ),
+    "ubuntu-26.10": Distribution(
+        aliases=("stonking", "26.10"),
+        family=DEBIAN,
+        default_user="ubuntu",
+        etcd="3.5.16",
+        cloud_init=(26, 1),
+        has_strict_apt=False,
+        has_early_dhcp=True,
+        keeps_eth0=False,
+    ),
+    "almalinux-9": _red_hat(aliases=("alma-9",), default_user="almalinux", keeps_eth0=True),
+    "almalinux-10": _red_hat(aliases=("alma-10",), default_user="almalinux", keeps_eth0=True),
+    "rhel-9": _red_hat(aliases=(), default_user="cloud-user", keeps_eth0=True),
+    "rhel-10": _red_hat(aliases=(), default_user="cloud-user", keeps_eth0=False),
+    "rocky-9": _red_hat(aliases=(), default_user="rocky", keeps_eth0=True),
+    "rocky-10": _red_hat(aliases=(), default_user="rocky", keeps_eth0=False),
 }
-#: Code names and other names of the releases.
-CODENAMES: Mapping[str, str] = {
-    "bookworm": "debian-12",
-    "trixie": "debian-13",
-    "forky": "debian-14",
-    "testing": "debian-14",
-    "noble": "ubuntu-24.04",
-    "questing": "ubuntu-25.10",
-    "resolute": "ubuntu-26.04",
-    "stonking": "ubuntu-26.10",
-    "jammy": "ubuntu-22.04",
-    "alma-9": "almalinux-9",
-    "alma-10": "almalinux-10",
-    **{name.partition("-")[2]: name for name in DISTRIBUTIONS},
+#: Releases that are not supported, even with an etcd from another source.
+TOO_OLD_FOR_ANY = ("debian-11", "ubuntu-20.04")
+
+# These follow from RELEASES.
+SUPPORTED = tuple(RELEASES)
+CODENAMES = {alias: name for name, release in RELEASES.items() for alias in release.aliases}
+STRICT_APT = tuple(name for name, release in RELEASES.items() if release.has_strict_apt)
+EARLY_DHCP = tuple(name for name, release in RELEASES.items() if release.has_early_dhcp)
+KEEPS_ETH0 = tuple(name for name, release in RELEASES.items() if release.keeps_eth0)
+_PACKAGES = {name: release.etcd for name, release in RELEASES.items() if release.etcd}
+#: The versions of the etcd packages that are too old for imagegen, and of all others.
+TOO_OLD = {
+    name: etcd for name, etcd in _PACKAGES.items() if Version.parse(etcd) < Version.parse("3.4.0")
 }
-#: The cloud-init version of each release, which determines the network settings that work. Ubuntu
-#: has only netplan, and gets new versions of cloud-init as updates.
-CLOUD_INIT: Mapping[str, tuple[int, int]] = {
-    "debian-12": (22, 4),
-    "debian-13": (25, 1),
-    "debian-14": (26, 2),
-    **dict.fromkeys(("ubuntu-22.04", "ubuntu-24.04", "ubuntu-25.10"), (25, 1)),
-    **dict.fromkeys(("ubuntu-26.04", "ubuntu-26.10"), (26, 1)),
-}
-#: Releases whose apt verifies signatures with Sequoia, which rejects weak keys.
-STRICT_APT = ("debian-13", "debian-14")
-#: Releases whose initrd takes a DHCP lease. cloud-init cannot rename a NIC that has an address
-#: (canonical/cloud-init#6887).
-EARLY_DHCP = ("ubuntu-26.04", "ubuntu-26.10")
-#: Releases whose cloud images boot with net.ifnames=0, so that their first NIC is eth0.
-KEEPS_ETH0 = ("almalinux-9", "almalinux-10", "rhel-9", "rocky-9")
+DISTRIBUTIONS = {name: etcd for name, etcd in _PACKAGES.items() if name not in TOO_OLD}
+
 #: Where a distribution lists the fixes in its etcd packages.
 TRACKERS: Mapping[str, str] = {
     "debian": "https://security-tracker.debian.org/tracker/source-package/etcd",
@@ -72,16 +169,6 @@ GROUPS = SYSTEM_USERS | {
 }  # fmt: skip
 #: Those of these groups that only Ubuntu's images are known to have before the first boot.
 UBUNTU_GROUPS = frozenset({"admin", "lxd"})
-#: Releases whose etcd is older than 3.4, the oldest version that imagegen supports.
-TOO_OLD: Mapping[str, str] = {
-    "debian-11": "3.3.25",
-    "ubuntu-20.04": "3.2.26",
-    "ubuntu-22.04": "3.3.25",
-}
-#: Releases that are not supported with an etcd from another source either.
-TOO_OLD_FOR_ANY = ("debian-11", "ubuntu-20.04")
-#: The releases that members can run. Those in TOO_OLD need an etcd from another source.
-SUPPORTED = (*sorted({*DISTRIBUTIONS, *TOO_OLD} - {*TOO_OLD_FOR_ANY}), *RED_HAT_USERS)
 #: The etcd versions to assume if nothing is known about the members, the newest one last.
 MAY_BE = tuple(sorted(map(Version.parse, {*DISTRIBUTIONS.values(), EXAMPLE_RELEASE})))
 
@@ -107,9 +194,13 @@ def get_shipped_etcd(distribution: str | None) -> Version:
 
 def get_cloud_init_version(distribution: str | None) -> tuple[int, int]:
     """Return the distribution's cloud-init version, or the oldest one (Debian 12) if unknown."""
-    if distribution in RED_HAT_USERS:
-        return RED_HAT_CLOUD_INIT
-    return CLOUD_INIT.get(distribution or "", CLOUD_INIT["debian-12"])
+    return RELEASES.get(distribution or "", RELEASES["debian-12"]).cloud_init
+
+
+def get_family(distribution: str | None) -> Family:
+    """Return the family of a distribution. A spec that names none is for Debian or Ubuntu."""
+    release = RELEASES.get(distribution or "")
+    return release.family if release else DEBIAN
 
 
 def list_default_users(distribution: str | None) -> tuple[str, ...]:
@@ -119,4 +210,6 @@ def list_default_users(distribution: str | None) -> tuple[str, ...]:
 
 def get_default_user(distribution: str) -> str:
     """Return the user who gets the SSH keys in a distribution's cloud image."""
-    return RED_HAT_USERS.get(distribution) or distribution.partition("-")[0]
+    if distribution in RELEASES:
+        return RELEASES[distribution].default_user
+    return distribution.partition("-")[0]

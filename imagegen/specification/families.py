@@ -5,7 +5,6 @@ The programs on the members do not need this table: they only ask whether the ma
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 
 
@@ -43,17 +42,3 @@ RED_HAT = Family(
     more_system_users=("adm", "chrony", "dbus", "ftp", "halt", "operator", "shutdown", "tss"),
     missing_users=("backup",),
 )
-
-#: The supported releases of the Red Hat family, with the default user of their cloud images.
-RED_HAT_USERS: Mapping[str, str] = {
-    f"{name}-{version}": user
-    for name, user in (("almalinux", "almalinux"), ("rhel", "cloud-user"), ("rocky", "rocky"))
-    for version in (9, 10)
-}
-#: The version of cloud-init in all these releases, from 9.6 on.
-RED_HAT_CLOUD_INIT = (24, 4)
-
-
-def get_family(distribution: str | None) -> Family:
-    """Return the family of a distribution. A spec that names none is for Debian or Ubuntu."""
-    return RED_HAT if distribution in RED_HAT_USERS else DEBIAN

@@ -28,9 +28,10 @@ from imagegen.specification.distributions import (
     TOO_OLD_FOR_ANY,
     TRACKERS,
     explain_other_system,
+    get_family,
     get_shipped_etcd,
 )
-from imagegen.specification.families import Family, get_family
+from imagegen.specification.families import Family
 from imagegen.specification.first_boot import FirstBoot
 from imagegen.specification.network_renderers import Renderer
 from imagegen.specification.openpgp import normalize_public_keys

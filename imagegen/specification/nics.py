@@ -9,8 +9,7 @@ from dataclasses import replace
 from ipaddress import ip_interface, ip_network
 from typing import Any, NamedTuple
 
-from imagegen.specification.distributions import EARLY_DHCP, get_cloud_init_version
-from imagegen.specification.families import get_family
+from imagegen.specification.distributions import EARLY_DHCP, get_cloud_init_version, get_family
 from imagegen.specification.model import MemberSpec, NetworkSpec, Nic, Spec
 from imagegen.specification.network_renderers import (
     LONGEST_NAME,

@@ -9,8 +9,7 @@ import pytest
 
 from imagegen import check_path
 from imagegen.documents.network_config import compose_member_network, list_nic_labels
-from imagegen.specification.distributions import KEEPS_ETH0, SUPPORTED
-from imagegen.specification.families import get_family
+from imagegen.specification.distributions import KEEPS_ETH0, SUPPORTED, get_family
 from imagegen.specification.starter import build_starter_spec
 from imagegen.targets.config_drive import compose_network_data
 from tests.conftest import NOW, make_cluster

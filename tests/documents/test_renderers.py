@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from imagegen.documents.network_config import compose_network_config
-from imagegen.specification.distributions import CLOUD_INIT
+from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.model import Nic, Spec
 from imagegen.specification.network_renderers import LOSSES, NetworkFeature, Renderer, find_losses
 from imagegen.specification.nics import (
@@ -166,7 +166,7 @@ def some_spec(chance: random.Random, distribution: str) -> str:
 def test_networks_work_except_for_reported_losses(cloud_init):
     """Generate specs, and check that every loss is reported and every report is true."""
     distribution = VERSIONS[cloud_init]
-    release = CLOUD_INIT[distribution]
+    release = get_cloud_init_version(distribution)
     assert ".".join(map(str, release)) == cloud_init
     chance = random.Random(cloud_init)
     specs = [make_cluster(some_spec(chance, distribution)).spec for _ in range(200)]

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import re
+from dataclasses import MISSING, fields
 
 import pytest
 
-from imagegen.specification.distributions import CLOUD_INIT, CODENAMES, DISTRIBUTIONS
+from imagegen.specification.distributions import DISTRIBUTIONS, RELEASES, Distribution
 from imagegen.specification.read import parse_spec
 from imagegen.specification.reference import format_spec_reference
 from tests.specification.specs import PLAIN, find_problems
 
 
-def test_each_distribution_has_a_codename_and_a_cloud_init_version():
-    """`imagegen lab images` needs the code name, and network settings the cloud-init version."""
-    for name in DISTRIBUTIONS:
-        assert name in CLOUD_INIT
-        assert any(code.isalpha() for code, release in CODENAMES.items() if release == name)
+def test_a_distribution_must_state_every_fact():
+    assert {field.default for field in fields(Distribution)} == {MISSING}
+
+
+def test_each_distribution_with_apt_has_a_codename():
+    """`imagegen lab images` needs it."""
+    assert all(
+        release.aliases[0].isalpha() for release in RELEASES.values() if release.family.has_apt
+    )
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,7 @@ from imagegen.cli.display.output import print_message, print_problems
 from imagegen.cli.parameters import format_command
 from imagegen.inputs.pinned_files import format_install_section, pin_file
 from imagegen.output.client_files import CLIENT_NAMES, EXAMPLE_URL, check_kubeadm_minimum
-from imagegen.specification.families import get_family
+from imagegen.specification.distributions import get_family
 from imagegen.specification.read import parse_spec
 from imagegen.specification.software import Software
 from imagegen.specification.starter import build_starter_spec

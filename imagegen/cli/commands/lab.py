@@ -35,7 +35,7 @@ from imagegen.lab.lab import (
 )
 from imagegen.lab.programs import require_programs
 from imagegen.lab.virtualization import OWN
-from imagegen.specification.distributions import CLOUD_INIT, CODENAMES
+from imagegen.specification import distributions
 
 LAB = Path("lab")
 #: Image URLs by distribution; see the directory listings on these servers. An unreleased version
@@ -193,9 +193,11 @@ def images(as_json: parameters.Json = False) -> None:
     Check a downloaded image against SHA512SUMS or SHA256SUMS in the same directory.
     """
     urls = {}
-    for name in sorted(CLOUD_INIT):
+    for name, release in distributions.RELEASES.items():
+        if not release.family.has_apt:
+            continue
         distribution, _, number = name.partition("-")
-        codename = next(code for code, release in CODENAMES.items() if release == name)
+        codename = release.aliases[0]
         url = _URLS.get(name, _URLS[distribution])
         urls[name] = url.format(codename=codename, number=number, architecture=OWN)
     if as_json:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from imagegen.specification.distributions import get_family
 from imagegen.specification.draft import Draft, SettingProblem, create_warning
-from imagegen.specification.families import get_family
 from imagegen.specification.model import BackupSpec, Install
 
 

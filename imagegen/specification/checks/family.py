@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from imagegen.specification.distributions import get_family
 from imagegen.specification.draft import Draft, SettingProblem
-from imagegen.specification.families import get_family
 from imagegen.specification.first_boot import GUARDED_HINT, FirstBoot
 from imagegen.specification.model import Install
 

@@ -21,10 +21,10 @@ from imagegen.specification.distributions import (
     GROUPS,
     SYSTEM_USERS,
     UBUNTU_GROUPS,
+    get_family,
     list_default_users,
 )
 from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
-from imagegen.specification.families import get_family
 from imagegen.specification.first_boot import FirstBoot
 from imagegen.specification.model import APPENDED, Apt, DataDisk, EtcdSpec, MemberSpec, Ntp, User
 from imagegen.specification.yaml_nodes import Path, format_path, is_in_named_file
