@@ -31,6 +31,8 @@ _MINORS = sorted(
 )
 #: Upstream releases with their full versions.
 RELEASED = {upstream(m) if m in PACKAGED else m: upstream(m) for m in _MINORS}
+#: "3.5" alone stands for Debian's package.
+NEWEST_3_5 = upstream("3.5")
 #: All versions, oldest first, as in the program names `etcd-VERSION`.
 VERSIONS = tuple(sorted((*PACKAGED, *RELEASED), key=Version.parse))
 #: Debian 13's version, and the newest.

@@ -20,6 +20,7 @@ from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.namespaces.cluster import NamespaceCluster, require_namespaces
 from tests.harness.namespaces.sshd import create_key
 from tests.harness.namespaces.systemd import Booted
+from tests.harness.versions import NEWEST_3_5
 from tests.helpers.kinds import list_kinds
 from tests.helpers.quotations import not_prose
 from tests.helpers.releases import real_archive
@@ -29,7 +30,7 @@ from .control_plane import VERSION, find_kubernetes
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.xdist_group("kubernetes")]
 
-ETCD = "3.5.36"
+ETCD = NEWEST_3_5
 ADDRESSES = {"cp-1": "10.240.0.51", "cp-2": "10.240.0.52"}
 #: The operator's changes in kubeadm.yaml. Without a version, kubeadm would look one up online.
 EDITOR = f"""#!/bin/sh

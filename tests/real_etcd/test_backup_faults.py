@@ -17,6 +17,7 @@ from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.namespaces.cluster import NamespaceCluster
 from tests.harness.namespaces.machine import Member
 from tests.harness.namespaces.sshd import Ssh
+from tests.harness.versions import NEWEST_3_5
 from tests.harness.waiting import eventually
 from tests.real_etcd.backups import BACKUP, back_up, imagegen, make_due, running
 
@@ -122,7 +123,7 @@ def test_one_key_comes_back_as_the_page_describes(storage: Storage) -> None:
     programs = storage.folder / "programs"
     programs.mkdir()
     for name in ("etcd", "etcdctl", "etcdutl"):
-        (programs / name).symlink_to(require_program(f"{name}-3.5.36"))
+        (programs / name).symlink_to(require_program(f"{name}-{NEWEST_3_5}"))
     script = "\n".join((f"cd {storage.folder}; PATH={programs}:$PATH", *commands[1:]))
     done = storage.cluster.operator.run(
         "bash", "-ec", script.replace("out/demo", "out/small"), timeout=200

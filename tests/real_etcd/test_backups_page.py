@@ -18,6 +18,7 @@ from tests.harness.namespaces.cluster import NamespaceCluster, booted
 from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Packaged
+from tests.harness.versions import NEWEST_3_5
 
 from .recovery import format_spec
 from .typist import Typist
@@ -27,7 +28,7 @@ pytestmark = pytest.mark.etcd
 SERVER = "192.0.2.1:7070"
 PAGE = read(Path("docs/backups.md")).replace("https://s3.example.org", f"http://{SERVER}")
 PROGRAMS = {"restic": "restic-0.18"} | {
-    name: f"{name}-3.5.36" for name in ("etcd", "etcdctl", "etcdutl")
+    name: f"{name}-{NEWEST_3_5}" for name in ("etcd", "etcdctl", "etcdutl")
 }
 
 

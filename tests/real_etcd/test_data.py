@@ -19,7 +19,7 @@ from tests.harness.namespaces.cluster import (
     formed_from,
     require_namespaces,
 )
-from tests.harness.versions import spec_for
+from tests.harness.versions import NEWEST_3_5, spec_for
 from tests.harness.waiting import eventually
 from tests.helpers.kinds import list_kinds
 from tests.helpers.quotations import not_prose
@@ -105,7 +105,7 @@ def test_members_from_different_backups(restored: NamespaceCluster, tmp_path: Pa
     assert answer["data"]["why"].startswith("a, b and c have the same keys")
 
 
-@pytest.mark.parametrize("release", ["3.5.35", "3.5.36"])
+@pytest.mark.parametrize("release", ["3.5.35", NEWEST_3_5])
 def test_permissions_during_an_alarm(release: str, tmp_path: Path) -> None:
     """The warning is true: only 3.5.35 lets a user delete a key without permission.
 

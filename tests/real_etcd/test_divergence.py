@@ -15,6 +15,7 @@ import yaml
 
 from tests.docs.pages import list_blocks, read_section
 from tests.harness.namespaces.cluster import booted
+from tests.harness.versions import NEWEST_3_5
 from tests.harness.waiting import eventually
 from tests.helpers.command import append
 from tests.helpers.kinds import list_kinds
@@ -212,7 +213,7 @@ def test_a_majority_that_the_check_at_start_stops(tmp_path):
 
 def test_an_upgrade_by_the_messages_keeps_both_checks(tmp_path):
     section = {"settings": FOR_3_5["settings"] | AT_START}
-    with open_site(tmp_path, "3.5.36", 1, etcd=section) as site:
+    with open_site(tmp_path, NEWEST_3_5, 1, etcd=section) as site:
         site.change_spec(
             install=yaml.safe_load(spec_with(real_archive(tmp_path, "3.7")[0]))["install"]
         )

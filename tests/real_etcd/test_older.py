@@ -18,6 +18,7 @@ from tests.docs.pages import list_inline_code, read
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
+from tests.harness.versions import NEWEST_3_5
 from tests.helpers.command import append
 from tests.helpers.git import export
 from tests.real_etcd.specs import spec_with
@@ -27,7 +28,7 @@ from tests.releases.files import list_versions, write_templates
 
 pytestmark = [pytest.mark.etcd, pytest.mark.full]
 
-OLD, NEW = "3.5.35", "3.5.36"
+OLD, NEW = "3.5.35", NEWEST_3_5
 
 
 def built_by(

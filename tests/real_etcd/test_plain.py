@@ -10,6 +10,7 @@ import pytest
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.systemd import Plain, PlainPackaged
+from tests.harness.versions import NEWEST_3_5
 from tests.helpers.kinds import list_kinds
 from tests.helpers.quotations import not_prose
 from tests.helpers.releases import real_archive
@@ -31,8 +32,10 @@ def test_day_2_needs_no_program_on_the_members(tmp_path: Path) -> None:
     served = tmp_path / "served"
     served.mkdir()
     releases = cache(partial(real_archive, served))
-    old, new = (f"{spec_with(releases(etcd)[0])}first_boot: plain\n" for etcd in ("3.5.36", "3.6"))
-    with booted(old, "3.5.36", tmp_path, served, Plain) as cluster:
+    old, new = (
+        f"{spec_with(releases(etcd)[0])}first_boot: plain\n" for etcd in (NEWEST_3_5, "3.6")
+    )
+    with booted(old, NEWEST_3_5, tmp_path, served, Plain) as cluster:
         upgrades = Upgrades(cluster, releases)
         upgrades.wait_until_at("3.5")
         (tmp_path / "cluster.yaml").write_text(f"{old}etcd: {{quota: 4GiB}}\n")

@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.harness.namespaces.cluster import booted
+from tests.harness.versions import NEWEST_3_5
 from tests.harness.waiting import eventually
 from tests.harness.writer import PREFIX
 from tests.helpers.command import append, edit
@@ -48,8 +49,8 @@ def assert_refused(rollouts, commands):
 
 
 def test_unsafe_settings_are_refused_by_every_command(tmp_path):
-    old, new = (real_archive(tmp_path, etcd)[0] for etcd in ("3.5.36", "3.6"))
-    with booted(spec_with(old), "3.5.36", tmp_path, tmp_path) as cluster:
+    old, new = (real_archive(tmp_path, etcd)[0] for etcd in (NEWEST_3_5, "3.6"))
+    with booted(spec_with(old), NEWEST_3_5, tmp_path, tmp_path) as cluster:
         rollouts = Rollouts(cluster, tmp_path)
         rollouts.spec.write_text(spec_with(new))
         for member in rollouts.members:

@@ -19,6 +19,7 @@ from tests.harness.namespaces.machine import PATH, Member
 from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Packaged
+from tests.harness.versions import NEWEST_3_5
 from tests.harness.writer import PREFIX
 from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import real_archive
@@ -131,7 +132,7 @@ def restore_with_interruptions(cluster: NamespaceCluster, ssh: Ssh, folder: Path
         assert {problem["kind"] for problem in errors} <= {"unfinished-run", "unreachable"}, errors
 
 
-@pytest.mark.parametrize("etcd", [pytest.param("3.5.36", marks=pytest.mark.full), "3.7"])
+@pytest.mark.parametrize("etcd", [pytest.param(NEWEST_3_5, marks=pytest.mark.full), "3.7"])
 def test_an_interrupted_restore_loses_only_the_writes_of_the_old_cluster(etcd, tmp_path):
     """Those writes can be rescued afterwards, and one command returns to the earlier data."""
     archive, _ = real_archive(tmp_path, etcd)
@@ -177,7 +178,7 @@ def test_an_interrupted_restore_loses_only_the_writes_of_the_old_cluster(etcd, t
         assert cluster.etcdctl("get", "after", "--print-value-only") == "only in the old data"
 
 
-@pytest.mark.parametrize("etcd", [pytest.param("3.5.36", marks=pytest.mark.full), "3.7"])
+@pytest.mark.parametrize("etcd", [pytest.param(NEWEST_3_5, marks=pytest.mark.full), "3.7"])
 def test_old_copies_of_the_store_and_old_scripts_lose_no_write(etcd, tmp_path):
     """One copy is from before two restores, and the other from the middle of the first."""
     archive, _ = real_archive(tmp_path, etcd)

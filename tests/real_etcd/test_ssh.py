@@ -17,6 +17,7 @@ from imagegen.inputs.pinned_files import format_install_section, pin_file
 from tests.conftest import EXAMPLES
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.sshd import GROUP
+from tests.harness.versions import NEWEST_3_5
 from tests.harness.waiting import eventually
 from tests.helpers.kinds import list_kinds
 from tests.helpers.programs import PYTHON
@@ -32,8 +33,8 @@ pytestmark = [pytest.mark.etcd, pytest.mark.xdist_group("ssh")]
 @pytest.fixture(scope="module")
 def rollouts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rollouts]:
     folder = tmp_path_factory.mktemp("site")
-    archives = {etcd: real_archive(folder, etcd)[0] for etcd in ("3.5.36", "3.6", "3.7")}
-    with booted(spec_with(archives["3.5.36"]), "3.5.36", folder, folder) as cluster:
+    archives = {etcd: real_archive(folder, etcd)[0] for etcd in (NEWEST_3_5, "3.6", "3.7")}
+    with booted(spec_with(archives[NEWEST_3_5]), NEWEST_3_5, folder, folder) as cluster:
         yield Rollouts(cluster, folder)
 
 

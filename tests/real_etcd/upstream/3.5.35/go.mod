@@ -1,4 +1,4 @@
-// The last 3.5 that skips permission checks while an alarm is raised: tests compare it with 3.5.36.
+// The last 3.5 that skips permission checks while an alarm is raised: tests compare it with the newest.
 module etcd-3.5.35
 
 go 1.26.0
