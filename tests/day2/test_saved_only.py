@@ -99,3 +99,10 @@ def test_a_plan_does_not_overwrite_a_stamp_from_the_time_of_its_question(simulat
 
     monkeypatch.setattr("imagegen.cli.rollout.Display.confirm", apply_meanwhile)
     assert "outdated-plan" in list_kinds(simulated.imagegen(*RENEW, *SSH, status=1))
+
+
+def test_apply_warns_before_it_replaces_a_password_that_was_changed_on_a_member(simulated):
+    add_backups(simulated)
+    simulated.imagegen(*APPLY, *SSH)
+    simulated["b"].server.locate(guest.BACKUP_PASSWORD).write_text("changed by hand")
+    assert "replaces another password on b." in simulated.imagegen(*APPLY, *SSH, "--dry-run")

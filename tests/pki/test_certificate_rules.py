@@ -9,6 +9,7 @@ from datetime import timedelta
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from imagegen.base.problems import Severity
@@ -196,3 +197,12 @@ def test_what_depends_on_the_go_version_of_etcd(setting, rejects_policies, rejec
     assert not is_rejected(harmless.pem)
     assert is_rejected(make("a", CA, (policy,)).pem) is rejects_policies
     assert is_rejected(replace_text(harmless, CA, b"\2\2\1\x71", b"\2\2\1\xff")) is rejects_serial
+
+
+@pytest.mark.parametrize("digest", [hashes.SHA256, hashes.SHA384, hashes.SHA512])
+def test_a_pss_signature_with_a_salt_as_long_as_its_digest_is_accepted(digest):
+    root = make("root", None, ca_true(), key=rsa.generate_private_key(65537, 2048))
+    pair = leaf(root, pss=True, digest=digest())
+    member = Leaf(owner="etcd-1", role=Role.MEMBER, common_name="etcd-1", days=365)
+    problems = check_leaf([pair.certificate], member, key=None, roots=[root.certificate], now=NOW)
+    assert [problem for problem in problems if problem.severity is Severity.ERROR] == []

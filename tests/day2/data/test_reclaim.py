@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -96,3 +97,25 @@ def test_over_ssh_a_history_that_is_already_compacted_is_no_error(simulated, mon
     monkeypatch.setattr(SimulatedEtcd, "compact", Mock(side_effect=refusal))
     simulated.imagegen("reclaim", "--ssh", "--yes")
     assert simulated.etcd.defragmented == [("b", False), ("c", False), ("a", False)]
+
+
+def test_a_member_defragments_only_after_its_own_compaction(built, monkeypatch):
+    """Only the member that gets the request has finished when it answers."""
+    pending, left_over = dict.fromkeys("abc", 0), []
+    fetch_status = SimulatedEtcd.fetch_status
+
+    def compact(etcd, _revision):
+        pending.update({name: 50 for name in pending if name != etcd._server.name})
+
+    def shrink(etcd):
+        name = etcd._server.name
+        pending[name] = max(0, pending[name] - 1)
+        return replace(fetch_status(etcd), db_size_in_use=(1 + pending[name]) << 20)
+
+    monkeypatch.setattr(SimulatedEtcd, "compact", compact)
+    monkeypatch.setattr(SimulatedEtcd, "fetch_status", shrink)
+    monkeypatch.setattr(
+        SimulatedEtcd, "defragment", lambda etcd: left_over.append(pending[etcd._server.name])
+    )
+    reclaim(built)
+    assert left_over == [0, 0, 0]

@@ -2,13 +2,16 @@
 
 import json
 import shutil
+from datetime import UTC, datetime
 
 import pytest
 
 from imagegen.documents import guest
 from imagegen.etcd.destructive_advice import REUSE_MACHINE
 from imagegen.live.findings.next_start import CHANGED_DIRECTORY
+from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.command import append
+from tests.live.hints.incidents import format_spec
 
 PANIC = b"panic: tocommit(31) is out of range [lastIndex(12)]. Was the raft log corrupted?\n"
 LEASE = b"192.0.2.1 dev ens18 src 192.0.2.201 uid 1000 \\    cache\n"
@@ -181,3 +184,13 @@ def test_a_member_that_the_check_at_start_stops_is_not_replaced(simulated):
     simulated.stop("c")
     simulated["c"].write("/journal", b"2f found data inconsistency with peers\n")
     assert "stop etcd` on a," in find(simulated)["data-differs"]["hint"]
+
+
+def test_the_only_copy_of_a_members_data_stays_although_the_others_serve(tmp_path):
+    cluster = SimulatedCluster(
+        tmp_path, format_spec("abcde"), now=datetime.now(UTC)
+    ).install_seeds()
+    for name in "bc":
+        cluster.stop(name)
+    cluster["b"].write(f"{guest.STATE_DIRECTORY}/ran", b"/ /var/lib/etcd c token\n")
+    assert REUSE_MACHINE not in find(cluster)["foreign-data"]["hint"]
