@@ -21,14 +21,25 @@ find_build_user() {
     echo root
 }
 
+CLOUD_RULES=/etc/sudoers.d/90-cloud-init-users
+
+# Print the users to whom cloud-init has given sudo, but who must not stay in the image or are gone.
+list_former_sudoers() { # ROOT
+    grep -os '^[[:alnum:]_][[:alnum:]_.-]*' "$1$CLOUD_RULES" | while read -r name; do
+        id=$(grep "^$name:" "$1/etc/passwd" | cut -d : -f 3)
+        [ "${id:-1000}" -lt 1000 ] || is_listed "$name" "${KEEP_USERS:-}" || echo "$name"
+    done
+}
+
 # Empty a directory. These scripts stay, because verify.sh runs after the sealing.
 empty_except_scripts() { # DIRECTORY
     [ -d "$1" ] || return 0
     own=$(cd "$(dirname "$0")" && pwd -P)
     set -- "$1/" -xdev -mindepth 1
     for script in check-base-image.sh cloud_settings.py common.sh configure-apt.sh etcd.service \
-        findings.py install-etcd.sh network_settings.py prepare-image.sh private_keys.py \
-        remove-login.sh seal.sh seed_overrides.py verify.sh wait-for-cloud-init.sh; do
+        findings.py install-etcd.sh login_settings.py network_settings.py prepare-image.sh \
+        private_keys.py remove-login.sh seal.sh seed_overrides.py verify.sh \
+        wait-for-cloud-init.sh; do
         set -- "$@" ! -path "$own/$script"
     done
     find "$@" \( ! -type d -o -empty \) -delete

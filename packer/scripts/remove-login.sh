@@ -59,6 +59,15 @@ remove_sudo_rules() {
     done
 }
 
+# cloud-init has one file for all users. Those who stay in the image keep their rules.
+remove_cloud_rules() {
+    [ -e "$CLOUD_RULES" ] || return 0
+    for name in "$user" $(list_former_sudoers ""); do
+        sed -i "/^${name}[[:space:]]/d; /^# User rules for $name\$/d" "$CLOUD_RULES"
+    done
+    grep -q '^[^#]' "$CLOUD_RULES" || rm "$CLOUD_RULES"
+}
+
 # The rule is only in memory.
 allow_sudo_until_shutdown() {
     [ -e /etc/sudoers ] && ! mountpoint --quiet /etc/sudoers || return 0
@@ -88,5 +97,5 @@ fi
 if is_booted && [ "$user" != root ]; then
     allow_sudo_until_shutdown
 fi
-rm -f /etc/sudoers.d/90-cloud-init-users
+remove_cloud_rules
 echo "removed the login of $user"

@@ -38,9 +38,10 @@ empty_logs() {
         done' "$disk/.empty" {} +
 }
 
-sh "$scripts/remove-login.sh"
 python3 "$scripts/seed_overrides.py" remove /
 cloud-init clean --logs --machine-id
+# This fails if cloud-init's settings still have the build's key, so it follows their removal.
+sh "$scripts/remove-login.sh"
 rm -rf /var/lib/cloud/*
 if [ -n "${SEED_LABEL:-}" ]; then
     # With a single datasource, ds-identify does not search for a disk labelled cidata either.

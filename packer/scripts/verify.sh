@@ -28,6 +28,7 @@ if [ ! -f "$root/etc/passwd" ]; then
 fi
 [ -n "$root" ] || BUILD_USER=$(find_build_user)
 problems=0
+warnings=0
 
 report() { # DESCRIPTION REMEDY
     printf 'verify.sh: %s\n  hint: %s\n' "$1" "$2" >&2
@@ -39,7 +40,9 @@ problem() { # DESCRIPTION [REMEDY]
 }
 
 warning() { # DESCRIPTION REMEDY
-    [ "$stage" = base ] || report "warning: $1" "$2"
+    [ "$stage" != base ] || return 0
+    report "warning: $1" "$2"
+    warnings=$((warnings + 1))
 }
 
 # Report the lines that a program prints in the format of findings.py: PROGRAM ARGUMENT...
@@ -166,6 +169,16 @@ check_etcd() {
     fi
 }
 
+check_etcd_version() {
+    version=$(grep -os '"etcd": "[^"]*' "$root/etc/imagegen-image.json" | cut -d '"' -f 4)
+    case $version in
+    [0-2].* | 3.[0-3].*)
+        warning "/etc/imagegen-image.json: etcd $version is too old; imagegen supports 3.4 and newer" \
+            "install a release: set ETCD_TARBALL and ETCD_SHA256"
+        ;;
+    esac
+}
+
 check_sealed() {
     [ ! -s "$root/etc/machine-id" ] || problem "/etc/machine-id is not empty"
     check_absent "machine identity" "$root"/var/lib/dbus/machine-id "$root"/etc/hostname \
@@ -186,13 +199,14 @@ check_sealed() {
     check_empty "package list" /var/lib/apt/lists
     check_absent "proxy of the build" "$root"/etc/apt/apt.conf.d/zz-imagegen-build
     check_logs
-    if [ -z "${BUILD_USER:-}" ]; then
-        check_absent "permission of the build user" "$root"/etc/sudoers.d/90-cloud-init-users
+    if [ -z "${BUILD_USER:-}" ] && [ -n "$(list_former_sudoers "$root")" ]; then
+        problem "permission of the build user: $CLOUD_RULES"
     fi
     check_logins
     [ -s "$root/etc/imagegen-image.json" ] ||
         problem "/etc/imagegen-image.json is missing" "run \`prepare-image.sh install\`"
     check_etcd
+    check_etcd_version
 }
 
 check_users
@@ -204,12 +218,16 @@ if [ "$stage" = base ]; then
 else
     check_seed_overrides list
     check_with "$scripts/network_settings.py" list
+    check_with "$scripts/login_settings.py"
     check_sealed
     result="no traces of the build found, and no obstacle to a seed"
 fi
 
 if [ "$problems" -gt 0 ]; then
-    echo "verify.sh: $problems problems. Fix them in a step $place of imagegen's templates" >&2
+    echo "verify.sh: $problems problems, $warnings warning(s). Fix them in a step $place of imagegen's templates" >&2
     exit 1
+fi
+if [ "$warnings" -gt 0 ]; then
+    result="passed with $warnings warning(s). Read them before you create members from this image"
 fi
 echo "verify.sh: $result"

@@ -64,7 +64,7 @@ def create_sealed_image(root: Path) -> Path:
         "home/.keep": "",
         "etc/cloud/cloud.cfg.d/90_dpkg.cfg": "datasource_list: [ NoCloud, ConfigDrive, None ]\n",
         "etc/default/grub": 'GRUB_CMDLINE_LINUX="console=ttyS0"\n',
-        "usr/bin/etcd": "#!/bin/sh\n",
+        **dict.fromkeys(("usr/bin/etcd", "usr/bin/sudo", "usr/sbin/sshd"), "#!/bin/sh\n"),
     }
     write_files(root, files)
     return root

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.packer.images import PASSWD, create_system, run_in_system, write_files
+from tests.packer.images import PASSWD, create_system, run_in_system, run_script, write_files
 from tests.packer.leftovers import LEFTOVERS
 
 pytestmark = pytest.mark.programs
@@ -109,3 +109,24 @@ def test_a_misspelled_datasource_stops_the_build_before_any_change(system: Path)
     assert done.returncode == 1
     assert "SEED_DATASOURCES" in done.stderr
     assert not (system / "calls").exists()
+
+
+def test_the_builds_key_may_be_in_a_setting_that_sealing_removes(system: Path) -> None:
+    setting = "datasource: {None: {userdata_raw: 'ssh_authorized_keys: [ssh-ed25519 AAAAbuild]'}}"
+    write_files(system, {**LOGINS, "etc/cloud/cloud.cfg.d/99-installer.cfg": setting})
+    write_files(system, {"root/.ssh/authorized_keys": "ssh-ed25519 AAAAroot\n"})
+    commands = f"export BUILD_USER=build KEEP_USERS=ops; {SEAL_AND_VERIFY}"
+    done = run_in_system(system, f"{commands}; ! grep -rE 'AAAA(build|root)' /etc /home /root")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("kept", ["ops", "ops build"])
+def test_other_users_keep_their_sudo_rules(system: Path, kept: str) -> None:
+    rules = "etc/sudoers.d/90-cloud-init-users"
+    lines = [f"{name} ALL=(ALL) NOPASSWD:ALL\n" for name in ("ops", "build", "deleted")]
+    write_files(system, {**LOGINS, rules: "".join(lines)})
+    done = run_in_system(system, f"export BUILD_USER=build KEEP_USERS='{kept}'; {SEAL_AND_VERIFY}")
+    assert done.returncode == 0, done.stderr
+    assert (system / rules).read_text() == lines[0]
+    mounted = run_script("verify.sh", system, KEEP_USERS="ops build")
+    assert mounted.returncode == 0, mounted.stderr
