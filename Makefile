@@ -6,9 +6,9 @@ BIN := $(VENV)/bin
 # Many container images set this. Each process that a test starts would then compile imagegen again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help venv demo test test-programs test-programs-core test-oldest test-newest test-crashes \
+.PHONY: help venv demo test test-future test-programs test-programs-core test-oldest test-newest test-crashes \
   test-etcd test-etcd-core test-etcd-full test-kubernetes test-kubernetes-full test-clients \
-  fuzz fuzz-short mutations bench boot-test docs lab-up lab-test boot-test-full packer-test packer-own-test boot-platforms boot-ubuntu \
+  fuzz fuzz-short mutations bench boot-test docs lab-up lab-test boot-test-full packer-test packer-own-test packer-installer-test boot-platforms boot-ubuntu \
   boot-events boot-events-full boot-hints boot-existing boot-hardened boot-red-hat boot-weekly lint audit airgap record-release dist pins clean
 
 help:  ## list the targets
@@ -64,6 +64,10 @@ RETRY = --reruns 1 --max-suite-reruns 5 --rerun-show-tracebacks -rfER
 test: venv  ## run the unit tests; tests that need a missing program are skipped
 	$(BIN)/pytest -m 'not etcd and not crashes and not kubernetes and not clients and not programs' \
 	  --numprocesses $$(($(PROCESSORS) + 1)) --dist worksteal
+
+# File times stay real, because make and Python's cache compare them.
+test-future: venv  ## run demo and test five years from now, or AHEAD=+396d; needs faketime
+	NO_FAKE_STAT=1 faketime --exclude-monotonic -f '$(or $(AHEAD),+1827d)' $(MAKE) demo test
 
 test-programs: venv  ## compare with cloud-init, netplan and etcd; needs .ci/tools
 	$(BIN)/pytest -m programs $(DOUBLE) $(RETRY)
@@ -161,6 +165,7 @@ boot-events-full: boot-hints boot-events-trixie boot-events-bookworm  ## the sam
 	$(BOOT) --cloud-image hidden-data hidden-data-plain swapped-seed kept-disk interrupted interrupted-plain
 	$(BOOT) --cloud-image restored-release images-release commands-at-each-boot
 	$(BOOT) --cloud-image release-by-generation release-by-new-cluster release-by-plain-seed
+	$(BOOT) --cloud-image forced forced-plain forced-older forced-lost forced-cd
 	$(BOOT) --cloud-image --release bookworm lost-address
 
 boot-hints: venv  ## break members in containers, and follow the hints as the image's user; needs root
@@ -177,8 +182,11 @@ boot-existing: venv  ## install, correct, uninstall and purge on other teams' ma
 packer-test: venv  ## build a golden image with Packer, and boot a member from it; needs root and .ci/packer-plugin
 	$(BOOT) golden-one golden-0.7
 
-packer-own-test: venv  ## run the README's block in containers, and on a disk from Debian's installer; needs the same
-	$(BOOT) --cloud-image own-package own-release own-root
+packer-own-test: venv  ## run the README's block in containers; needs the same
+	$(BOOT) --cloud-image own-package own-release own-root own-leftovers own-locked-out
+	$(BOOT) --cloud-image --release bookworm own-package
+
+packer-installer-test: venv  ## the same on a disk from Debian's installer; also needs a mirror with its udebs
 	$(BOOT) --cloud-image own-installer
 
 boot-ubuntu: venv  ## boot and change a cluster of Debian with Ubuntu's components, and build its golden image; needs root

@@ -74,6 +74,7 @@ def upload_iso(pool: libvirt.virStoragePool, name: str, content: bytes) -> str:
 def create_vm(host: libvirt.virConnect, member: MemberSeed) -> None:
     """Create a member's volumes and its VM, which starts now and with its host."""
     pool, size = host.storagePoolLookupByName(site.pool), member.disk_gib << 30
+    pool.refresh()  # a running pool does not see an image that was copied into its folder
     disks = [(provide_disk(pool, f"{member.instance_id}.qcow2", size, site.image), "qcow2", "")]
     if member.has_data_disk:
         serial = f"<serial>{member.data_disk_serial or 'data'}</serial>"

@@ -1,17 +1,21 @@
 """Create the missing members of a cluster on Proxmox VE 8 or newer, with only an API token.
 
 Needs `pip install proxmoxer requests`, and PROXMOX_TOKEN='USER@REALM!NAME=SECRET'.
+Uploading the image as a volume of type import needs Proxmox VE 8.4.
 """
 
 import argparse
 import io
 import os
 import re
+import ssl
 import sys
 from datetime import UTC, datetime
+from typing import Any
 
 from proxmoxer import ProxmoxAPI, ResourceException
 from proxmoxer.tools import Tasks
+from requests.adapters import HTTPAdapter
 
 from imagegen import ImagegenError, MemberSeed, Options, build_seeds
 
@@ -23,8 +27,26 @@ parser.add_argument("--nodes", required=True, nargs="+", help="one for each memb
 parser.add_argument("--image", required=True, help="a volume, such as local:import/debian.qcow2")
 parser.add_argument("--storage", default="local-lvm", help="for disks")
 parser.add_argument("--iso-storage", default="local")
-parser.add_argument("--bridges", nargs="+", default=["vmbr0"], help="one for each NIC")
+parser.add_argument(
+    "--bridges",
+    nargs="+",
+    default=["vmbr0"],
+    help="one for each NIC, such as vmbr0,tag=20 for a VLAN",
+)
 site = parser.parse_args()
+
+
+class ProxmoxTls(HTTPAdapter):
+    """Check the chain and the name, but accept a CA without the extension for key usage.
+
+    Proxmox VE created such CAs until April 2026. Python 3.13 and newer reject them by default.
+    """
+
+    def init_poolmanager(self, *arguments: Any, **options: Any) -> None:
+        """Use this check for all connections."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # requests adds the CAs
+        context.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN  # without VERIFY_X509_STRICT
+        super().init_poolmanager(*arguments, **options, ssl_context=context)
 
 
 def connect() -> ProxmoxAPI:
@@ -33,7 +55,9 @@ def connect() -> ProxmoxAPI:
     if not token:
         sys.exit("error: set PROXMOX_TOKEN to USER@REALM!NAME=SECRET")
     login = {"user": token[1], "token_name": token[2], "token_value": token[3]}
-    return ProxmoxAPI(site.host, **login, verify_ssl=site.ca_file or True, timeout=120)
+    api = ProxmoxAPI(site.host, **login, verify_ssl=site.ca_file or True, timeout=120)
+    api._store["session"].mount("https://", ProxmoxTls())
+    return api
 
 
 def wait(api: ProxmoxAPI, task: str) -> None:
@@ -46,7 +70,7 @@ def wait(api: ProxmoxAPI, task: str) -> None:
 def list_vms(api: ProxmoxAPI) -> dict[str, tuple[str, int]]:
     """Return the node and the ID of each VM by its name."""
     if "VM.Audit" not in api.access.permissions.get(path="/vms").get("/vms", {}):
-        sys.exit("error: the token needs VM.Audit on /vms, to see which VMs exist")
+        sys.exit("error: the token and its user need VM.Audit on /vms, to see which VMs exist")
     states = {node["node"]: node["status"] for node in api.nodes.get()}
     online = {node for node, state in states.items() if state == "online"}
     for node in states.keys() - online:
@@ -59,8 +83,19 @@ def list_vms(api: ProxmoxAPI) -> dict[str, tuple[str, int]]:
     return {vm.get("name"): (node, vm["vmid"]) for node, vm in vms}
 
 
+def check_image(api: ProxmoxAPI, node: str) -> None:
+    """Stop if the image is the disk of a template on another node, which cannot be imported."""
+    owner = re.search(r"[:/](?:base|vm)-(\d+)-disk-[^/]*$", site.image)
+    if owner and all(str(vm["vmid"]) != owner[1] for vm in api.nodes(node).qemu.get()):
+        sys.exit(
+            f"error: {site.image} belongs to VM {owner[1]}, which is not on {node}. Migrate that"
+            f" template to {node} and run this program again, or use a volume of type import"
+        )
+
+
 def create_vm(api: ProxmoxAPI, node: str, member: MemberSeed, name: str) -> tuple[str, int]:
     """Upload a member's ISOs and create its VM. Return the node and the ID."""
+    check_image(api, node)
     devices = {"virtio0": f"{site.storage}:0,import-from={site.image}"}
     if member.has_data_disk:
         serial = member.data_disk_serial or "data"

@@ -130,7 +130,7 @@ def find_pages() -> dict[str, str]:
 @cache
 def find_examples() -> list[str]:
     """Return the paths of the example files."""
-    suffixes = {".json", ".sh", ".tf", ".xml", ".yaml"}
+    suffixes = {".json", ".py", ".sh", ".tf", ".xml", ".yaml"}
     paths = (path for path in (_ROOT / "examples").rglob("*") if path.suffix in suffixes)
     return sorted(path.relative_to(_ROOT).as_posix() for path in paths)
 

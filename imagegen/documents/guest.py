@@ -44,7 +44,7 @@ KEPT_DEFAULTS = f"{ETCD_DEFAULTS}.kept"
 ETCD_UNIT = "/etc/systemd/system/etcd.service"
 ETCD_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen.conf"
 MOUNTS_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen-mounts.conf"
-#: The script that answers later seeds, and the drop-in through which it learns that etcd has run.
+#: The script that decides whether a seed is applied, and the drop-in that tells it of etcd's start.
 SEED_SCRIPT = "/usr/local/lib/imagegen/seed.sh"
 SEED_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen-seed.conf"
 #: The program that calls that script for seeds that do not, and the drop-in that starts it.
@@ -73,6 +73,10 @@ PROGRAMS = (ETCD, "/usr/local/bin/etcdctl", "/usr/local/bin/etcdutl")
 #: In this file, first boot sets cloud-init's datasources for boots without the seed. The last
 #: file counts, and images have names such as 99_nocloud.cfg.
 DATASOURCES = "/etc/cloud/cloud.cfg.d/zz-imagegen.cfg"
+#: Settings that can force cloud-init to run, even if it does not find a datasource.
+DS_IDENTIFY = "/etc/cloud/ds-identify.cfg"
+#: Where a platform can put the seed's files for cloud-init.
+SEED_COPIES = "/var/lib/cloud/seed"
 #: A link with which first boot shows its state above the login prompt.
 LOGIN_NOTICE = "/etc/issue.d/imagegen.issue"
 CONSOLE = "/dev/console"
@@ -106,6 +110,8 @@ METRICS = "/var/lib/prometheus/node-exporter"
 TEMPLATE_PATHS = SimpleNamespace(
     config=CONFIG,
     console=CONSOLE,
+    datasources=DATASOURCES,
+    ds_identify=DS_IDENTIFY,
     etcd_unit=ETCD_UNIT,
     existing=EXISTING,
     firstboot_unit=FIRSTBOOT_UNIT,
@@ -123,6 +129,7 @@ TEMPLATE_PATHS = SimpleNamespace(
     purge_guard=PURGE_GUARD,
     releases=RELEASES,
     removed=REMOVED,
+    seed_copies=SEED_COPIES,
     seed_script=SEED_SCRIPT,
     settings=ETCD_DEFAULTS,
     state=STATE_DIRECTORY,

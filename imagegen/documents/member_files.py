@@ -309,7 +309,7 @@ def _list_system_files(cluster: Cluster) -> Iterator[MemberFile]:
     )
     yield MemberFile(
         path=guest.STAMP,
-        description="the ID of the store's last change, by which scripts recognise an old store",
+        description="the version of the operator's pki/ folder, to detect outdated copies",
         render=contents.render_stamp,
         requires=Requires.NEW_MACHINE,  # each script leaves its own
     )
@@ -493,12 +493,12 @@ def _list_seed_files() -> Iterator[MemberFile]:
     )
     yield file(
         path=guest.SEED_SCRIPT,
-        description="the script that answers later seeds",
+        description="the script that keeps cloud-init from overwriting a member that has data",
         render=_render_seed_script,
     )
     yield file(
         path=guest.SEED_DROPIN,
-        description="the drop-in that notes that etcd has run here",
+        description="the drop-in that records each start of etcd for seed.sh",
         render=bootcmd.render_seed_dropin,
     )
     yield file(

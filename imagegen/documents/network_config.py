@@ -30,6 +30,8 @@ from imagegen.specification.setting_types import Address
 #: By default, networkd identifies itself to a DHCP server by the machine-id. Some servers then deny
 #: a replacement the address that is reserved for its MAC. Only netplan gets this from cloud-init.
 _MAC_AS_IDENTIFIER = ("dhcp-identifier", "mac")
+#: With netplan, this matches a machine's only NIC, whatever its name is.
+ANY_NIC = {"name": "e*"}
 
 
 def compose_member_network(cluster: Cluster, member: Member) -> dict[str, Any] | None:
@@ -83,7 +85,7 @@ def compose_network_config(
         del config["ethernets"][label]["set-name"]
     if is_for_any_nic:
         [device] = config["ethernets"].values()
-        device["match"] = {"name": "e*"}
+        device["match"] = dict(ANY_NIC)
     return {"version": 2, **config}
 
 

@@ -9,6 +9,16 @@ import yaml
 
 from imagegen.base.yaml import DUMPER, format_yaml_scalar, format_yaml_word
 
+#: Words that are text for PyYAML, but a boolean or a number for parsers such as that of kubectl.
+_AMBIGUOUS = re.compile(r"(?i)([yn]|[-+]?(0[box][\da-f_]+|(\d[\d_]*\.?|\.\d)\d*(e[-+]?\d+)?))$")
+
+
+class _PortableDumper(DUMPER):  # type: ignore[misc]
+    """A dumper that also quotes the words that only other parsers would misread."""
+
+
+_PortableDumper.add_implicit_resolver("!ambiguous", _AMBIGUOUS, None)
+
 
 def format_yaml_text(value: str, indent: int) -> str:
     """Format text as a literal block if possible, otherwise in quotes. Both keep its lines."""
@@ -61,5 +71,5 @@ def _format_value(value: object, indent: int) -> str:
 
 def format_yaml_block(value: object) -> str:
     """Format a structure as YAML, with one setting on each line."""
-    text: str = yaml.dump(value, Dumper=DUMPER, sort_keys=False, default_flow_style=False)
+    text: str = yaml.dump(value, Dumper=_PortableDumper, sort_keys=False, default_flow_style=False)
     return text.rstrip("\n")

@@ -38,6 +38,8 @@ class TargetPackage:
         """Return the share of the limit that the payload uses. An unknown platform may be EC2."""
         if self.limit:
             return self.payload.counted_size / self.limit.bytes
+        if not self.payload.may_be_for_ec2:
+            return 0
         return len(self.documents.encode_user_data(Encoding.GZIP)) / EC2_BYTES
 
 

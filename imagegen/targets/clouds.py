@@ -134,6 +134,7 @@ TARGETS = (
         provides=Need.DISK | Need.START_WITH_HOST,
         check=_check_google_image,
         proof=Proof.BOOTED,
+        is_simulated=True,
     ),
     _create_cloud(
         "azure",
@@ -171,6 +172,7 @@ TARGETS = (
             "/dev/disk/azure/local",
         ),
         proof=Proof.CLIENT,
+        is_simulated=True,
     ),
     _create_cloud(
         "hetzner",
@@ -201,6 +203,7 @@ TARGETS = (
         has_vendor_data=True,
         keys_disk=KeysDisk.IMPOSSIBLE,
         proof=Proof.BOOTED,
+        is_simulated=True,
     ),
     _create_cloud(
         "digitalocean",
@@ -246,6 +249,7 @@ TARGETS = (
         assigns_one_address=True,
         data_disk_names=("sd",),
         proof=Proof.CLIENT,
+        is_simulated=True,
     ),
     _create_cloud(
         "cloudstack",
@@ -283,6 +287,7 @@ TARGETS = (
         assigns_one_address=True,
         data_disk_names=("sd",),
         proof=Proof.CLIENT,
+        is_simulated=True,
     ),
     _create_cloud(
         "nutanix",

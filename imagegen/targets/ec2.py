@@ -158,6 +158,7 @@ TARGETS = (
         keys_disk=KeysDisk.BY_SCRIPT,
         keys_removal="run the cleanup commands that run-instance printed for each member",
         proof=Proof.BOOTED,
+        is_simulated=True,
         # The numbers of NVMe disks can change, and instance storage has such names too.
         data_disk_device="/dev/sdg",
         attaches_data_disk=True,

@@ -42,7 +42,8 @@ def package_generic(documents: NodeDocuments, options: PayloadOptions) -> Payloa
     """Return user-data with the encoding and limit from the options."""
     payload = package(documents, options, name="generic", encoding=options.encoding)
     if not options.limit:
-        return payload
+        is_compressed = options.encoding in (Encoding.GZIP, Encoding.GZIP_BASE64)
+        return replace(payload, may_be_for_ec2=is_compressed)
     return replace(payload, limit=SizeLimit(bytes=options.limit, counted_data="encoded user-data"))
 
 

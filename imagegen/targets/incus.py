@@ -12,7 +12,8 @@ The disk ``cloud-init:config`` delivers the documents even to an image without t
 a NoCloud seed, which cloud-init prefers to LXD's API. Only virtual machines are supported: their
 agent's socket belongs to root (mode 0600, cmd/incus-agent and lxd-agent). In a
 container any process can read the documents (mode 0666,
-internal/server/endpoints/dev_incus.go), and there are no disks.
+internal/server/endpoints/dev_incus.go), and there are no disks. In both, the templates of
+an image can leave a readable copy of user-data, which seed.sh protects.
 
 NICs come from a profile, where they are named eth0, eth1 and so on. The script assigns the
 members' MAC addresses to them. With ``--secrets split``, a volume of content type iso holds the
@@ -23,17 +24,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from typing import Any
 
 from imagegen.base.problems import Problem, create_warning
 from imagegen.base.yaml import load_trusted_yaml
-from imagegen.cluster.hardware import list_mac_addresses, size_machine
+from imagegen.cluster.hardware import assign_mac_addresses, size_machine
+from imagegen.documents.network_config import ANY_NIC
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.yaml_layout import format_yaml_block, format_yaml_text
 from imagegen.specification.model import DataDisk, Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.needs import Need
 from imagegen.targets.rendering import render_script
-from imagegen.targets.target import KeysDisk, Payload, PayloadOptions, Proof, Target
+from imagegen.targets.target import Addressing, KeysDisk, Payload, PayloadOptions, Proof, Target
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -52,20 +55,60 @@ def render_instance(documents: NodeDocuments) -> str:
     # The server appends this text to other YAML, so it must be in block style without a header.
     config = {"user.meta-data": f"{format_yaml_block(meta_data)}\n"}
     config["cloud-init.user-data"] = documents.user_data
-    # The datasource rejects a document that contains only a comment.
-    if load_trusted_yaml(documents.network_config):
+    network = load_trusted_yaml(documents.network_config)
+    mac = assign_mac_addresses(documents.cluster, documents.member)[0]
+    if network and (by_mac := _match_by_mac(network, mac)):
+        config["cloud-init.network-config"] = f"{format_yaml_block(by_mac)}\n"
+        config["volatile.eth0.hwaddr"] = mac  # for people who do not use the launch script
+    elif network:  # the datasource rejects a document that contains only a comment
         config["cloud-init.network-config"] = documents.network_config
     settings = "".join(f"  {key}: {format_yaml_text(text, 4)}\n" for key, text in config.items())
     devices = {"cloud-init": {"type": "disk", "source": "cloud-init:config"}}
     return f"config:\n{settings}{format_yaml_block({'devices': devices})}\n"
 
 
+def _match_by_mac(network: dict[str, Any], mac: str) -> dict[str, Any] | None:
+    """Return a network-config for any NIC as one for this MAC; None for other network-configs.
+
+    Only netplan understands the pattern, and Incus's own images of Debian do not have netplan.
+    """
+    match network:
+        case {"ethernets": {"eth0": nic, **others}} if not others and nic.get("match") == ANY_NIC:
+            selection = {"match": {"macaddress": mac}, "set-name": _FIRST_NIC}
+            return network | {"ethernets": {"eth0": nic | selection}}
+    return None
+
+
+def _name_image(spec: Spec | None) -> str:
+    """Return the spec's distribution on Incus's image server, or a placeholder."""
+    system, _, version = ((spec and spec.distribution) or "debian-13").partition("-")
+    if system not in _IMAGE_NAMES:
+        return "YOUR_IMAGE"
+    return f"images:{_IMAGE_NAMES[system]}/{version}/cloud"
+
+
+def _get_step_values(spec: Spec | None) -> dict[str, object]:
+    """Return the image, and the setting that gives it an SSH server if the spec lacks that."""
+    setting = "install: {extra_packages: [openssh-server]}"
+    if spec and not spec.family.has_apt:
+        setting = "extra_user_data: {packages: [openssh-server]}"
+    if spec and _installs_ssh_server(spec):
+        setting = ""
+    return {"image": _name_image(spec), "ssh_setting": setting}
+
+
+def _installs_ssh_server(spec: Spec) -> bool:
+    packages = (*spec.install.extra_packages, *(spec.extra_user_data.get("packages") or ()))
+    return "openssh-server" in packages
+
+
 def _render_launch_script(documents: NodeDocuments) -> bytes:
     spec = documents.cluster.spec
-    macs = list_mac_addresses(documents.cluster, documents.member)
+    macs = assign_mac_addresses(documents.cluster, documents.member)
     return render_script(
         "incus/launch.sh.j2",
         name=documents.member.name,
+        image=_name_image(spec),
         size=size_machine(spec),
         nics={f"eth{index}": mac for index, mac in enumerate(macs)},
         data_device=spec.data_disk and _name_device(spec.data_disk),
@@ -91,6 +134,15 @@ def _check_data_disk(spec: Spec) -> Iterator[Problem]:
         )
 
 
+#: The name that udev gives the first NIC of a VM. cloud-init therefore does not have to rename it.
+_FIRST_NIC = "enp5s0"
+#: The image server's names of the distributions. It does not have RHEL.
+_IMAGE_NAMES = {
+    "almalinux": "almalinux",
+    "debian": "debian",
+    "rocky": "rockylinux",
+    "ubuntu": "ubuntu",
+}
 #: The path of a disk on virtio-scsi, which is the default bus (PathNameEncode in both sources).
 _DISK_PATH = re.compile(
     r"/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_(?=.{,20}$)(?:incus|lxd)_((?:\w|--)+)"
@@ -102,17 +154,28 @@ TARGETS = (
         name="incus",
         output="members/NAME/incus/, a virtual machine's configuration and a launch script",
         encoding="plain in YAML",
-        instructions="run the launch script (for LXD, also set CLIENT=lxc):"
-        " `IMAGE=images:debian/13/cloud members/NAME/incus/launch`. To launch a machine yourself,"
-        " use members/NAME/incus/instance.yaml and set the NIC's MAC address; with --secrets"
+        step_values=_get_step_values,
+        instructions="{% if ssh_setting %}Incus's own images lack the SSH server that later changes"
+        " need. Unless your image has one, first add '{{ ssh_setting }}' to the spec, and build"
+        " again with --force. {% endif %}"
+        "Install genisoimage on the Incus host, which needs it for the cloud-init disk."
+        " Run the launch script (for LXD, also set CLIENT=lxc):"
+        " `IMAGE={{ image }} members/NAME/incus/launch`. To launch a machine yourself,"
+        " use members/NAME/incus/instance.yaml and the MAC addresses in that script; with --secrets"
         " split, also attach keys.iso. Do not use containers, because any process in a container"
         " can read the instance configuration. Even with a VM, any user with permission to view"
         " the project's instances can read the configuration",
         source="https://linuxcontainers.org/incus/docs/main/cloud-init/",
-        unverified="launching a machine with Incus or LXD (the script was checked only with the"
-        " Incus 6.0.4 client)",
+        unverified="LXD; virtual machines and their disks (with Incus 6.0.4, the steps were tested"
+        " only with containers)",
         provides=Need.SIZE | Need.START_WITH_HOST,
-        retirement="run: `incus config set NAME boot.autostart=false`",
+        addressing=Addressing.BY_SCRIPTED_MAC,
+        retirement="stop the old instance if it is running. Then release its MAC addresses and its"
+        " name: `incus config set NAME boot.autostart=false`"
+        " `incus config unset NAME volatile.eth0.hwaddr`"
+        " `for nic in $(incus config device list NAME | grep ^eth); do"
+        ' incus config device unset NAME "$nic" hwaddr; done`'
+        ' `incus rename NAME "NAME-old-$(date +%s)"`',
         package=package,
         data_disk_device=_DATA_DISK,
         keys_disk=KeysDisk.BY_SCRIPT,

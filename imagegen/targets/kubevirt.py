@@ -195,6 +195,10 @@ TARGETS = (
         unverified="booting on a Kubernetes cluster",
         makes_data_disk=True,
         provides=Need.ALL & ~Need.DISK,
+        retirement="delete the old VirtualMachine, which keeps its disks:"
+        ' `kubectl delete -n "$NAMESPACE" virtualmachine NAME`. The new machine must not use'
+        " those disks. Create new ones with other names, and write these names into the list of"
+        " volumes in members/NAME/kubevirt/vm.yaml",
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         seed_removal=_KEEP_SECRETS,

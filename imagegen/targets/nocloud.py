@@ -118,7 +118,10 @@ TARGETS = (
         name="hyper-v",
         output=f"members/NAME/hyper-v/{SEED}, a disk image labelled cidata",
         package=partial(package_iso, file=f"hyper-v/{SEED}"),
-        instructions="create a folder C:\\seeds that only you and the administrators can read."
+        instructions="create each VM from a generic cloud image that you have converted with"
+        " 'qemu-img convert -O vhdx'. Ubuntu's VHD for Azure ignores the seed. For a VM of"
+        " generation 2, choose the Secure Boot template MicrosoftUEFICertificateAuthority."
+        " Create a folder C:\\seeds that only you and the administrators can read."
         " In WSL, run: `cp members/NAME/hyper-v/seed.iso /mnt/c/seeds/CLUSTER.NAME.iso`."
         " In PowerShell, run: `Add-VMDvdDrive -VMName NAME -Path C:\\seeds\\CLUSTER.NAME.iso`"
         "{% if data_disk %}. Give each machine a blank data disk{% endif %}",

@@ -78,6 +78,7 @@ TARGETS = (
         keys_disk=KeysDisk.BY_SCRIPT,
         keys_removal="run the cleanup commands that create-server printed for each member",
         proof=Proof.BOOTED,
+        is_simulated=True,
         has_vendor_data=True,
         unverified="booting on an OpenStack cloud (tested only with a simulated metadata"
         " service); running create-server against a real cloud (only the script's options were"

@@ -154,6 +154,8 @@ class Payload:
     #: Overrides the target's limit, as with ``--limit``.
     limit: SizeLimit | None = None
     network: NetworkCoverage = NetworkCoverage.ALL
+    #: Whether the payload is compressed for an unknown platform, which may therefore be EC2.
+    may_be_for_ec2: bool = False
     #: The same documents as advanced settings of a VM on vSphere.
     guestinfo: Mapping[str, str] = field(default_factory=dict, repr=False)
 
@@ -176,6 +178,8 @@ class Target:
     package: Callable[[NodeDocuments, PayloadOptions], Payload]
     instructions: str
     source: str
+    #: Returns further variables for the instructions.
+    step_values: Callable[[Spec | None], Mapping[str, object]] = lambda _: {}
     #: A sentence about the output that the table of all targets leaves out.
     output_note: str = ""
     limit: SizeLimit | None = None
@@ -190,7 +194,7 @@ class Target:
     assigns_one_address: bool = False
     #: Returns the user who gets the SSH keys, if the platform's images rename the distribution's.
     default_user: Callable[[Spec], str | None] = lambda _: None
-    #: How to keep a replaced machine from starting with its host, if there is a command.
+    #: How to keep a replaced machine from starting with its host, and make room for the new one.
     retirement: str = ""
     #: Whether members get a seed that imagegen builds, with the spec's label and bundled files.
     #: For other targets, bundled files are on a separate ISO.
@@ -217,6 +221,8 @@ class Target:
     #: Reports settings of a spec that do not work on this platform.
     check: Callable[[Spec], Iterable[Problem]] = lambda _: ()
     proof: Proof = Proof.FILES
+    #: Whether the tests behind that proof have only a simulation of the platform.
+    is_simulated: bool = False
 
     @property
     def secrets(self) -> Secrets:
@@ -247,7 +253,12 @@ class Target:
             size=size_machine(spec) if spec else MachineSize(),
             data_disk=spec and spec.data_disk,
             new_user=spec and find_user_to_create(spec),
+            **self.step_values(spec),
         )
+
+    def describe_proof(self) -> str:
+        """Return how far the tests go, and whether they only simulate the platform."""
+        return f"{self.proof} in simulation" if self.is_simulated else self.proof
 
     def describe_output(self) -> str:
         """Return what the target writes, with its note."""
@@ -267,6 +278,7 @@ class Target:
             "source": self.source,
             "unverified": self.unverified,
             "proof": self.proof.name.lower(),
+            "simulated": self.is_simulated,
             "dead_end": self.dead_end,
         }
 

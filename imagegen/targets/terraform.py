@@ -29,7 +29,6 @@ import base64
 import json
 import re
 from dataclasses import asdict
-from textwrap import indent
 from typing import Any
 
 from imagegen.base.yaml import load_trusted_yaml
@@ -106,6 +105,7 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:
     data = json.dumps(module, indent=2) + "\n"
     return Payload(
         files={f"{MODULE}/{name}{ENDING}": data.encode()},
+        may_be_for_ec2=True,
         counted_size=len(base64.b64decode(encoded)),
         limit=SizeLimit(bytes=options.limit, counted_data=_COUNTED) if options.limit else None,
     )
@@ -125,8 +125,7 @@ def escape_template(text: str) -> str:
     return re.sub(r"([$%])(?=\{)", r"\1\1", text)
 
 
-_INSTRUCTIONS = (
-    """\
+_INSTRUCTIONS = """\
 add the module, and give the machines' resource the second line:
        module "etcd" { source = "OUT/CLUSTER/terraform" }
        for_each = module.etcd
@@ -141,11 +140,8 @@ add the module, and give the machines' resource the second line:
      Without a limit, user-data is reduced to fit EC2. libvirt and Proxmox VE take --limit 1000000.
      Add these lines. Without them, Terraform replaces all machines after a later build, and
      etcd's data is lost:
-"""
-    + indent(LIFECYCLE_LINES, " " * 7)
-    + """
+       {{ lifecycle_lines | indent(7) }}
      Protect the state, which can contain these fields in plain text"""
-)
 
 TARGETS = (
     Target(
@@ -155,11 +151,13 @@ TARGETS = (
         has_unknown_limit=True,
         readers=Exposure.GUEST,
         instructions=_INSTRUCTIONS,
+        step_values=lambda _: {"lifecycle_lines": LIFECYCLE_LINES},
         addressing=Addressing.BY_PLATFORM,
         source="https://developer.hashicorp.com/terraform/language/syntax/json",
         unverified="deploying to a real platform (only the module was tested, with Terraform and"
         " OpenTofu)",
         package=package,
         proof=Proof.CLIENT,
+        is_simulated=True,
     ),
 )

@@ -142,11 +142,14 @@ TARGETS = (
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         proof=Proof.BOOTED,
+        is_simulated=True,
         seed_removal="each member deletes its user-data from guestinfo once etcd is healthy",
-        keys_removal="eject each keys.iso, and delete it from the datastore:"
+        keys_removal="eject each keys.iso, and delete it from the datastore. Take one member at a"
+        " time, because Linux locks the CD drive, and the VM may pause while vSphere asks whether"
+        " to override that lock. If the script waits, answer Yes on the VM's page in the vSphere"
+        " Client:"
         " `VM=NAME members/NAME/vsphere/remove-keys.sh`",
         provides=Need.SIZE | Need.OWN_HOST,
-        attaches_data_disk=True,
         data_disk_device="/dev/sdb",
         data_disk_names=("sd", "nvme"),
     ),

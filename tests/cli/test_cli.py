@@ -14,6 +14,7 @@ import shutil
 import stat
 import subprocess
 import sys
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -711,7 +712,8 @@ def test_check_prints_hints_and_counts_and_exits_1(workdir):
 
 
 def test_check_reports_expired_certificates(built):
-    run = Run("check", "out", "--now", "2031-01-01T00:00:00Z", cwd=built)
+    later = datetime.now(UTC) + timedelta(days=4 * 365)
+    run = Run("check", "out", "--now", later.isoformat(), cwd=built)
     assert run.status == 1
     assert "expired" in run.err
 

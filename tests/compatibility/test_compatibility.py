@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from imagegen import Options, build_cluster, check_path, load_spec
 from imagegen.base.problems import Severity
 from tests.compatibility import command_line, python_api
 from tests.conftest import EXAMPLES, NOW, ROOT
+from tests.docs.pages import list_inline_code, read_section
 from tests.helpers.command import Run
 from tests.releases.files import COMPATIBILITY, list_versions, read_release
 
@@ -63,3 +65,33 @@ def test_notes_are_not_warnings(tmp_path: Path) -> None:
     built = build_cluster(load_spec(spec, now=NOW), options)
     assert built.warnings == ()
     assert {problem.severity for problem in built.problems} == {Severity.NOTE}
+
+
+def test_the_documented_fields_of_results_exist() -> None:
+    api = python_api.describe_python_api()
+    rows = [
+        row.split("|")[1:3]
+        for row in read_section("python", "Results").splitlines()
+        if row.startswith("| `")
+    ]
+    assert rows
+    for functions, fields in rows:
+        for function in list_inline_code(functions):
+            names = {
+                name for cls in api["names"][function]["types"] for name in api["classes"][cls]
+            }
+            assert {field.removesuffix("()") for field in list_inline_code(fields)} <= names
+
+
+def test_a_new_public_attribute_is_documented() -> None:
+    """The next release would make it a promise. An internal one needs an underscore."""
+    pages = (ROOT / "docs/python.md", ROOT / "cloud_init_templates/README.md")
+    code = " ".join(word for page in pages for word in list_inline_code(page.read_text()))
+    released = read(VERSIONS[-1], "python")["classes"]
+    undocumented = [
+        f"{cls}.{name}"
+        for cls, attributes in python_api.describe_python_api()["classes"].items()
+        for name in attributes.keys() - released.get(cls, attributes).keys()
+        if name not in re.findall(r"\w+", code)
+    ]
+    assert undocumented == []

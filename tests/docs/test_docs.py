@@ -38,7 +38,12 @@ OPTIONS = {
     name for command in COMMANDS.values() for option in command.params for name in option.opts
 }
 #: Options in the text that belong to other programs.
-OTHER_OPTIONS = {"--etcd-servers", "--skip-tags"}
+OTHER_OPTIONS = {"--etcd-servers", "--skip-tags", "--privsep"}
+OTHER_OPTIONS |= {
+    option
+    for path in ROOT.glob("examples/api/*.py")
+    for option in re.findall('"(--[a-z-]+)"', path.read_text())
+}
 TARGETS = re.findall(r"^([a-z-]+%?):", (ROOT / "Makefile").read_text(), re.MULTILINE)
 every_page = pytest.mark.parametrize("page", find_pages(), ids=str)
 

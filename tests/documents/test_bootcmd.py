@@ -260,3 +260,57 @@ def test_the_manuals_steps_free_a_machine_and_keep_each_copy_of_its_data(machine
         machine.run_commands(steps * 2)
     copies = machine.locate(DATA).parent.glob("member.old*/db")
     assert sorted(file.read_text() for file in copies) == ["first", "second"]
+
+
+@both_kinds
+def test_a_platforms_copy_of_the_user_data_becomes_private(machine, kind):
+    copy = machine.write(f"{guest.SEED_COPIES}/nocloud-net/user-data", "keys")
+    copy.chmod(0o644)
+    machine.serve(render(SPEC + kind))
+    assert copy.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize(
+    ("text", "is_detachable", "stays"),
+    [
+        ("policy: enabled", True, False),
+        ("datasource: NoCloud # not disabled", True, False),
+        ("policy: search,found=all,notfound=enabled", True, False),
+        ("policy: 'enabled,notfound=disabled'", True, False),
+        ("policy: enabled", False, True),
+        ("policy: disabled", True, True),
+        ("datasource: NoCloud\npolicy: disabled", True, True),
+        ("# policy: enabled\npolicy: search,notfound=disabled", True, True),
+    ],
+)
+def test_only_a_file_that_forces_cloud_init_to_run_is_set_aside(
+    machine, text, is_detachable, stays
+):
+    file = machine.write(guest.DS_IDENTIFY, text)
+    if is_detachable:
+        machine.write(guest.DATASOURCES, "")
+    machine.serve(render(SPEC))
+    assert (file.exists(), file.with_suffix(".cfg.off").exists()) == (stays, not stays)
+    # `apply` would fail with any other status.
+    assert machine.call("keep_network") == machine.call("hide_seed") == 0
+
+
+@both_kinds
+def test_etcd_stops_before_a_newer_seed_replaces_its_files(machine, kind):
+    machine.serve(render(SPEC + kind))
+    calls = machine.write("/dev/calls", "")
+    assert machine.offer(render(NEXT + kind))
+    assert "disable --now etcd.service" in calls.read_text()
+
+
+def test_a_second_run_does_not_bring_back_the_first_keys_of_a_plain_member(machine):
+    machine.serve(seed := render(SPEC + PLAIN))
+    machine.offer(seed)
+    [key] = (file for file in seed["write_files"] if file["path"] == KEY)
+    assert ("write_files_deferred" if key.get("defer") else "write_files") in machine.skipped
+
+
+def test_a_start_records_the_mac_addresses_that_tell_the_machine_from_a_clone(machine):
+    machine.serve(render(SPEC))
+    _, *addresses = machine.locate(f"{guest.STATE_DIRECTORY}/ran").read_text().splitlines()
+    assert addresses == ["52:54:00:00:00:01"]

@@ -30,6 +30,7 @@ from . import drill
 from .attempts import ATTEMPTS
 from .borrowed import BORROWED
 from .causes import CAUSES
+from .detached_seeds import DETACHED_SEEDS
 from .drill import DRILLS as INCIDENTS
 from .events import EVENT_SCENARIOS
 from .kept_programs import KEPT_PROGRAMS
@@ -56,6 +57,7 @@ WITH_OWN_GUEST = (
     | OWN_TEMPLATES
     | CAUSES
     | REUSES
+    | DETACHED_SEEDS
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 

@@ -5,7 +5,10 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
+import yaml
+
 from tests.conftest import ROOT
+from tests.docs.pages import list_blocks
 from tests.harness.namespaces.sshd import create_key
 from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.host import run
@@ -21,7 +24,11 @@ from .golden import PREINSTALLED, require_packer, run_packer
 from .install import release_archive
 from .logins import prepare_ssh
 
-BLOCK = re.findall(r"```hcl\n(.*?)```", (ROOT / "packer/README.md").read_text(), re.DOTALL)[0]
+_SNIPPETS = list(list_blocks((ROOT / "packer/README.md").read_text()))
+BLOCK = next(text for language, text in _SNIPPETS if language == "hcl")
+INSTALL = next(
+    yaml.safe_load(text)["install"] for language, text in _SNIPPETS if language == "yaml"
+)
 
 
 def build(testbed: Testbed, folder: Path, builder: str, source: dict, provisioners: str) -> str:
@@ -122,15 +129,31 @@ def from_installer(testbed: Testbed) -> str:
     return f"last of 3 healthy after {max(member.healthy for member in figures):.0f} s"
 
 
+def _boot_build_machine(cluster: ContainerCluster) -> dict[str, str]:
+    """Start a machine that accepts only the build's key. Return the null builder's settings."""
+    spec, key = json.loads(json.dumps(cluster.spec)), cluster.folder / "build-key"
+    cluster.spec["ssh_authorized_keys"] = [create_key(key).strip()]
+    cluster.boot_existing()
+    cluster.spec = spec
+    address = spec["members"][0]["address"]
+    return {"ssh_host": address, "ssh_username": "debian", "ssh_private_key_file": str(key)}
+
+
+def _boot_as_member(cluster: ContainerCluster) -> None:
+    cluster.imagegen("build")
+    cluster.reboot(with_new_seeds=True)
+    cluster.wait_until_healthy()
+
+
 def in_container(testbed: Testbed, provisioners: str, user: str = "debian") -> str:
     """Run provisioners twice with the null builder, and boot that machine as a member."""
-    with ContainerCluster(testbed, 1, install=PREINSTALLED) as cluster:
-        spec = json.loads(json.dumps(cluster.spec))
-        key = cluster.folder / "build-key"
-        cluster.spec["ssh_authorized_keys"] = [create_key(key).strip()]
-        cluster.boot_existing()
-        (machine,), address = cluster.machines, spec["members"][0]["address"]
-        source = {"ssh_host": address, "ssh_username": user, "ssh_private_key_file": str(key)}
+    with ContainerCluster(testbed, 1, install=INSTALL) as cluster:
+        source = _boot_build_machine(cluster)
+        (machine,), address, key = (
+            cluster.machines,
+            source["ssh_host"],
+            cluster.folder / "build-key",
+        )
         if user == "root":
             machine.sh(_OPEN_ROOT.format(PASSWORD))
             source = {"ssh_host": address, "ssh_username": user, "ssh_password": PASSWORD}
@@ -140,10 +163,7 @@ def in_container(testbed: Testbed, provisioners: str, user: str = "debian") -> s
         # As the disk is if the builder now cuts the power.
         machine.sh("! grep -rq AAAA /home /root/.ssh && ! grep -q ':\\$' /etc/shadow /etc/shadow-")
 
-        cluster.spec = spec
-        cluster.imagegen("build")
-        cluster.reboot(with_new_seeds=True)
-        cluster.wait_until_healthy()
+        _boot_as_member(cluster)
         cluster.imagegen("status --ssh")
         require(not try_login(testbed, f"{user}@{address}", key), "the build's login works")
         return json.loads(machine.sh("cat /etc/imagegen-image.json"))["source"]
@@ -172,7 +192,54 @@ def with_release(testbed: Testbed) -> str:
     return source
 
 
+#: What Ubuntu's installer leaves: the build's key in its own user-data, and an administrator.
+_LEFTOVERS = """
+cat >/etc/cloud/cloud.cfg.d/99-installer.cfg <<END
+datasource_list: [None]
+datasource:
+  None:
+    userdata_raw: |
+      #cloud-config
+      ssh_authorized_keys: [$(cat /home/debian/.ssh/authorized_keys)]
+END
+useradd --create-home ops
+echo '{}' | install -D --owner ops /dev/stdin /home/ops/.ssh/authorized_keys
+echo 'ops ALL=(ALL) NOPASSWD:ALL' >>/etc/sudoers.d/90-cloud-init-users
+"""
+
+
+def with_leftovers(testbed: Testbed) -> str:
+    """Seal an installer's leftovers, and renew as the seed's user and as the image's own."""
+    with ContainerCluster(testbed, 1, install=INSTALL) as cluster:
+        source = _boot_build_machine(cluster)
+        cluster.machines[0].sh(_LEFTOVERS.format(*cluster.spec["ssh_authorized_keys"]))
+        block = BLOCK.replace("{ SUDO", '{ KEEP_USERS = "ops", SUDO')
+        build(testbed, cluster.folder, "null", source, block)
+        _boot_as_member(cluster)
+        for user in ("debian", "ops"):
+            cluster.spec["ssh"]["user"] = user
+            cluster.imagegen("certs renew --ssh --yes")
+            login = f"{user}@{source['ssh_host']}"
+            require(not try_login(testbed, login, cluster.folder / "build-key"), login)
+    return "both users renewed, and neither accepts the build's key"
+
+
+def locked_out(testbed: Testbed) -> str:
+    """Build as root on a machine without sudo, whose sshd admits only root."""
+    limit = "/etc/ssh/sshd_config.d/10-limit.conf"
+    with ContainerCluster(testbed, 1) as cluster:
+        address = _boot_build_machine(cluster)["ssh_host"]
+        cluster.machines[0].sh(_OPEN_ROOT.format(PASSWORD))
+        cluster.machines[0].sh(f"dpkg --purge sudo; echo AllowUsers root >{limit}")
+        source = {"ssh_host": address, "ssh_username": "root", "ssh_password": PASSWORD}
+        output = build(testbed, cluster.folder, "null", source, BLOCK)
+        require(set(re.findall(r"warning: (/\S+):", output)) == {limit, "/usr/bin/sudo"}, output)
+    return "the build passed, and warned of both files"
+
+
 OWN_TEMPLATES = {
+    "own-leftovers": with_leftovers,
+    "own-locked-out": locked_out,
     "own-installer": from_installer,
     "own-package": lambda testbed: in_container(testbed, BLOCK),
     "own-release": with_release,

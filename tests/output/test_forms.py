@@ -112,3 +112,9 @@ def test_one_document_still_fits_the_sizes_of_0_4_0(example, more, plain, compre
         flags = ("--target", "generic", "--encoding", encoding, "--limit", limit)
         run = build(tmp_path, spec + more, *flags, *EMBED, "--dry-run")
         assert run.status == 0, run.err
+
+
+def test_uncompressed_user_data_without_a_limit_keeps_the_script(tmp_path):
+    run = build(tmp_path, SMALL + pad(1200), "--target", "generic", *EMBED)
+    assert guest.SEED_SCRIPT in files_in(read(tmp_path, "generic/user-data").decode())
+    assert "lacks" not in run.err

@@ -20,6 +20,8 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 TOKEN = "etcd@pve!ci=4f3c"
 NODES = ("pve1", "pve2", "pve3")
 IMAGE = "local:import/debian-13.qcow2"
+#: The disk of template 9000, on a storage that all nodes share.
+TEMPLATE_DISK = "ceph:base-9000-disk-0"
 #: Settings of a VM, with their formats and privileges.
 SETTINGS = {
     "name": (r"[a-z0-9][a-z0-9.-]*", "VM.Config.Options"),
@@ -28,7 +30,7 @@ SETTINGS = {
     "memory": (r"\d+", "VM.Config.Memory"),
     "scsihw|serial0": ("virtio-scsi-pci|socket", "VM.Config.HWType"),
     "boot": (r"order=\w+", "VM.Config.Disk"),
-    r"net\d": (r"virtio=[0-9a-f:]{17},bridge=\w+", "VM.Config.Network SDN.Use"),
+    r"net\d": (r"virtio=[0-9a-f:]{17},bridge=\w+(,tag=\d+)?", "VM.Config.Network SDN.Use"),
     r"scsi\d": (r"local:iso/[\w.-]+,media=cdrom", "Datastore.AllocateSpace"),
     r"virtio\d": (r"local-lvm:(0,import-from=.+|\d+(,serial=.{1,20})?)", "Datastore.AllocateSpace"),
 }
@@ -111,7 +113,10 @@ class Cluster:
         def work() -> None:
             for name in re.findall(r"local:iso/([\w.-]+)", str(settings)):
                 require(Path(name).exists(), 500, f"volume {name} does not exist")
-            require(settings["virtio0"].endswith(IMAGE), 500, "cannot import that volume")
+            source = settings["virtio0"].partition("import-from=")[2]
+            require(source in (IMAGE, TEMPLATE_DISK), 500, "cannot import that volume")
+            is_local = source == IMAGE or self.vms["9000"]["node"] == node
+            require(is_local, 500, "owner VM 9000 not on local node")
             state = {"vmid": int(vmid), "node": node, "status": "stopped", "maxdisk": 3 << 30}
             self.vms[vmid] = settings | state
 

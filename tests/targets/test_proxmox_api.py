@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 import shutil
+import subprocess
 
 import pytest
 import yaml
@@ -11,22 +12,26 @@ import yaml
 from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.docs.pages import list_blocks
 from tests.helpers.command import spec_of, tree
-from tests.helpers.quotations import not_prose
 from tests.targets.isolation import interrupt_after_first_line, run_isolated
-from tests.targets.proxmox_api import TOKEN
+from tests.targets.proxmox_api import NODES, TEMPLATE_DISK, TOKEN
 
 pytestmark = pytest.mark.clients
 
 PAGE = (ROOT / "docs/api.md").read_text().replace("--host pve1", "--host 127.0.0.1")
 [EXAMPLE] = re.findall(r"\$ (python create_on_proxmox.*)", PAGE)
-PRIVILEGES = set(re.findall(r"`(\S+)`", re.findall(not_prose("A token with .*"), PAGE)[0]))
+PRIVILEGES = set(re.findall('--privs "(.*)"', PAGE)[0].split())
+#: As on Proxmox VE until April 2026, the CA does not have a key usage.
+CREATE_CERTIFICATES = """
+    new='req -newkey rsa:2048 -nodes'
+    openssl $new -x509 -keyout ca.key -out pve-root-ca.pem -subj /CN=CA
+    openssl $new -x509 -keyout other.key -out other-ca.pem -subj /CN=CA
+    openssl $new -keyout pve.key -subj /CN=pve1 | openssl x509 -req -CA pve-root-ca.pem \
+        -CAkey ca.key -extfile <(echo subjectAltName=IP:127.0.0.1) -out pve.pem
+"""
 START = """
     ip link set lo up
-    openssl req -x509 -newkey rsa:2048 -nodes -keyout pve.key -out pve.pem -subj /CN=pve \
-        -addext subjectAltName=IP:127.0.0.1 2>api.log
     read -r _ < <(exec python -m tests.targets.proxmox_api {} 2>api.log)
     trap "kill $!" EXIT
-    export REQUESTS_CA_BUNDLE=$PWD/pve.pem
 """
 
 
@@ -38,6 +43,7 @@ def run(tmp_path):
     disk = "data_disk: {device: /dev/disk/by-id/virtio-fast}\n"
     (tmp_path / "cluster.yaml").write_text(spec_of("c") + disk)
     (tmp_path / "vms.json").write_text("{}")
+    run_isolated(tmp_path, "bash", "-ec", CREATE_CERTIFICATES).check_returncode()
 
     def run(*commands, without="", status=0):
         script = "\n".join((START.format(shlex.join(PRIVILEGES - {without})), *commands))
@@ -70,7 +76,7 @@ def test_an_unfinished_vm_is_completed(run):
 @pytest.mark.parametrize(
     ("command", "without", "reason"),
     [
-        (f"env -u REQUESTS_CA_BUNDLE {EXAMPLE}", "", "CERTIFICATE_VERIFY_FAILED"),
+        (EXAMPLE.replace("--ca-file pve-root-ca.pem", ""), "", "CERTIFICATE_VERIFY_FAILED"),
         (f"{EXAMPLE} --image /root/debian.qcow2", "", "root"),
         (f"{EXAMPLE} --image local:import/typo.qcow2", "", "qmcreate"),
         (EXAMPLE, "VM.Audit", "VM.Audit"),
@@ -86,7 +92,8 @@ def test_the_ci_job_gives_the_same_seeds_from_empty_folders(run, tmp_path):
     [workflow] = (yaml.safe_load(text) for kind, text in list_blocks(PAGE) if kind == "yaml")
     *steps, clean_up = (step["run"] for step in workflow["jobs"]["create"]["steps"][1:])
     run(
-        "age-keygen --output key; git init --initial-branch main; git add cluster.yaml *.py",
+        "age-keygen --output key; git init"
+        " --initial-branch main; git add cluster.yaml *.py *-ca.pem",
         "git -c user.name=a -c user.email=a@b commit --message first; git clone --bare . origin",
     )
     for job in ("one", "two"):
@@ -96,3 +103,26 @@ def test_the_ci_job_gives_the_same_seeds_from_empty_folders(run, tmp_path):
     assert tree(tmp_path / "one/seeds") == tree(tmp_path / "two/seeds")
     seed = tmp_path / "two/seeds/c-1/seed.iso"
     assert seed.read_bytes() == (tmp_path / "c.c-1.seed.iso").read_bytes()
+
+
+def test_a_template_reaches_three_nodes_by_migration(run, tmp_path):
+    state = tmp_path / "vms.json"
+    for number, node in enumerate(NODES, start=1):
+        template = {"9000": {"vmid": 9000, "name": "golden", "node": node}}
+        state.write_text(json.dumps(json.loads(state.read_text()) | template))
+        command = f"{EXAMPLE} --image {TEMPLATE_DISK} --bridges vmbr0,tag=20"
+        _, vms = run(command, status=0 if node == NODES[-1] else 1)
+        assert len(list(tmp_path.glob("*.iso"))) == number
+    assert tuple(vm["node"] for vm in vms if vm.get("status") == "running") == NODES
+
+
+@pytest.mark.parametrize("python", ["/usr/bin/python3.11", "python-3.14"])
+def test_the_chain_and_the_name_are_checked_with_each_python(run, tmp_path, python):
+    subprocess.run((require_program(python), "-m", "venv", tmp_path / "venv"), check=True)
+    pip = (tmp_path / "venv/bin/pip", "install", "--quiet", "--no-compile")
+    subprocess.run((*pip, ROOT, "proxmoxer", "requests"), check=True)
+    command = f"venv/bin/{EXAMPLE}"
+    for mistake in ("--host localhost", "--ca-file other-ca.pem"):
+        errors, vms = run(f"{command} {mistake}", status=1)
+        assert ("CERTIFICATE_VERIFY_FAILED" in errors, vms) == (True, [])
+    assert len(run(command)[1]) == 3

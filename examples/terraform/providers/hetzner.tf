@@ -49,6 +49,8 @@ resource "hcloud_server" "machine" {
   location           = var.location
   placement_group_id = hcloud_placement_group.etcd.id
 
+  # The provider attaches this network after the server has started, and cloud-init can miss it.
+  # If a new member waits with "no interface has", reboot that server.
   network {
     subnet_id = var.network
     ip        = each.value.address

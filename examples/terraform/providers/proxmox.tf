@@ -141,6 +141,7 @@ resource "proxmox_virtual_environment_vm" "machine" {
   }
 
   initialization {
+    # With bios = "ovmf", add interface = "scsi1": a UEFI machine can miss the default IDE drive.
     datastore_id         = var.storage
     user_data_file_id    = proxmox_virtual_environment_file.user_data[each.key].id
     meta_data_file_id    = proxmox_virtual_environment_file.meta_data[each.key].id

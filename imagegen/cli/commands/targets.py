@@ -34,7 +34,7 @@ def targets(
         return
     for target in platforms:
         print_message(f"{target.name}: {target.describe_output()}")
-        print_message(f"  proof: {target.proof}")
+        print_message(f"  proof: {target.describe_proof()}")
         if target.dead_end:
             print_message(
                 f"  there is no known way to start a cluster on this platform: {target.dead_end}"
@@ -50,4 +50,4 @@ def targets(
 
 
 def _describe_proof(target: Target) -> str:
-    return "no known way" if target.dead_end else target.proof
+    return "no known way" if target.dead_end else target.describe_proof()

@@ -40,7 +40,11 @@ from imagegen.on_member.scripts.questions import (
 )
 from imagegen.on_member.scripts.restart import Restart
 from imagegen.on_member.scripts.script import announce, is_plain_member, run_script
-from imagegen.on_member.scripts.seed_notes import has_script_from_seed, prepare_seed_script
+from imagegen.on_member.scripts.seed_notes import (
+    has_script_from_seed,
+    prepare_seed_script,
+    run_repairs,
+)
 from imagegen.on_member.scripts.settings import (
     change_settings,
     check_named_files,
@@ -85,6 +89,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
             restart.request()
         correct_permissions(config)
         install_new_files(config, files)
+        repair_image(config, files)
         if config["lines"]:
             drop_outdated_copy(config)
         if settings:
@@ -163,6 +168,13 @@ def install_new_files(config: ApplyConfig, files: Sequence[NewFile]) -> None:
             run_systemctl("daemon-reload")
         for replaced in filter(None, (key, file)):
             announce(config, f"replaced {replaced.path}")
+
+
+def repair_image(config: ApplyConfig, files: Iterable[NewFile]) -> None:
+    """Let the new seed.sh correct the faults of the machine's image, without a restart of etcd."""
+    for file in files:
+        if file.path.name == "seed.sh" and file.content and not is_unused(config, file):
+            run_repairs(config, file.content.decode())
 
 
 def is_unused(config: ApplyConfig, file: NewFile) -> bool:

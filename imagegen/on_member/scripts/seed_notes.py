@@ -1,4 +1,4 @@
-"""Give seed.sh what it would have noted if the member had had it from the beginning."""
+"""Do what seed.sh would have done if the member had had it from the beginning."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from imagegen.on_member.common.contract import ApplyConfig
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import CONFIG, exists, list_matching, locate, write_file
 from imagegen.on_member.common.system import get_last_line, run_program
+from imagegen.on_member.scripts.script import announce
 from imagegen.on_member.scripts.settings import read_variables
 
 
@@ -42,6 +43,18 @@ def prepare_seed_script(config: ApplyConfig, script: str) -> None:
         if mark.is_dir():
             mark.rmdir()
             mark.touch()
+
+
+def run_repairs(config: ApplyConfig, script: str) -> None:
+    """Make the repairs that the script would otherwise make only at the next start of etcd."""
+    for function in ("hide_seed", "keep_network"):
+        if f"{function}()" not in script:  # a user's older template lacks it
+            continue
+        status, output = run_program("env", "sh", "-c", script, "sh", function)
+        if status:
+            raise FailedError(f"seed.sh {function}: {get_last_line(output)}")
+        if output:
+            announce(config, f"seed.sh {function}: {get_last_line(output)}")
 
 
 def find_seed_id(config: ApplyConfig) -> str:

@@ -201,3 +201,8 @@ def test_a_picture_is_printed_as_its_description(tmp_path):
         False,
         True,
     )
+
+
+def test_an_example_program_is_printed_unchanged(tmp_path):
+    name = "examples/api/create_on_proxmox.py"
+    assert Run("docs", name, cwd=tmp_path).out == (ROOT / name).read_text()

@@ -24,3 +24,12 @@ def test_the_gap_is_reported_and_closed(simulated):
     assert f'"instance_id": "{seed}"' in seeded.locate(guest.CONFIG).read_text()
     assert mark.is_file()
     assert not existing.locate(guest.SEED_SCRIPT).exists()
+
+
+def test_apply_repairs_the_image_except_on_machines_of_other_owners(simulated):
+    seeded, existing = (simulated[name].server for name in "bc")
+    existing.locate(guest.EXISTING).touch()
+    simulated.imagegen(*APPLY, *SSH)
+    for server, expected in ((seeded, ["hide_seed", "keep_network"]), (existing, [])):
+        assert [command[-1] for command in server.commands if command[0] == "env"] == expected
+        assert not [command for command in server.commands if "restart" in command]

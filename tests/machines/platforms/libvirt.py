@@ -159,8 +159,8 @@ def run_example(testbed: Testbed, members: int) -> str:
     with _open_host(testbed.work, testbed.image) as host:
         host.log_in(*page.preparation, "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519")
         host.log_in(
-            f"sudo mv {page.image_name} /var/lib/libvirt/images/debian-13.qcow2",
             *preparation,
+            f"sudo mv {page.image_name} /var/lib/libvirt/images/debian-13.qcow2",
             "echo 'data_disk: {device: /dev/disk/by-id/virtio-etcd-data}' >>cluster.yaml",
             "echo 'secrets: split' >>cluster.yaml",
             interrupt_after_first_line(example),

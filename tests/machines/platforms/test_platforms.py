@@ -14,6 +14,8 @@ def test_only_targets_that_boot_are_called_booted() -> None:
     booted = set(list_inline_code("\n".join(rows)))
     assert booted == {name for name, t in list_targets().items() if t.proof is Proof.BOOTED}
     assert booted == {*TARGETS, "existing", "nocloud-dir", "nocloud-iso"} - {
+        "incus",
+        "incus-older",
         "lab",
         "libvirt-api",
         "libvirt-steps",

@@ -1,0 +1,88 @@
+"""Follow the printed steps for `incus` with a real daemon. Containers stand in for VMs."""
+
+import re
+import shlex
+
+import yaml
+
+from tests.conftest import ROOT
+from tests.docs.pages import list_shell_lines, read_section
+from tests.harness.virtual.container_cluster import ContainerCluster
+from tests.harness.virtual.testbed import Testbed
+from tests.helpers.git import export
+
+from ..drill import require
+from .incus_host import run_daemon
+
+_READ_PID = "systemctl show --value --property=MainPID etcd"
+
+
+def _run_on(cluster: ContainerCluster, name: str, script: str) -> str:
+    return cluster.sh(f"incus exec {name} -- sh -ec {shlex.quote(script)}")
+
+
+def _find_readable_keys(cluster: ContainerCluster, name: str) -> str:
+    search = "grep -rls -D skip 'BEGIN.*PRIVATE KEY' /etc /run /tmp /var /usr/local || true"
+    return _run_on(cluster, name, f"su nobody -s /bin/sh -c {shlex.quote(search)}")
+
+
+def _type_commands(cluster: ContainerCluster, steps: str) -> None:
+    """Run the printed commands. The operator's known hosts are in a file of the test."""
+    script = "\n".join(re.findall(r"(?m)^ {7}(\S.*)", steps))
+    cluster.sh(script.replace("ssh-keygen -R", "ssh-keygen -f known-hosts -R"))
+
+
+def _start_with_init(cluster: ContainerCluster) -> None:
+    distribution = cluster.spec["distribution"]
+    options = f"--cluster demo --members 3 --distribution {distribution} --ssh-key key.pub"
+    cluster.sh(f"rm cluster.yaml; imagegen init {options}")
+    cluster.spec = yaml.safe_load((cluster.folder / "cluster.yaml").read_text())
+    steps = cluster.imagegen("build --target incus")
+    [setting] = re.findall("add '(.*)' to the spec", steps)
+    cluster.spec |= yaml.safe_load(setting)
+    cluster.imagegen("build --force")
+    _type_commands(cluster, steps)
+
+
+def _replace(cluster: ContainerCluster, name: str) -> None:
+    cluster.sh(f"incus stop {name}")
+    command = f"member replace cluster.yaml {name}"
+    creation, removal = cluster.imagegen(command).split("run the same command again")
+    _type_commands(cluster, creation)
+    cluster.imagegen(f"{command} --wait 10m")
+    _type_commands(cluster, removal.replace("--ssh", "--ssh --yes"))
+
+
+def follow_steps(testbed: Testbed) -> str:
+    """Form a cluster from the spec of `init`, renew, replace a member, and restart all."""
+    names = ("demo-1", "demo-2", "demo-3")
+    with ContainerCluster(testbed, 3) as cluster, run_daemon(cluster):
+        _start_with_init(cluster)
+        _run_on(cluster, "demo-1", "ls /var/lib/cloud/seed/*/user-data; ! command -v netplan")
+        cluster.etcdctl("put before kept")
+        cluster.imagegen("certs renew --ssh --yes")
+        _replace(cluster, "demo-3")
+        for event in ("true", f"incus restart {' '.join(names)}"):
+            cluster.sh(event)
+            cluster.wait_until_healthy()
+            for name in names:
+                require(not (files := _find_readable_keys(cluster, name)), f"{name}: {files}")
+        require(cluster.etcdctl("get before --print-value-only") == "kept", "a write is lost")
+    return "3 healthy after a renewal, a replacement and a restart; the keys are private"
+
+
+def repair_older_member(testbed: Testbed) -> str:
+    """Follow the upgrade page for a member of 0.8.0, which does not have an SSH server."""
+    with ContainerCluster(testbed, 1, targets=["incus"]) as cluster, run_daemon(cluster):
+        cluster.spec["members"][0]["interface"] = "enp5s0"
+        cluster.source = export("0.8.0", cluster.folder)
+        _type_commands(cluster, cluster.imagegen("build"))
+        require(bool(_find_readable_keys(cluster, "demo-1")), "the image lacks the fault")
+        process = _run_on(cluster, "demo-1", _READ_PID)
+        cluster.source = ROOT
+        cluster.sh(
+            "\n".join(list_shell_lines(read_section("upgrade-imagegen", "Members on Incus or LXD")))
+        )
+        require(not (files := _find_readable_keys(cluster, "demo-1")), files)
+        require(_run_on(cluster, "demo-1", _READ_PID) == process, "etcd has restarted")
+    return "the script of apply hid the keys, and etcd kept its PID"
