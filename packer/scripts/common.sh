@@ -23,7 +23,7 @@ find_build_user() {
 
 CLOUD_RULES=/etc/sudoers.d/90-cloud-init-users
 
-# Print the users to whom cloud-init has given sudo, but who must not stay in the image or are gone.
+# Print the users in cloud-init's sudo rules, except for system accounts and KEEP_USERS.
 list_former_sudoers() { # ROOT
     grep -os '^[[:alnum:]_][[:alnum:]_.-]*' "$1$CLOUD_RULES" | while read -r name; do
         id=$(grep "^$name:" "$1/etc/passwd" | cut -d : -f 3)

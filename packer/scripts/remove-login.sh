@@ -59,7 +59,7 @@ remove_sudo_rules() {
     done
 }
 
-# cloud-init has one file for all users. Those who stay in the image keep their rules.
+# cloud-init has one file for all users. The accounts that stay in the image keep their rules.
 remove_cloud_rules() {
     [ -e "$CLOUD_RULES" ] || return 0
     for name in "$user" $(list_former_sudoers ""); do

@@ -50,7 +50,7 @@ _COPY_UNIT = (
 )
 _BECOME_GUARDED = (
     "set `first_boot: plain` in the spec. To convert the member instead, raise its `generation`,"
-    " build, and boot it with the new seed: see `imagegen docs seeds`"
+    " build, and boot it with the new seed: see `imagegen docs seeds give-a-member-a-new-seed`"
 )
 
 
