@@ -87,7 +87,10 @@ def warn_of_missing_script(packages: Iterable[TargetPackage]) -> Iterator[Proble
     lacking = {item.target: item for item in packages if not item.documents.has_seed_script}
     for target, package in lacking.items():
         limit = package.limit or f"EC2, {EC2_BYTES:,} bytes with gzip"
-        hint = "Once the members are healthy, add the script: imagegen apply SPEC --ssh"
+        hint = (
+            "Once the members are healthy, and before you detach a seed, add the script:"
+            " imagegen apply SPEC --ssh"
+        )
         if target.has_unknown_limit:
             hint = f"If your platform accepts more, build with --limit BYTES. {hint}"
         else:

@@ -170,9 +170,9 @@ TARGETS = (
         " only with containers)",
         provides=Need.SIZE | Need.START_WITH_HOST,
         addressing=Addressing.BY_SCRIPTED_MAC,
-        retirement="stop the old instance if it is running. Then release its MAC addresses and its"
-        " name: `incus config set NAME boot.autostart=false`"
-        " `incus config unset NAME volatile.eth0.hwaddr`"
+        retirement="skip the next commands if you have already launched the new instance."
+        " Otherwise, stop the old instance, and release its MAC addresses and its name:"
+        " `incus config set NAME boot.autostart=false volatile.eth0.hwaddr=`"
         " `for nic in $(incus config device list NAME | grep ^eth); do"
         ' incus config device unset NAME "$nic" hwaddr; done`'
         ' `incus rename NAME "NAME-old-$(date +%s)"`',

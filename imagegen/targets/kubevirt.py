@@ -195,7 +195,8 @@ TARGETS = (
         unverified="booting on a Kubernetes cluster",
         makes_data_disk=True,
         provides=Need.ALL & ~Need.DISK,
-        retirement="delete the old VirtualMachine, which keeps its disks:"
+        retirement="unless you have already created the new VirtualMachine, delete the old one."
+        " Its disks stay:"
         ' `kubectl delete -n "$NAMESPACE" virtualmachine NAME`. The new machine must not use'
         " those disks. Create new ones with other names, and write these names into the list of"
         " volumes in members/NAME/kubevirt/vm.yaml",

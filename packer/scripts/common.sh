@@ -25,7 +25,8 @@ CLOUD_RULES=/etc/sudoers.d/90-cloud-init-users
 
 # Print the users in cloud-init's sudo rules, except for system accounts and KEEP_USERS.
 list_former_sudoers() { # ROOT
-    grep -os '^[[:alnum:]_][[:alnum:]_.-]*' "$1$CLOUD_RULES" | while read -r name; do
+    # sudo's keywords and aliases begin with a capital letter.
+    grep -os '^[[:lower:]_][[:alnum:]_.-]*[[:space:]]' "$1$CLOUD_RULES" | while read -r name; do
         id=$(grep "^$name:" "$1/etc/passwd" | cut -d : -f 3)
         [ "${id:-1000}" -lt 1000 ] || is_listed "$name" "${KEEP_USERS:-}" || echo "$name"
     done

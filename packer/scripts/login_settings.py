@@ -24,11 +24,18 @@ HARMLESS_VALUES = {
     "pubkeyauthentication": "yes",
     "authenticationmethods": r"any|(.*\s)?publickey(\s.*)?",
     "authorizedkeysfile": "(?!none$).*",
+    "usepam": "yes",
     "forcecommand": "none",
     "listenaddress": r"(0\.0\.0\.0|\[?::\]?)(:\d+)?",
 }
 #: sshd uses all lines with these settings, but only the first line with any other one.
 CUMULATIVE = ("allowusers", "allowgroups", "denyusers", "denygroups", "listenaddress")
+USE_PAM = "set `UsePAM yes`; without it, sshd rejects the users whose passwords cloud-init locks"
+#: The rules of TCP wrappers and of pam_access that can deny a login over SSH.
+DENYING_RULES = {
+    "etc/hosts.deny": r"[^#:]*\b(ALL|sshd)\b[^:]*:",
+    "etc/security/access.conf": r"-\s*:\s*ALL",
+}
 #: The file in which cloud-init gives a seed's users sudo without a password.
 CLOUD_RULES = "90-cloud-init-users"
 
@@ -84,7 +91,23 @@ def check_ssh_settings(root: Path) -> Iterator[Finding]:
         if is_used and not re.fullmatch(HARMLESS_VALUES.get(key, ".*"), value, re.IGNORECASE):
             description = f"`{name} {value}` may keep the seed's user from logging in with a key"
             remedy = "remove this line, or check that it permits the spec's ssh.user"
-            yield Finding("warning", path, description, remedy)
+            yield Finding("warning", path, description, USE_PAM if key == "usepam" else remedy)
+    if seen and "usepam" not in seen:
+        description = "UsePAM is not set, so sshd rejects the seed's user"
+        yield Finding("warning", root / "etc/ssh/sshd_config", description, USE_PAM)
+
+
+def check_access_files(root: Path) -> Iterator[Finding]:
+    """Report the files outside of sshd's settings that can deny a login."""
+    for path in (root / "etc/nologin", root / "etc/ssh/sshd_not_to_be_run"):
+        if path.exists():
+            yield Finding("warning", path, "this file prevents logins over SSH", "delete it")
+    for name, pattern in DENYING_RULES.items():
+        for line in read_lines(root, root / name):
+            if re.match(pattern, line):
+                description = f"`{line}` may keep the seed's user from logging in"
+                remedy = "remove this line, or permit the spec's ssh.user from your address"
+                yield Finding("warning", root / name, description, remedy)
 
 
 def check_sudo(root: Path) -> Iterator[Finding]:
@@ -99,8 +122,8 @@ def check_sudo(root: Path) -> Iterator[Finding]:
         is_later = path in parts and path.name > CLOUD_RULES
         for line in read_lines(root, path):
             is_later |= bool(re.match("[@#]includedir", line))
-            if re.match(r"Defaults\s([^#]*[\s,])?requiretty", line):
-                description = "with requiretty, imagegen cannot become root over SSH"
+            if option := re.match(r"Defaults\s(?:[^#]*[\s,])?(requiretty|noexec)\b", line):
+                description = f"with {option[1]}, imagegen cannot run its scripts as root"
                 yield Finding("warning", path, description, "exempt the spec's ssh.user from it")
             elif is_later and re.match(r"(%sudo|%adm|ALL)\s(?!.*NOPASSWD).*ALL$", line):
                 description = f"with `{line}`, sudo may ask the seed's user for a password"
@@ -112,7 +135,11 @@ def check_default_user(root: Path) -> Iterator[Finding]:
     """Report settings with which cloud-init does not create a default user who may use sudo."""
     files = read_files(root)
     remedy = "remove this setting, or list a user with sudo under `users` in the spec"
-    users = merge(files).get("users")
+    settings = merge(files)
+    users, allows_keys = settings.get("users"), settings.get("allow_public_ssh_keys")
+    if allows_keys and allows_keys.value is False:
+        description = "`allow_public_ssh_keys: false` may keep cloud-init from installing SSH keys"
+        yield Finding("warning", allows_keys.path, description, "remove this setting")
     if users and not re.search(r"\bdefault\b", str(users.value)):
         description = "`users` lacks the default user, who gets the seed's SSH keys"
         yield Finding("warning", users.path, description, remedy)
@@ -127,7 +154,13 @@ def check_default_user(root: Path) -> Iterator[Finding]:
 
 def check_image(root: Path) -> Iterator[Finding]:
     """Yield all findings about logins."""
-    for check in (check_ssh_service, check_ssh_settings, check_sudo, check_default_user):
+    for check in (
+        check_ssh_service,
+        check_ssh_settings,
+        check_access_files,
+        check_sudo,
+        check_default_user,
+    ):
         try:
             yield from check(root)
         except PermissionError as error:

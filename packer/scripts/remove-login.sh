@@ -63,7 +63,9 @@ remove_sudo_rules() {
 remove_cloud_rules() {
     [ -e "$CLOUD_RULES" ] || return 0
     for name in "$user" $(list_former_sudoers ""); do
-        sed -i "/^${name}[[:space:]]/d; /^# User rules for $name\$/d" "$CLOUD_RULES"
+        # Join the lines of a continued rule first, so that it is deleted whole.
+        sed -i -e :join -e '/\\$/ { N; b join }' \
+            -e "/^${name}[[:space:]]/d; /^# User rules for $name\$/d" "$CLOUD_RULES"
     done
     grep -q '^[^#]' "$CLOUD_RULES" || rm "$CLOUD_RULES"
 }

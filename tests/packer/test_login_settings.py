@@ -13,7 +13,7 @@ CLOUD = "etc/cloud/cloud.cfg.d/99-site.cfg"
 def verify(folder, files):
     """Return the warnings and the last line for an image with these files; None deletes one."""
     image = create_sealed_image(folder)
-    write_files(image, {SSHD: "Include /etc/ssh/sshd_config.d/*.conf\n"})
+    write_files(image, {SSHD: "Include /etc/ssh/sshd_config.d/*.conf\nUsePAM yes\n"})
     for name, text in files.items():
         if text is None:
             (image / name).unlink()
@@ -30,7 +30,15 @@ def verify(folder, files):
         ("usr/bin/sudo", None),
         ("usr/sbin/sshd", None),
         ("usr/lib/systemd/system/ssh.service", "[Service]"),
-        (SSHD, "AllowUsers packer"),
+        (SSHD, "UsePAM yes\nAllowUsers packer"),
+        (SSHD, "PermitRootLogin no"),
+        (PART, "UsePAM no"),
+        ("etc/nologin", ""),
+        ("etc/ssh/sshd_not_to_be_run", ""),
+        ("etc/hosts.deny", "# ALL: PARANOID\nALL: ALL"),
+        ("etc/security/access.conf", "-:ALL EXCEPT build:ALL"),
+        ("etc/sudoers", "Defaults noexec"),
+        (CLOUD, "allow_public_ssh_keys: false"),
         (PART, "  allowgroups=admins # only"),
         (PART, "DenyUsers root debian"),
         (PART, "Match User a\nMatch all\nPubkeyAuthentication no"),

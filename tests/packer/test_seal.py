@@ -124,6 +124,8 @@ def test_the_builds_key_may_be_in_a_setting_that_sealing_removes(system: Path) -
 def test_other_users_keep_their_sudo_rules(system: Path, kept: str) -> None:
     rules = "etc/sudoers.d/90-cloud-init-users"
     lines = [f"{name} ALL=(ALL) NOPASSWD:ALL\n" for name in ("ops", "build", "deleted")]
+    lines[0] += "Defaults env_keep=A\nCmnd_Alias B = /bin/a, \\\n  /bin/b\n"
+    lines.append("build ALL=/bin/a, \\\n  /bin/b\n")
     write_files(system, {**LOGINS, rules: "".join(lines)})
     done = run_in_system(system, f"export BUILD_USER=build KEEP_USERS='{kept}'; {SEAL_AND_VERIFY}")
     assert done.returncode == 0, done.stderr

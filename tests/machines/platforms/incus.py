@@ -5,8 +5,9 @@ import shlex
 
 import yaml
 
+from imagegen.targets.target import load_target
 from tests.conftest import ROOT
-from tests.docs.pages import list_shell_lines, read_section
+from tests.docs.pages import list_inline_code, list_shell_lines, read_section
 from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.testbed import Testbed
 from tests.helpers.git import export
@@ -71,18 +72,30 @@ def follow_steps(testbed: Testbed) -> str:
     return "3 healthy after a renewal, a replacement and a restart; the keys are private"
 
 
+def _replace_keys(cluster: ContainerCluster, delivery: list[str]) -> None:
+    renew, revoke, *_ = list_shell_lines(read_section("certificates", "A stolen machine or seed"))
+    for command, folder in ((renew, "/renew/"), (revoke, "/revoke/")):
+        cluster.sh(command.replace("NAME", "demo-1"))
+        cluster.sh("\n".join(delivery).replace("/apply/", folder))
+    cluster.wait_until_healthy()
+
+
 def repair_older_member(testbed: Testbed) -> str:
     """Follow the upgrade page for a member of 0.8.0, which does not have an SSH server."""
     with ContainerCluster(testbed, 1, targets=["incus"]) as cluster, run_daemon(cluster):
-        cluster.spec["members"][0]["interface"] = "enp5s0"
+        cluster.spec["members"][0] |= {"interface": "enp5s0", "mac": "52:54:00:f0:00:0b"}
         cluster.source = export("0.8.0", cluster.folder)
-        _type_commands(cluster, cluster.imagegen("build"))
+        _type_commands(cluster, steps := cluster.imagegen("build"))
         require(bool(_find_readable_keys(cluster, "demo-1")), "the image lacks the fault")
         process = _run_on(cluster, "demo-1", _READ_PID)
         cluster.source = ROOT
-        cluster.sh(
-            "\n".join(list_shell_lines(read_section("upgrade-imagegen", "Members on Incus or LXD")))
-        )
+        section = read_section("upgrade-imagegen", "Members on Incus or LXD")
+        apply, *delivery = list_shell_lines(section)
+        cluster.sh("\n".join((apply, *delivery)))
         require(not (files := _find_readable_keys(cluster, "demo-1")), files)
         require(_run_on(cluster, "demo-1", _READ_PID) == process, "etcd has restarted")
-    return "the script of apply hid the keys, and etcd kept its PID"
+        _replace_keys(cluster, delivery)
+        retirement = list_inline_code(load_target("incus").retirement.replace("NAME", "demo-1"))
+        cluster.sh("\n".join(("incus stop demo-1", *retirement)))
+        cluster.sh(re.findall("IMAGE=.*", steps)[0])
+    return "apply hid the keys, and etcd kept its PID; new keys and the retirement worked"
