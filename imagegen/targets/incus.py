@@ -73,7 +73,9 @@ def _match_by_mac(network: dict[str, Any], mac: str) -> dict[str, Any] | None:
     Only netplan understands the pattern, and Incus's own images of Debian do not have netplan.
     """
     match network:
-        case {"ethernets": {"eth0": nic, **others}} if not others and nic.get("match") == ANY_NIC:
+        case {"ethernets": {"eth0": {"match": rule} as nic, **others}} if (
+            not others and rule == ANY_NIC
+        ):
             selection = {"match": {"macaddress": mac}, "set-name": _FIRST_NIC}
             return network | {"ethernets": {"eth0": nic | selection}}
     return None

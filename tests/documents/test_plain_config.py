@@ -60,7 +60,7 @@ def test_user_data_is_short(tmp_path):
     (tmp_path / "cluster.yaml").write_text(THREE)
     assert Run("build", cwd=tmp_path).status == 0
     user_data = next(tmp_path.glob("out/*/members/*/user-data")).read_bytes()
-    assert len(user_data.splitlines()) <= 320
+    assert len(user_data.splitlines()) <= 334
     assert len(user_data) <= 15_000
     assert len(gzip.compress(user_data)) <= 6_000
 

@@ -1,6 +1,7 @@
 """Names stay text in the targets' files."""
 
 import re
+import shlex
 import subprocess
 
 import pytest
@@ -34,7 +35,7 @@ VALUES = {
 def test_a_name_with_quotes_and_blanks_is_quoted_in_every_command(path):
     script = render_script(path, **VALUES).decode()
     code = re.sub(r"(?m)^#.*", "", script)
-    assert "$(touch ran) {{ 1 }}" in code
+    assert shlex.quote(NAME) in code
     assert NAME not in code
     # SC2016 notes the $ in single quotes.
     shellcheck = (require_program("shellcheck"), "--exclude=SC2016", "-")

@@ -155,15 +155,7 @@ def test_revoke_old_keys_of_a_member(tmp_path, layout):
 
 def seed_settings(place: BuiltStore) -> set[str]:
     """Return the names of a new member's etcd settings. Check that the CRL files exist."""
-    run = Run(
-        "render",
-        place.spec,
-        "--member",
-        "a",
-        "--now",
-        place.options.now.isoformat(),
-        cwd=place.folder,
-    )
+    run = Run("render", place.spec, "--member", "a", "--now", NOW.isoformat(), cwd=place.folder)
     assert run.status == 0, run.err
     files = {file["path"]: file["content"] for file in yaml.safe_load(run.out)["write_files"]}
     settings = parse_env(files[guest.ETCD_DEFAULTS])

@@ -128,7 +128,7 @@ def test_the_old_settings_return_if_etcd_does_not_start(cluster):
 def test_the_old_settings_survive_a_second_change_before_the_restart(cluster):
     server = cluster["b"].server
     server.fails_with, before = frozenset({QUOTA}), server.settings
-    run_script(cluster["b"], cluster.get_script("b", "apply"), steps=6)
+    run_script(cluster["b"], cluster.get_script("b", "apply"), steps=8)
     assert QUOTA in server.locate(guest.ETCD_DEFAULTS).read_text()
     edit(cluster.path, "4GiB", "3GiB")
     cluster.imagegen("apply", "cluster.yaml")
