@@ -24,11 +24,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Any
 
 from imagegen.base.problems import Problem, create_warning
 from imagegen.base.yaml import load_trusted_yaml
-from imagegen.cluster.hardware import assign_mac_addresses, size_machine
+from imagegen.cluster.hardware import list_mac_addresses, size_machine
 from imagegen.documents.network_config import ANY_NIC
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.yaml_layout import format_yaml_block, format_yaml_text
@@ -36,7 +35,7 @@ from imagegen.specification.model import DataDisk, Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.needs import Need
 from imagegen.targets.rendering import render_script
-from imagegen.targets.target import Addressing, KeysDisk, Payload, PayloadOptions, Proof, Target
+from imagegen.targets.target import KeysDisk, Payload, PayloadOptions, Proof, Target
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -55,30 +54,26 @@ def render_instance(documents: NodeDocuments) -> str:
     # The server appends this text to other YAML, so it must be in block style without a header.
     config = {"user.meta-data": f"{format_yaml_block(meta_data)}\n"}
     config["cloud-init.user-data"] = documents.user_data
-    network = load_trusted_yaml(documents.network_config)
-    mac = assign_mac_addresses(documents.cluster, documents.member)[0]
-    if network and (by_mac := _match_by_mac(network, mac)):
-        config["cloud-init.network-config"] = f"{format_yaml_block(by_mac)}\n"
-        config["volatile.eth0.hwaddr"] = mac  # for people who do not use the launch script
-    elif network:  # the datasource rejects a document that contains only a comment
+    # The datasource rejects a document that contains only a comment.
+    if load_trusted_yaml(documents.network_config):
         config["cloud-init.network-config"] = documents.network_config
     settings = "".join(f"  {key}: {format_yaml_text(text, 4)}\n" for key, text in config.items())
     devices = {"cloud-init": {"type": "disk", "source": "cloud-init:config"}}
     return f"config:\n{settings}{format_yaml_block({'devices': devices})}\n"
 
 
-def _match_by_mac(network: dict[str, Any], mac: str) -> dict[str, Any] | None:
-    """Return a network-config for any NIC as one for this MAC; None for other network-configs.
+def _render_network_by_mac(documents: NodeDocuments) -> str:
+    """Return a network-config for any NIC as one for the placeholder @MAC@; else an empty text.
 
     Only netplan understands the pattern, and Incus's own images of Debian do not have netplan.
     """
-    match network:
+    match network := load_trusted_yaml(documents.network_config):
         case {"ethernets": {"eth0": {"match": rule} as nic, **others}} if (
             not others and rule == ANY_NIC
         ):
-            selection = {"match": {"macaddress": mac}, "set-name": _FIRST_NIC}
-            return network | {"ethernets": {"eth0": nic | selection}}
-    return None
+            selection = {"match": {"macaddress": "@MAC@"}, "set-name": _FIRST_NIC}
+            return format_yaml_block(network | {"ethernets": {"eth0": nic | selection}})
+    return ""
 
 
 def _name_image(spec: Spec | None) -> str:
@@ -106,13 +101,14 @@ def _installs_ssh_server(spec: Spec) -> bool:
 
 def _render_launch_script(documents: NodeDocuments) -> bytes:
     spec = documents.cluster.spec
-    macs = assign_mac_addresses(documents.cluster, documents.member)
+    macs = list_mac_addresses(documents.cluster, documents.member)
     return render_script(
         "incus/launch.sh.j2",
         name=documents.member.name,
         image=_name_image(spec),
         size=size_machine(spec),
         nics={f"eth{index}": mac for index, mac in enumerate(macs)},
+        network_by_mac=_render_network_by_mac(documents),
         data_device=spec.data_disk and _name_device(spec.data_disk),
         has_keys_disk=documents.secrets == Secrets.SPLIT,
         embeds_keys=documents.secrets == Secrets.EMBED,
@@ -163,18 +159,18 @@ TARGETS = (
         "Install genisoimage on the Incus host, which needs it for the cloud-init disk."
         " Run the launch script (for LXD, also set CLIENT=lxc):"
         " `IMAGE={{ image }} members/NAME/incus/launch`. To launch a machine yourself,"
-        " use members/NAME/incus/instance.yaml and the MAC addresses in that script; with --secrets"
-        " split, also attach keys.iso. Do not use containers, because any process in a container"
-        " can read the instance configuration. Even with a VM, any user with permission to view"
-        " the project's instances can read the configuration",
+        " set the member's mac in the spec, give the NIC that address, and use"
+        " members/NAME/incus/instance.yaml; with --secrets split, also attach keys.iso."
+        " Do not use containers, because any process in a container can read the instance"
+        " configuration. Even with a VM, any user with permission to view the project's instances"
+        " can read the configuration",
         source="https://linuxcontainers.org/incus/docs/main/cloud-init/",
         unverified="LXD; virtual machines and their disks (with Incus 6.0.4, the steps were tested"
         " only with containers)",
         provides=Need.SIZE | Need.START_WITH_HOST,
-        addressing=Addressing.BY_SCRIPTED_MAC,
         retirement="skip the next commands if you have already launched the new instance."
         " Otherwise, stop the old instance, and release its MAC addresses and its name:"
-        " `incus config set NAME boot.autostart=false volatile.eth0.hwaddr=`"
+        " `incus config set NAME boot.autostart=false`"
         " `for nic in $(incus config device list NAME | grep ^eth); do"
         ' incus config device unset NAME "$nic" hwaddr; done`'
         ' `incus rename NAME "NAME-old-$(date +%s)"`',

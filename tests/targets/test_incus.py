@@ -1,6 +1,9 @@
 """The target `incus` fits the images of Incus's own server."""
 
+import os
 import re
+import subprocess
+from pathlib import Path
 
 import pytest
 import yaml
@@ -10,21 +13,41 @@ from tests.conftest import make_cluster
 from tests.output.sized_specs import build
 
 SPEC = "cluster: demo\nmembers: [{name: a, address: 10.0.0.1}]\n"
+CLIENT = r"""#!/bin/sh
+{ printf '%s\0' "$@"; printf '\f'; } >>"$(dirname "$0")/calls"
+case "$1 $2" in info*) exit 1 ;; "config get") echo "$MAC" ;; esac
+"""
 
 
 def format_steps(more: str) -> str:
     return load_target("incus").get_instructions(make_cluster(SPEC + more).spec)
 
 
+def launch(folder: Path, network: str, server_mac: str) -> list[list[str]]:
+    """Run the script with a client that reports this MAC for eth0. Return the client's calls."""
+    build(folder, f"{SPEC}network: {network}", "--target", "incus")
+    client = folder / "client"
+    client.write_text(CLIENT)
+    client.chmod(0o755)
+    variables = {"CLIENT": str(client), "IMAGE": "image", "MAC": server_mac}
+    script = folder / "out/demo/members/a/incus/launch"
+    subprocess.run(("bash", script), env=os.environ | variables, check=True)
+    return [call.split("\0")[:-1] for call in (folder / "calls").read_text().split("\f")[:-1]]
+
+
 @pytest.mark.parametrize("network", ["{prefix: 24}", "{dhcp: true}"])
-def test_the_nic_is_selected_by_the_mac_that_the_instance_gets(tmp_path, network):
-    build(tmp_path, f"{SPEC}network: {network}", "--target", "incus")
-    folder = tmp_path / "out/demo/members/a/incus"
-    config = yaml.safe_load((folder / "instance.yaml").read_text())["config"]
-    [nic] = yaml.safe_load(config["cloud-init.network-config"])["ethernets"].values()
-    [mac] = re.findall(r"eth0,hwaddr=(\S+)", (folder / "launch").read_text())
-    assert nic["match"] == {"macaddress": mac}
-    assert config["volatile.eth0.hwaddr"] == mac
+def test_the_nic_is_selected_by_the_mac_that_the_server_has_chosen(tmp_path, network):
+    mac = "52:54:00:12:34:56"  # without quotes, YAML reads this as a number
+    *_, (*command, setting), start = launch(tmp_path, network, mac)
+    assert (command, start) == (["config", "set", "a"], ["start", "a"])
+    config = yaml.safe_load(setting.removeprefix("cloud-init.network-config="))
+    assert config["ethernets"]["eth0"]["match"] == {"macaddress": mac}
+
+
+def test_a_profile_may_have_its_own_device_name_or_mac(tmp_path):
+    calls = launch(tmp_path, "{prefix: 24}", server_mac="")
+    assert not [word for call in calls for word in call if "hwaddr=" in word or word == "set"]
+    assert calls[-1] == ["start", "a"]
 
 
 @pytest.mark.parametrize(
