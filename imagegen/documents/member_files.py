@@ -26,7 +26,7 @@ from imagegen.documents import (
     renewal_files,
 )
 from imagegen.documents.contents import Sources
-from imagegen.media.encodings import encode_program
+from imagegen.media.encodings import Encoding, encode_document
 
 ROOT, ETCD = "root:root", f"{guest.ETCD_USER}:{guest.ETCD_USER}"
 #: The sections of a spec that install a systemd timer.
@@ -149,7 +149,7 @@ class RenderedFile:
 @cache
 def _compress(program: bytes, uses_zopfli: bool) -> str:
     """Compress a program only once for all members."""
-    return encode_program(program, uses_zopfli=uses_zopfli).decode()
+    return encode_document(program, Encoding.GZIP_BASE64, uses_zopfli=uses_zopfli).decode()
 
 
 def render_member_files(

@@ -27,8 +27,10 @@ WRITE_FILES: Mapping[str, tuple[str, ...]] = {
     **dict.fromkeys(("gz", "gzip"), ("gzip",)),
     **dict.fromkeys(("gz+b64", "gz+base64", "gzip+b64", "gzip+base64"), ("base64", "gzip")),
 }
-#: In a gzip block of its own, such text gets codes that fit its letters.
-_LONG_BASE64 = re.compile(rb"(?<![\w+/])([\w+/]{2000,})")
+_PEM = rb"-----BEGIN [A-Z ]+-----[^-]+-----END [A-Z ]+-----"
+#: A long line of base64, or a series of certificates and keys. In a gzip block of its own, such
+#: text gets codes that fit its letters.
+_LONG_BASE64 = re.compile(rb"(?s)((?<![\w+/])[\w+/]{2000,}|%s(?:.{,200}?%s)*)" % (_PEM, _PEM))
 
 
 class Encoding(StrEnum):
@@ -52,26 +54,15 @@ ENDINGS = {
 def encode_document(data: bytes, encoding: Encoding, *, uses_zopfli: bool = False) -> bytes:
     """Encode a document; the result is reproducible. zopfli writes smaller gzip, slowly."""
     if encoding in (Encoding.GZIP, Encoding.GZIP_BASE64):
-        # Z_FILTERED saves about 100 bytes if user-data has RSA keys of 4,096 bits. A cluster of
-        # five needs that to fit into the 32,000 bytes of OCI and Nutanix.
-        data = _compress_best(
-            data, zlib.Z_DEFAULT_STRATEGY, zlib.Z_FILTERED, uses_zopfli=uses_zopfli
-        )
+        data = _compress_best(data, uses_zopfli=uses_zopfli)
     if encoding in (Encoding.BASE64, Encoding.GZIP_BASE64):
         data = base64.b64encode(data)
     return data
 
 
-def encode_program(source: bytes, *, uses_zopfli: bool = False) -> bytes:
-    """Encode source code with gzip and base64. Only the default strategy is worth its time."""
-    return base64.b64encode(
-        _compress_best(source, zlib.Z_DEFAULT_STRATEGY, uses_zopfli=uses_zopfli)
-    )
-
-
-def _compress_best(data: bytes, *strategies: int, uses_zopfli: bool) -> bytes:
+def _compress_best(data: bytes, *, uses_zopfli: bool) -> bytes:
     # The memory level sets the length of blocks. Text needs short ones, and base64 long ones.
-    results = [_compress(data, each, level) for each in strategies for level in (6, 9)]
+    results = [_compress(data, memory_level) for memory_level in (6, 9)]
     if uses_zopfli:
         results.append(_compress_with_zopfli(data))
     return min(results, key=len)
@@ -82,9 +73,9 @@ def _compress_with_zopfli(data: bytes) -> bytes:
     return bytes(zopfli.gzip.compress(data))
 
 
-def _compress(data: bytes, strategy: int, memory_level: int) -> bytes:
+def _compress(data: bytes, memory_level: int) -> bytes:
     # wbits=31 selects the gzip format.
-    compressor = zlib.compressobj(level=9, wbits=31, memLevel=memory_level, strategy=strategy)
+    compressor = zlib.compressobj(level=9, wbits=31, memLevel=memory_level)
     *parts, last = _LONG_BASE64.split(data)
     blocks = (compressor.compress(part) + compressor.flush(zlib.Z_BLOCK) for part in parts)
     compressed = b"".join(blocks) + compressor.compress(last) + compressor.flush()

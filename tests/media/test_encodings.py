@@ -2,8 +2,8 @@
 
 import gzip
 
-from imagegen.documents.program import join_program
-from imagegen.media.encodings import Encoding, decompress, encode_document, encode_program
+from imagegen.media.encodings import Encoding, decompress, encode_document
+from tests.documents.rendered import documents
 
 
 def test_the_header_names_neither_a_time_nor_a_system():
@@ -14,6 +14,8 @@ def test_decompression_stops_behind_16_mib():
     assert len(decompress(gzip.compress(bytes(2**20)) * 20)) == 16 * 2**20 + 1
 
 
-def test_no_other_strategy_makes_the_short_program_smaller():
-    program = join_program("firstboot", is_short=True).encode()
-    assert encode_program(program) == encode_document(program, Encoding.GZIP_BASE64)
+def test_the_blocks_for_certificates_and_programs_are_complete_and_save_space():
+    user_data = documents("smallest").user_data.encode()
+    compressed = encode_document(user_data, Encoding.GZIP)
+    assert gzip.decompress(compressed) == user_data
+    assert len(compressed) < len(gzip.compress(user_data))
