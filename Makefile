@@ -65,9 +65,13 @@ test: venv  ## run the unit tests; tests that need a missing program are skipped
 	$(BIN)/pytest -m 'not etcd and not crashes and not kubernetes and not clients and not programs' \
 	  --numprocesses $$(($(PROCESSORS) + 1)) --dist worksteal
 
-# File times stay real, because make and Python's cache compare them.
+# File times stay real, because make and Python's cache compare them. With Debian 12's faketime, a
+# wait with a time limit never ends in that system's Python, but it does in those of .ci/tools.
+FUTURE = NO_FAKE_STAT=1 faketime -f '$(or $(AHEAD),+1827d)'
 test-future: venv  ## run demo and test five years from now, or AHEAD=+396d; needs faketime
-	NO_FAKE_STAT=1 faketime --exclude-monotonic -f '$(or $(AHEAD),+1827d)' $(MAKE) demo test
+	@$(FUTURE) $(BIN)/python -c 'import signal, threading; signal.alarm(5); threading.Event().wait(0.01)' || \
+	  { echo "error: faketime does not work with this Python; run .ci/run full test-future"; exit 1; }
+	$(FUTURE) $(MAKE) demo test
 
 test-programs: venv  ## compare with cloud-init, netplan and etcd; needs .ci/tools
 	$(BIN)/pytest -m programs $(DOUBLE) $(RETRY)
