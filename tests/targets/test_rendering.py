@@ -17,7 +17,7 @@ NAME = """it's a "name" $(touch ran) {{ 1 }}"""
 TEXTS = ("name", "cluster", "prefix", "serial", "root", "data", "seed", "keys", "data_device")
 FLAGS = ("split", "prefers_ovf", "has_keys_disk", "embeds_keys", "through_s3")
 VALUES = {
-    **dict.fromkeys((*TEXTS, "instance_id"), NAME),
+    **dict.fromkeys((*TEXTS, "instance_id", "network_by_mac"), NAME),
     **dict.fromkeys(FLAGS, True),
     "size": MachineSize(),
     "image": "debian",
