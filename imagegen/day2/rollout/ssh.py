@@ -48,11 +48,11 @@ _LOGGED_IN = "imagegen-logged-in"
 #: Who holds a lock: the user and the machine, and the process there.
 _OWNER = re.compile(r"(\S+) \(process (\d+)\)")
 
+#: flock exits with 1 only if another process has the lock.
 _LOCK = f"""\
-echo {_LOGGED_IN}
-umask 077
+echo {_LOGGED_IN}; umask 077
 exec 8>>/run/imagegen-script.lock 9>>/run/imagegen.lock
-flock --wait PATIENCE 9 || {{ echo "{_BUSY}$(cat /run/imagegen.lock)"; exit 1; }}
+flock --wait PATIENCE 9 || {{ [ $? != 1 ] || echo "{_BUSY}$(cat /run/imagegen.lock)"; exit 1; }}
 echo OWNER >/run/imagegen.lock
 flock --nonblock 8 || {{ echo "{_WAITING}"; flock 8; }}
 flock --unlock 8
@@ -147,7 +147,8 @@ class SshHost:
         """Start the command that holds the lock. Return its output if it fails."""
         self.close()
         program = _LOCK.replace("PATIENCE", str(patience))
-        process = self._process = self._start(program.replace("OWNER", shlex.quote(self._owner)))
+        program = program.replace("OWNER", shlex.quote(self._owner))
+        process = self._process = self._start(program)
         output = []
 
         def give_up() -> None:
@@ -170,7 +171,7 @@ class SshHost:
                     say(line)
         finally:
             timer.cancel()
-        return "\n".join(output)
+        return "\n".join(output).replace(program, "...")  # a refusal of sudo can quote it
 
     def _explain(self, output: str) -> SshError:
         """Return the error for an attempt to lock the member that ended with this output."""

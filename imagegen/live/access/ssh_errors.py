@@ -38,7 +38,9 @@ _HINTS = {
     "ssh.user to root",
     **dict.fromkeys(_SUDO_PASSWORD, _TYPE_PASSWORD),
     "sudo: not found": "Install sudo on the member, or set ssh.user to root",
-    **dict.fromkeys(("sudo:", "sudo-rs:", "sudoers"), _ALLOW_SUDO),
+    "flock: Permission denied": "Add `Defaults:{user} !noexec` to sudoers on the members, or set "
+    "ssh.user to root",
+    **dict.fromkeys(("sudo:", "sudo-rs:", "sudoers", "is not allowed to execute"), _ALLOW_SUDO),
     **dict.fromkeys(_DENIALS, f"{_TRY_LOGIN}. Without a terminal, ssh cannot ask for a password"),
 }
 #: The beginnings of lines that report only the effect of an earlier line.
@@ -58,8 +60,9 @@ class NotUpError(SshError):
 
 def suggest_remedy(output: str, login: SshLogin, *, is_jump_host: bool = False) -> str:
     """Return the hint for a login or a command that has failed with this output."""
-    hint = next((_HINTS[part] for part in _HINTS if part in output), _TRY_LOGIN)
-    if is_denied(output) and not is_jump_host:
+    cause = next((part for part in _HINTS if part in output), "")
+    hint = _HINTS.get(cause, _TRY_LOGIN)
+    if cause in _DENIALS and not is_jump_host:
         hint += f". {_CHANGE_USER}"
     user = login.settings.get("user", "USER")
     return hint.format(known_host=shlex.quote(login.known_host), login=login.command, user=user)

@@ -17,6 +17,9 @@ OWNER = f"ann@laptop (process {os.getpid()})"
 READY = "echo imagegen-ready boot-1; exec cat"
 BUSY = "echo 'imagegen-busy {}'"
 NEEDS_PASSWORD = "echo 'sudo: a password is required'"
+REFUSING_SUDO = """shift; echo "Sorry, user ann is not allowed to execute '$*' as root on a." """
+#: The program runs with its lock files in the current directory.
+NOEXEC_SUDO = """sh -c "$(echo "$4" | sed s,/run/,,g)" """
 
 
 def open_host(*scripts, typed=()):
@@ -83,12 +86,27 @@ def test_files_are_copied_and_a_failure_has_its_reason(tmp_path):
             host.upload(file, "/file")
 
 
-def test_a_machine_without_sudo_is_not_locked(tmp_path):
-    (tmp_path / "sh").symlink_to(shutil.which("sh"))
-    without_sudo = f'PATH={shlex.quote(str(tmp_path))}; eval "$0"'
+@pytest.mark.parametrize(
+    ("sudo", "reason", "remedy"),
+    [
+        (None, "sudo: not found", "Install sudo"),
+        (REFUSING_SUDO, "Sorry, user ann is not allowed to execute '.*' as root", "Allow USER"),
+        (NOEXEC_SUDO, "flock: Permission denied", "!noexec"),
+    ],
+    ids=["missing", "refusing", "noexec"],
+)
+def test_a_fault_of_sudo_is_not_a_lock(tmp_path, sudo, reason, remedy):
+    for program in ("sh", "sed"):
+        (tmp_path / program).symlink_to(shutil.which(program))
+    (tmp_path / "flock").touch()  # it is not executable
+    if sudo:
+        (tmp_path / "sudo").write_text(f"#!/bin/sh\n{sudo}")
+        (tmp_path / "sudo").chmod(0o755)
+    folder = shlex.quote(str(tmp_path))
     with (
-        open_host(without_sudo) as host,
-        pytest.raises(SshError, match="sudo: not found") as caught,
+        open_host(f'cd {folder}; PATH={folder}; eval "$0"') as host,
+        pytest.raises(SshError, match=reason) as caught,
     ):
         host.connect()
-    assert caught.value.problems[0].hint.startswith("Install sudo")
+    assert remedy in caught.value.problems[0].hint
+    assert "another user" not in caught.value.problems[0].hint
