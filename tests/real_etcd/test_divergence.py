@@ -80,7 +80,8 @@ class Site(Rollouts):
     def disarm(self) -> None:
         hint = self.recovery.find_hint("alarm-corrupt", "alarm disarm")
         assert hint.startswith("etcdctl"), hint
-        self.recovery.run(hint)
+        done = self.cluster.shell(f"cd {shlex.quote(str(self.folder))}; {hint}")
+        assert done.returncode == 0, done.stderr
 
     def check_repaired(self) -> None:
         self.recovery.wait_until_healthy()
