@@ -295,6 +295,7 @@ class Team:
             self.witness.cluster_id = operator.etcd.cluster_id
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(int(os.environ.get("IMAGEGEN_TEAMS", "6"))))
 def test_nothing_goes_back(authenticated, calendar, tmp_path, seed):

@@ -148,6 +148,7 @@ def read_store(cluster: SimulatedCluster) -> dict[str, object]:
     }
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_a_forgetful_operator_gets_the_same_results(simulated, randomness, tmp_path_factory, seed):

@@ -231,6 +231,7 @@ class Life:
         self.check_snapshot()
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize("start", range(0, COUNT, CHUNK))
 def test_member_changes_under_random_faults(places: dict[int, Place], start: int) -> None:

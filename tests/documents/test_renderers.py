@@ -161,6 +161,7 @@ def some_spec(chance: random.Random, distribution: str) -> str:
     return yaml.safe_dump(spec)
 
 
+@pytest.mark.full
 @pytest.mark.programs
 @pytest.mark.parametrize("cloud_init", VERSIONS)
 def test_networks_work_except_for_reported_losses(cloud_init):

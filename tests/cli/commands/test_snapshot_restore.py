@@ -290,6 +290,7 @@ def test_a_restore_names_the_users_of_the_snapshot(simulated, tmp_path):
 READ_ONLY = ("status", "diff", "certs list", "apply --dry-run", "build --force --dry-run")
 
 
+@pytest.mark.full
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(12))
 def test_no_interruption_makes_a_restore_discard_new_writes(cluster, seed, monkeypatch):
