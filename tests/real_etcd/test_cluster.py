@@ -169,11 +169,13 @@ def hardened(etcd: str) -> str:
     """Return the example's spec with only the settings that this etcd version supports."""
     spec = yaml.safe_load(example("hardened"))
     settings = spec["etcd"]["settings"]
+    compact_hash_check = "ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED"
     if etcd == "3.4":
         del settings["ETCD_TLS_MIN_VERSION"]  # added in 3.4.25
+        del settings[compact_hash_check]
     if Version.parse(etcd).minor >= 7:
-        del settings["ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK"]
-        settings["ETCD_FEATURE_GATES"] = "InitialCorruptCheck=true"
+        del settings[compact_hash_check]
+        settings["ETCD_FEATURE_GATES"] = "CompactHashCheck=true"
     spec["secrets"] = "embed"  # only first boot copies keys from a separate disk
     return yaml.safe_dump(spec)
 
