@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -787,9 +787,10 @@ def test_running_member_is_not_removed_if_none_can_be_added(tmp_path: Path) -> N
 
 
 def test_lost_data_is_accepted_whoever_found_it(
-    place: SimulatedCluster, monkeypatch, capsys
+    place: SimulatedCluster, monkeypatch, capsys, calendar
 ) -> None:
     """Other commands report the loss too, but only `status` records it."""
+    calendar.skip(days=(NOW - datetime.now(UTC)) / timedelta(days=1))
     monkeypatch.setattr("imagegen.cli.commands.status.choose_caller", lambda *_: place.who)
     spec = place.write_spec(SPEC)
     place.etcd.state = replace(place.etcd.state, revision=50)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 import jsonschema
@@ -85,7 +86,7 @@ def test_json_matches_its_schema(name: str) -> None:
 @pytest.fixture
 def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimulatedCluster:
     """A simulated cluster that the command connects to."""
-    built = SimulatedCluster(tmp_path)
+    built = SimulatedCluster(tmp_path, now=datetime.now(UTC))
     monkeypatch.setattr("imagegen.cli.commands.status.choose_caller", lambda *_: built.who)
     return built
 

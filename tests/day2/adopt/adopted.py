@@ -83,7 +83,8 @@ class AdoptedCluster:
 
     def run(self, command: str) -> Run:
         """Run a command that does not ask the cluster."""
-        return Run(*command.replace("SPEC", str(self.path)).split(), cwd=self.folder)
+        words = command.replace("SPEC", str(self.path)).split()
+        return Run(*words, "--now", NOW.isoformat(), cwd=self.folder)
 
     def check_status(self) -> StatusReport:
         return status(self.loaded.spec, self.options.pki, clock=lambda: NOW, who=self.who)
