@@ -14,7 +14,8 @@ from tests.conftest import ROOT, require_current_bash
     ("step", "summary"), [("exit 7", "exit status 7"), ("kill $PPID", "killed")]
 )
 def test_a_run_that_ends_early_does_not_report_success(tmp_path, step, summary):
-    (tmp_path / "apt-get").write_text(f"#!/bin/sh\n{step}\nsleep 0.2\nexit 1\n")
+    # Only `update` takes the step. A run that went on would end at `install`.
+    (tmp_path / "apt-get").write_text(f'#!/bin/sh\n[ "$2" = update ] || exit 1\n{step}\n')
     (tmp_path / "apt-get").chmod(0o755)
     environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TMPDIR": str(tmp_path)}
     command = (require_current_bash(), ROOT / ".ci/run")
