@@ -64,8 +64,9 @@ def _check_pieces(pieces: Iterable[bytes], path: Path, *, source: str) -> Snapsh
     return Snapshot(path=path, size=size, sha256=digest.hexdigest())
 
 
-def read_snapshot(path: Path) -> Snapshot:
+def read_snapshot(path: Path | str) -> Snapshot:
     """Check a snapshot file."""
+    path = Path(path)
     with explain_os_errors(path), path.open("rb") as file:
         return _check_pieces(iter(partial(file.read, 1 << 20), b""), path, source=str(path))
 

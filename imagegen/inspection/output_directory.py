@@ -32,6 +32,7 @@ from imagegen.documents.output_names import (
     MONITORING,
     ROLLOUTS,
     SEED,
+    SNAPSHOT_DISC,
 )
 from imagegen.inspection.member_documents import (
     MemberDocuments,
@@ -107,6 +108,10 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
         yield create_note(
             str(directory), message, "If new machines need these files, run `imagegen build` again"
         )
+    if SNAPSHOT_DISC in list_files(manifest) and not exists(directory / SNAPSHOT_DISC):
+        deleted.add(SNAPSHOT_DISC)  # the last step of a restore, and no later build writes it again
+        hint = f"If a new member still waits for the snapshot, copy it to {guest.SNAPSHOT} there"
+        yield create_note(str(directory), f"cannot check the deleted {SNAPSHOT_DISC}", hint)
     files = {name: details for name, details in list_files(manifest).items() if name not in deleted}
     yield from _check_files(directory, files)
     members: dict[str, MemberDocuments] = {}

@@ -1,13 +1,16 @@
 """What a caller of the library gets from a build."""
 
+import shutil
 from dataclasses import replace
 
+from imagegen.base.problems import Severity
 from imagegen.documents.contents import Sources
 from imagegen.documents.member_files import render_member_files
 from imagegen.documents.templates import Templates
 from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Start
 from imagegen.inputs.snapshot import read_snapshot
+from imagegen.inspection.output_directory import check_output
 from imagegen.output.build import open_for_build, plan_build
 from imagegen.output.seeds import build_seeds
 from tests.conftest import NOW
@@ -51,3 +54,20 @@ def test_the_disk_with_a_snapshot_stays_until_the_cluster_is_replaced(tmp_path):
     assert disk.exists()
     workspace.build(new_cluster=True, force=True)
     assert not disk.exists()
+
+
+def test_check_accepts_the_deletions_that_end_a_restore(tmp_path):
+    def list_severities():
+        problems = check_output(output, now=NOW)
+        return [problem.severity for problem in problems if "snapshot.iso" in str(problem)]
+
+    workspace, output = Workspace(tmp_path), tmp_path / "out/c"
+    workspace.spec.write_text(SPEC)
+    (tmp_path / "saved.db").write_bytes(make_snapshot("key"))
+    workspace.build(new_cluster=True, start=Start(snapshot=read_snapshot(tmp_path / "saved.db")))
+    assert list_severities() == []
+    (output / "snapshot.iso").unlink()
+    shutil.rmtree(output / "members")
+    assert list_severities() == [Severity.NOTE]
+    workspace.build()
+    assert list_severities() == [Severity.NOTE]

@@ -10,7 +10,15 @@ from dataclasses import replace
 
 import pytest
 
-from imagegen import ImagegenError, Options, build_cluster, build_seeds, load_spec
+from imagegen import (
+    ImagegenError,
+    Options,
+    Start,
+    build_cluster,
+    build_seeds,
+    load_spec,
+    read_snapshot,
+)
 from tests.conftest import NOW, ROOT, TEMPLATES
 from tests.harness.simulation.client import SNAPSHOT
 from tests.helpers.command import KEY, append, spec_of
@@ -110,3 +118,24 @@ def test_a_restored_member_gets_a_new_disk_and_waits_for_its_snapshot(simulated)
     new = build_seeds(simulated.path, simulated.options).members[0]
     assert new.instance_id != old.instance_id
     assert (old.waits_for, "snapshot.iso" in new.waits_for[0]) == ((), True)
+
+
+def test_a_restore_warns_unless_it_gets_new_ids(simulated):
+    def restore(**options):
+        start = Start(snapshot=read_snapshot(str(simulated.folder / "saved.db")))
+        return build_seeds(simulated.path, replace(simulated.options, start=start, **options))
+
+    def is_warned(seeds):
+        return any("new_cluster=True" in (warning.hint or "") for warning in seeds.warnings)
+
+    (simulated.folder / "saved.db").write_bytes(SNAPSHOT)
+    simulated.imagegen("status")
+    old = build_seeds(simulated.path, simulated.options)
+    assert is_warned(restore())
+    new = restore(new_cluster=True, force=True)
+    assert not is_warned(new)
+    assert new.members[0].instance_id != old.members[0].instance_id
+    assert any(name.endswith("snapshot.iso") for name in new.members[0].isos)
+    again = restore()
+    assert not is_warned(again)
+    assert again.members == new.members
