@@ -29,6 +29,8 @@ pytestmark = pytest.mark.etcd
 
 GOOD, WRONG = "the-good-value", "the-evil-value"
 AT_START = {"ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true"}
+# Without the field's name, this would also match "stopped serving peer traffic".
+SERVES_PEERS = '"msg":"serving peer traffic"'
 RECIPE = read_section("monitoring", "Let etcd compare the data")
 FOR_3_5, FOR_NEWER = (
     yaml.safe_load(text)["etcd"] for kind, text in list_blocks(RECIPE) if kind == "yaml"
@@ -200,9 +202,9 @@ def test_a_majority_that_the_check_at_start_stops(tmp_path):
             cluster.etcdctl("put", "load", str(number))
         for name in "ac":
             cluster[name].stop()
+        starts = cluster["b"].log.count(SERVES_PEERS)
         change_value(cluster["b"])
-        listens = ("sh", "-c", "journalctl --unit=etcd | grep -c 'serving peer traffic'")
-        eventually(lambda: int(cluster["b"].run(*listens).stdout) > 1, "b answers its peers")
+        eventually(lambda: cluster["b"].log.count(SERVES_PEERS) > starts, "b answers its peers")
         for name in "ac":
             cluster[name].run("systemctl", "start", "etcd")
         output = site.type("imagegen status SPEC", "status", status=1)
