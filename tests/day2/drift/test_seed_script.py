@@ -1,8 +1,10 @@
 """A member from a seed without seed.sh gets it from `apply`."""
 
+import pytest
+
 from imagegen.documents import guest
 from tests.harness.simulation.operator import APPLY, DIFF, SSH
-from tests.helpers.command import edit
+from tests.helpers.command import append, edit
 
 
 def test_the_gap_is_reported_and_closed(simulated):
@@ -33,3 +35,12 @@ def test_apply_repairs_the_image_except_on_machines_of_other_owners(simulated):
     for server, expected in ((seeded, ["hide_seed", "keep_network"]), (existing, [])):
         assert [command[-1] for command in server.commands if command[0] == "env"] == expected
         assert not [command for command in server.commands if "restart" in command]
+
+
+@pytest.mark.parametrize("repair", ["hide_seed", "keep_network"])
+def test_a_failed_repair_of_the_image_does_not_stop_apply(simulated, repair):
+    simulated["b"].server.fails_with = frozenset({repair})
+    append(simulated.path, "etcd: {quota: 3GiB}\n")
+    assert f"warning: b: seed.sh {repair}: " in simulated.imagegen(*APPLY, *SSH)
+    assert "keep_network" in [command[-1] for command in simulated["b"].server.commands]
+    simulated.imagegen(*DIFF)
