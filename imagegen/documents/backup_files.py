@@ -92,7 +92,7 @@ def render_config(sources: Sources) -> str:
         "keep": [f"--keep-{name}={count}" for name, count in keep.items() if count],
         # Members do not create a repository in a local directory: its share may not be mounted.
         "is_local": bool(backup.directory),
-        "creates_repository": member.name == _find_creator(cluster, backup),
+        "creates_repository": member.name == find_creator(cluster, backup),
         "ca_file": "$CREDENTIALS_DIRECTORY/repository-ca" if backup.ca_file else "",
         "sftp_command": compose_sftp_command(backup, "$CREDENTIALS_DIRECTORY/ssh-key"),
         "metrics": guest.METRICS,
@@ -100,7 +100,7 @@ def render_config(sources: Sources) -> str:
     return json.dumps(config, indent=1) + "\n"
 
 
-def _find_creator(cluster: Cluster, backup: BackupSpec) -> str | None:
+def find_creator(cluster: Cluster, backup: BackupSpec) -> str | None:
     """Return the member that creates a missing repository without a request, if there is one.
 
     Two members would create two keys. A member that has joined later cannot tell a new repository
@@ -113,7 +113,7 @@ def _find_creator(cluster: Cluster, backup: BackupSpec) -> str | None:
 def note_missing_creator(cluster: Cluster) -> Iterator[Problem]:
     """Yield a note if backups start only after the user has created their repository."""
     backup = cluster.spec.backup
-    if backup and cluster.members and not _find_creator(cluster, backup):
+    if backup and cluster.members and not find_creator(cluster, backup):
         command = "restic init" if backup.directory else "imagegen backup now SPEC --ssh"
         message = "the members do not create this repository automatically"
         yield create_note("backup.repository", message, f"If it is new, create it: {command}")

@@ -6,44 +6,22 @@
 from __future__ import annotations
 
 import json
-import os
-import re
-import shutil
-import signal
-import subprocess
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
-from threading import Timer
-from typing import IO
 
-from imagegen.base.problems import ImagegenError, raise_errors
+from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
-from imagegen.documents.backup_files import GET_FILE_BACK, compose_sftp_command
-from imagegen.documents.env_file import parse_env
+from imagegen.day2.data.restic import run_restic
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.load import LoadedSpec, load_spec
 from imagegen.inputs.snapshot import Snapshot, write_snapshot
 from imagegen.live.findings.backups import BackupAges
 from imagegen.live.report import StatusReport
+from imagegen.on_member.common.restic_messages import MISSING_REPOSITORY
 
-#: Variables that would replace the spec's repository or password, or conflict with them.
-_OTHER_SETTINGS = ("RESTIC_REPOSITORY_FILE", "RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND")
-#: The variables of `environment_file` that restic gets on the operator's machine. Others could run
-#: a program, such as RESTIC_PASSWORD_COMMAND, LD_PRELOAD, or AWS_CONFIG_FILE.
-_CREDENTIALS = re.compile(
-    r"RESTIC_(REPOSITORY|PASSWORD|KEY_HINT|CACERT|TLS_CLIENT_CERT|REST_\w+|AWS_ASSUME_ROLE_\w+)"
-    r"|AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION)"
-    r"|AZURE_(ACCOUNT_\w+|CLIENT_\w+|TENANT_ID|ENDPOINT_SUFFIX)"
-    r"|GOOGLE_(PROJECT_ID|ACCESS_TOKEN|APPLICATION_CREDENTIALS)"
-    r"|(B2|OS|ST)_\w+|(?i:(https?|no)_proxy)"
-)
-_RCLONE_WITH_OPTIONS = re.compile("rclone:(:|[^:]*,)")
-#: How restic reports that it has reached the storage, and has not found a repository.
-_MISSING = re.compile(r"unable to open config file.*(does not exist|\b404 Not Found\b)")
 CLOCK_TOLERANCE = timedelta(minutes=5)  # the same value as on the members
 #: Seconds that `imagegen status` waits for the repository.
 STATUS_TIMEOUT = 15
@@ -68,11 +46,15 @@ class Backup:
 
 
 def list_backups(
-    loaded: LoadedSpec, environment: Mapping[str, str], *, timeout: float | None = None
+    loaded: LoadedSpec,
+    environment: Mapping[str, str],
+    *,
+    timeout: float | None = None,
+    complain: Callable[[str], object] | None = None,
 ) -> list[Backup]:
     """Return the backups of all clusters with this name, the newest one last."""
     arguments = ("snapshots", "--json", f"--host={loaded.spec.cluster}")
-    with _run_restic(loaded, environment, *arguments, timeout=timeout) as output:
+    with run_restic(loaded, environment, *arguments, timeout=timeout, complain=complain) as output:
         snapshots = json.load(output) or []
     for snapshot in snapshots:
         snapshot["tags"] = dict(tag.partition("=")[::2] for tag in snapshot.get("tags") or ())
@@ -112,7 +94,7 @@ def add_backup_ages(
     except ImagegenError as error:
         reason = " ".join(error.problems[0].what.split())
         # This machine need not have the directory that the members use.
-        is_missing = not section.directory and _MISSING.search(reason)
+        is_missing = not section.directory and MISSING_REPOSITORY.search(reason)
         return replace(report, backups=BackupAges(unknown="" if is_missing else reason))
     cluster_id = format_id(report.known.record.cluster_id)
     own = _sort_past([backup for backup in backups if backup.cluster_id == cluster_id], report.at)
@@ -149,6 +131,32 @@ def choose_backup(
     return chosen[-1]
 
 
+def warn_of_later_cluster(
+    chosen: Backup, backups: list[Backup], known_ids: Sequence[str], now: datetime
+) -> Iterator[Problem]:
+    """Warn if a cluster that may have replaced that of the chosen backup has a newer backup.
+
+    ``known_ids`` are the clusters that the store has described, the oldest first.
+    """
+    later_ids = {backup.cluster_id for backup in backups} - {chosen.cluster_id}
+    if chosen.cluster_id in known_ids:  # a replaced cluster may still be making backups
+        later_ids -= {*known_ids[: known_ids.index(chosen.cluster_id)]}
+    last_by_cluster = {
+        b.cluster_id: b for b in _sort_past(backups, now) if b.cluster_id in later_ids
+    }
+    newest = max((chosen, *last_by_cluster.values()), key=lambda backup: backup.created)
+    if newest is chosen:
+        return
+    message = (
+        f"is from cluster {chosen.cluster_id}, but cluster {newest.cluster_id} has the same name"
+        f" and a newer backup, of {newest.created.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+    )
+    hint = f"To get that backup, run: imagegen backup restore SPEC NEW_FILE --id {newest.id}"
+    if newest.cluster_id not in known_ids:
+        hint = f"This copy of the store may be from before a restore. {hint}"
+    yield create_warning(f"backup {chosen.id}", message, hint, kind="newer-backup")
+
+
 def _sort_past(backups: list[Backup], now: datetime) -> list[Backup]:
     """Sort backups in the order in which they were made, without those from the future.
 
@@ -159,100 +167,15 @@ def _sort_past(backups: list[Backup], now: datetime) -> list[Backup]:
 
 
 def restore_backup(
-    loaded: LoadedSpec, environment: Mapping[str, str], backup: Backup, file: Path
-) -> Snapshot:
-    """Write a backup to ``file``, which appears only once it is complete."""
-    with _run_restic(loaded, environment, "dump", backup.id, backup.path) as output:
-        pieces = iter(partial(output.read, 1 << 20), b"")
-        return write_snapshot(pieces, file, source=f"backup {backup.id}")
-
-
-def _select_credentials(environment_file: str) -> dict[str, str]:
-    variables = parse_env(environment_file)
-    return {name: value for name, value in variables.items() if _CREDENTIALS.fullmatch(name)}
-
-
-@contextmanager
-def _run_restic(
     loaded: LoadedSpec,
     environment: Mapping[str, str],
-    *arguments: str,
-    timeout: float | None = None,
-) -> Iterator[IO[bytes]]:
-    """Run restic with the spec's repository, and yield its output."""
-    section = loaded.spec.backup
-    if section is None:
-        raise ImagegenError("the spec has no `backup` section", where=str(loaded.path))
-    program = shutil.which("restic", path=environment.get("PATH"))
-    raise_errors(replace(problem, hint=GET_FILE_BACK) for problem in loaded.missing_secrets)
-    if program is None:
-        raise ImagegenError("restic is not installed", hint="install the package restic")
-    command = [program, "--no-lock", *arguments]
-    if section.ssh_key_file:
-        sftp = compose_sftp_command(section, str(loaded.path.parent / section.ssh_key_file))
-        command += ["-o", f"sftp.command={sftp}"]
-    if section.ca_file:
-        command += ["--cacert", str(loaded.path.parent / section.ca_file)]
-    # The password is not on the command line, which other users can see.
-    settings = {
-        **environment,
-        "RESTIC_REPOSITORY": section.repository,
-        "RESTIC_PASSWORD": loaded.backup_secrets["password_file"].strip(),
-        **dict.fromkeys(_OTHER_SETTINGS, ""),
-        **_select_credentials(loaded.backup_secrets.get("environment_file", "")),
-    }
-    if _RCLONE_WITH_OPTIONS.match(settings["RESTIC_REPOSITORY"]):
-        message = (
-            "contains rclone options, which are not allowed because they can run programs on this"
-            " machine"
-        )
-        hint = (
-            "define the remote with `rclone config`, and set the repository to rclone:REMOTE:PATH"
-        )
-        raise ImagegenError(message, where="backup.repository", hint=hint)
-    with (
-        subprocess.Popen(  # noqa: S603 - with values from the spec
-            command,
-            env=settings,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            start_new_session=bool(timeout),
-        ) as process,
-        _limit_time(process, timeout),
-    ):
-        assert process.stdout  # tells mypy that this is a pipe
-        assert process.stderr
-        failure = None
-        try:
-            yield process.stdout
-        except (ImagegenError, ValueError) as error:  # caused by incomplete output
-            failure = error
-        process.stdout.close()
-        message = process.stderr.read().decode(errors="replace").strip()
-        lines = message.splitlines()
-        if lines and lines[-1].startswith("{"):  # restic 0.18 prints errors as JSON
-            message = "\n".join((*lines[:-1], json.loads(lines[-1])["message"]))
-        if process.wait() > 0:
-            raise ImagegenError(f"restic failed: {message}", where=section.repository) from None
-        if timeout and process.returncode == -signal.SIGKILL:
-            message = f"restic did not respond within {timeout:.0f} s"
-            raise ImagegenError(message, where=section.repository) from None
-        if failure:
-            raise failure
-
-
-@contextmanager
-def _limit_time(process: subprocess.Popen[bytes], seconds: float | None) -> Iterator[None]:
-    """Kill a process and its ssh after this time. The process must have its own session."""
-
-    def kill() -> None:
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-
-    timer = Timer(seconds or 0, kill)
-    if seconds:
-        timer.start()
-    try:
-        yield
-    finally:
-        timer.cancel()
+    backup: Backup,
+    file: Path,
+    *,
+    complain: Callable[[str], object] | None = None,
+) -> Snapshot:
+    """Write a backup to ``file``, which appears only once it is complete."""
+    arguments = ("dump", backup.id, backup.path)
+    with run_restic(loaded, environment, *arguments, complain=complain) as output:
+        pieces = iter(partial(output.read, 1 << 20), b"")
+        return write_snapshot(pieces, file, source=f"backup {backup.id}")

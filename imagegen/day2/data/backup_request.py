@@ -6,6 +6,7 @@ from imagegen.base.problems import ImagegenError, Problem, ProblemsError
 from imagegen.day2.rollout.events import Progress
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import guest
+from imagegen.documents.backup_files import find_creator
 from imagegen.live.access.ssh_errors import SshError
 
 #: The programs of imagegen 0.2.0 would take any argument for `publish`.
@@ -20,8 +21,9 @@ _NEVER_SEEN = "repository: it does not exist yet"
 
 
 def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
-    """Ask one member after another, the leader last, until one has made a backup.
+    """Ask one member after another until one has made a backup.
 
+    The member that may create the repository comes first. Among the others, the leader comes last.
     With ``start_over`` all members are asked, because each of them remembers the lost backups.
     If no member has ever seen the repository, one of them creates it.
     """
@@ -33,7 +35,9 @@ def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
         hint = "Save a snapshot instead: imagegen snapshot save SPEC FILE"
         raise ImagegenError(message, where=cluster.name, hint=hint)
     problems = []
-    for name in rollout.probe().put_leader_last(member.name for member in cluster.members):
+    creator = find_creator(cluster, cluster.spec.backup)
+    names = rollout.probe().put_leader_last(member.name for member in cluster.members)
+    for name in sorted(names, key=lambda name: name != creator):
         if problem := _ask_member(rollout, name, "start-over" if start_over else "now"):
             problems.append(problem)
         elif not start_over:
@@ -52,7 +56,8 @@ def _ask_member(rollout: Rollout, name: str, request: str) -> Problem | None:
     def say(line: str) -> None:
         if line:
             lines.append(line)
-            rollout.report(name, line)
+            # The rest of this result names the command that is running.
+            rollout.report(name, _NEVER_SEEN if line.startswith(_NEVER_SEEN) else line)
 
     rollout.report(name, "connecting")
     try:

@@ -8,6 +8,9 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+from imagegen.on_member.common.restic_messages import hide_secrets
+from imagegen.on_member.common.system import get_last_line
+
 #: The reasons in the metrics. They have the exit statuses from 10 on, so add new ones at the end.
 FAILURES = ("repository", "etcd", "disk", "backup", "proof", "gone", "damaged", "data", "retention")
 
@@ -25,12 +28,17 @@ def run_tool(failure: str, *command: str, **options: Any) -> str:
     options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "timeout": 120} | options
     try:
         done = subprocess.run(command, text=True, check=False, **options)
-    except (FileNotFoundError, subprocess.TimeoutExpired) as problem:
+        if not done.returncode:
+            return str(done.stdout)
+        message = done.stderr
+    except FileNotFoundError as problem:
         raise BackupError(failure, problem) from None
-    if done.returncode:
-        # On one line, because `backup now` reports the last line, and restic's first has the cause.
-        raise BackupError(failure, f"{command[0]}: {' '.join(done.stderr.split())}")
-    return str(done.stdout)
+    except subprocess.TimeoutExpired as problem:
+        complaints = (problem.stderr or b"").decode(errors="replace")
+        message = f"timed out: {get_last_line(complaints)}"
+    # On one line, because `backup now` reports the last line, and restic's first has the cause.
+    message = " ".join(hide_secrets(message, os.environ).split())
+    raise BackupError(failure, f"{command[0]}: {message}")
 
 
 def get_etcd_environment() -> dict[str, str]:

@@ -19,10 +19,12 @@ from imagegen.day2.data.backup import (
     choose_backup,
     list_backups,
     restore_backup,
+    warn_of_later_cluster,
 )
 from imagegen.inputs.load import LoadedSpec, load_spec
 from tests.conftest import NOW
 from tests.harness.simulation.client import SNAPSHOT
+from tests.helpers.command import Run
 from tests.live.builders import SPEC, build_cluster, build_report
 
 
@@ -104,7 +106,12 @@ def test_each_backup_is_listed_with_its_own_proof(tmp_path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("reason", "is_warning"), [("<config/> does not exist", True), ("connection refused", False)]
+    ("reason", "is_warning"),
+    [
+        ("<config/> does not exist", True),
+        ("connection refused", False),
+        ("The AWS Access Key Id you provided does not exist in our records.", False),
+    ],
 )
 def test_status_warns_only_of_a_repository_that_is_missing(reason, is_warning, tmp_path) -> None:
     script = f"echo 'Fatal: unable to open config file: {reason}' >&2; exit 1"
@@ -134,3 +141,37 @@ def test_status_has_the_ages_of_this_clusters_backups(tmp_path, monkeypatch):
 def test_a_restic_that_hangs_is_killed(tmp_path):
     with pytest.raises(ImagegenError, match="did not respond"):
         list_backups(*_install_restic(tmp_path, "sleep 30"), timeout=0.05)
+
+
+def test_a_time_out_has_the_last_message(tmp_path):
+    script = "printf 'first\\nwrong signature\\n' >&2; kill -KILL $$"  # as the limit does
+    with pytest.raises(ImagegenError, match="did not respond within 60 s: wrong signature"):
+        list_backups(*_install_restic(tmp_path, script), timeout=60)
+
+
+def test_a_complaint_arrives_while_restic_is_running(tmp_path):
+    script = "echo 'no: correct horse' >&2; until [ -e seen ]; do sleep 0.01; done; echo '[]'"
+    seen = tmp_path / "seen"
+    assert not list_backups(
+        *_install_restic(tmp_path, script), timeout=60, complain=seen.write_text
+    )
+    assert seen.read_text() == "no: ***"
+
+
+def test_the_command_prints_each_message_once(tmp_path):
+    script = "printf 'retrying: first\\nretrying: second\\nFatal: last\\n{\\n' >&2; exit 1"
+    _, environment = _install_restic(tmp_path, script)
+    run = Run("backup", "list", cwd=tmp_path, env=environment)
+    assert run.status == 1
+    assert [run.err.count(word) for word in (": first", "second", "last", "Ctrl-C")] == [1] * 4
+
+
+@pytest.mark.parametrize(
+    ("known_ids", "hours", "warns"),
+    [("a", -1, True), ("ab", -1, True), ("ba", -1, False), ("a", -3, False), ("a", 1, False)],
+    ids=["old store", "restored since", "replaced cluster", "older backup", "wrong clock"],
+)
+def test_a_newer_backup_of_a_later_cluster_is_named(known_ids, hours, warns):
+    backups = [_make_backup("own", -2), _make_backup("other", hours, cluster_id="b")]
+    warnings = warn_of_later_cluster(backups[0], backups, list(known_ids), NOW)
+    assert [item.hint.rpartition("--id ")[2] for item in warnings] == (["other"] if warns else [])

@@ -19,6 +19,7 @@ from tests.live.builders import SPEC
 RELEASED_NEW = (
     "repository: it does not exist yet; to create it, run: imagegen backup now SPEC --ssh"
 )
+WITH_BACKUP = f"{SPEC}backup: {{repository: 'rest:http://b/', password_file: word}}\n"
 GONE = "gone: the repository is gone"
 
 
@@ -27,7 +28,7 @@ def test_who_creates_the_repository(last_answer, creations, tmp_path):
     todays_program = BackupRun({"is_local": False, "cluster_id": "1"}, tmp_path, Mock(read_id=str))
     with pytest.raises(BackupError) as new:
         todays_program.open_repository(may_create=False)
-    cluster = make_cluster(f"{SPEC}backup: {{repository: 'rest:http://b/', password_file: word}}\n")
+    cluster = make_cluster(WITH_BACKUP)
     names, requests = [member.name for member in cluster.members], []
 
     def create_host(answer: str) -> SimpleNamespace:
@@ -56,6 +57,14 @@ def test_one_backup_is_enough_but_all_members_must_start_over(start_over, asked)
     rollout = Mock(
         hosts=dict.fromkeys("abc", host), probe=lambda: ClusterState(cluster_id=1, probes=())
     )
-    rollout.expected.cluster.members = make_cluster(SPEC).members
+    rollout.expected.cluster = make_cluster(WITH_BACKUP)
     request_backup(rollout, start_over=start_over)
     assert host.run.call_count == asked
+
+
+def test_the_member_that_creates_the_repository_is_asked_first_even_as_the_leader():
+    rollout = Mock(hosts={name: Mock(**{"run.return_value": 0}) for name in "abc"})
+    rollout.expected.cluster = make_cluster(WITH_BACKUP)
+    rollout.probe().put_leader_last.return_value = ["b", "c", "a"]
+    request_backup(rollout)
+    assert [name for name, host in rollout.hosts.items() if host.run.called] == ["a"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -120,3 +121,43 @@ def test_the_last_line_of_an_error_has_its_cause(install):
     with pytest.raises(BackupError) as caught:
         Repository(CONFIG).read_id()
     assert "denied" in str(caught.value).splitlines()[-1]
+
+
+def time_out(monkeypatch, *complaints: str) -> list[float]:
+    """Let restic time out once for each complaint, and then succeed. Return the limits."""
+    limits = []
+
+    def run(command, timeout, **_):
+        limits.append(timeout)
+        if len(limits) > len(complaints):
+            return subprocess.CompletedProcess(command, 0, '{"id": "r"}')
+        stderr = complaints[len(limits) - 1].encode() or None
+        raise subprocess.TimeoutExpired(command, timeout, stderr=stderr)
+
+    monkeypatch.setattr(subprocess, "run", run)
+    return limits
+
+
+RETRY = "Stat(<config/>) returned error, retrying after 1.2s: "
+
+
+def test_a_time_out_has_the_last_complaint_without_secrets(monkeypatch):
+    monkeypatch.setenv("AZURE_ACCOUNT_SAS", "sig=staple")
+    limits = time_out(monkeypatch, f"{RETRY}earlier\n{RETRY}GET /?sig=staple: denied\n")
+    with pytest.raises(BackupError, match=r"timed out: .*/\?\*\*\*: denied$"):
+        Repository(CONFIG).read_id()
+    assert sum(limits) < 60
+
+
+def test_a_missing_bucket_is_recognized_while_restic_retries(monkeypatch):
+    time_out(monkeypatch, f"{RETRY}Stat: The specified bucket does not exist\n")
+    assert Repository(CONFIG).read_id() == ""
+
+
+@pytest.mark.parametrize("message", ["", "subprocess ssh: Welcome\n"])
+def test_a_slow_server_gets_the_whole_time_and_is_never_missing(monkeypatch, message):
+    limits = time_out(monkeypatch, message)
+    assert (Repository(CONFIG).read_id(), limits[-1]) == ("r", 120)
+    time_out(monkeypatch, message, message)
+    with pytest.raises(BackupError, match="timed out"):
+        Repository(CONFIG).read_id()
