@@ -314,6 +314,10 @@ def format_key_removal(build: Build) -> str:
         if (text := target.get_removal(secrets))
     }
     delete = f"the files that contain private keys: {', '.join(_list_key_files(build))}."
+    start = build.options.start
+    if start and start.snapshot.fits_a_disc:
+        disc = build.format_path(SNAPSHOT_DISC)
+        delete += f"{LINE}Also detach and delete {disc} and its copies, which contain your data."
     if not instructions:
         return f"Once etcd is healthy, delete {delete}"
     first = "Once etcd is healthy, remove the private keys from the platform."

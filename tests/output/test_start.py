@@ -1,7 +1,10 @@
 """The revision with which a cluster starts from a snapshot."""
 
+from dataclasses import replace
+
 import pytest
 
+from imagegen import ImagegenError, prepare
 from imagegen.inputs.load import load_spec
 from imagegen.output.session import Session
 from imagegen.output.start import choose_start
@@ -31,3 +34,13 @@ def test_kubernetes_must_not_see_a_lower_revision(
     chosen = choose_start(session, snapshot, option, running_revision=running)
     assert chosen.start.bump_revision == bump
     assert [rollback in problem.what for problem in chosen.problems] == ([True] if rollback else [])
+
+
+def test_plain_members_cannot_be_prepared_for_a_snapshot(tmp_path):
+    workspace, snapshot = Workspace(tmp_path), tmp_path / "snapshot.db"
+    workspace.spec.write_text(f"{SPEC}first_boot: plain\n")
+    snapshot.write_bytes(make_snapshot("revision 2"))
+    loaded = load_spec(workspace.spec, now=NOW)
+    start = choose_start(Session(loaded, workspace.options), snapshot, None).start
+    with pytest.raises(ImagegenError, match="--from-snapshot"):
+        prepare(loaded, replace(workspace.options, start=start, new_cluster=True, force=True))

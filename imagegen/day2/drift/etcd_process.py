@@ -72,11 +72,11 @@ def _judge_setting(pair: MemberPair, name: str) -> tuple[DifferenceKind, str]:
 def _advise_on_identity(pair: MemberPair, name: str) -> str:
     """Return the remedy for a name, a peer URL or a directory. It depends on what was edited."""
     saved, etcd = pair.state.settings.get(name, ""), pair.state.report["etcd"]
+    delivered = pair.received.settings.get(name, Item())
     if not etcd:
-        return _FIND_CAUSE
+        return _REVERT_SPEC if saved in delivered.possible_values else _FIND_CAUSE
     if (running := etcd["settings"].get(name, "")) != saved:
         return suggest_undoing(name, running)
-    delivered = pair.received.settings.get(name, Item())
     is_seed_known = bool(pair.received.settings.get("ETCD_NAME", Item()).value)
     if saved in delivered.possible_values or not is_seed_known:
         return _REVERT_SPEC

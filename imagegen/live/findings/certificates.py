@@ -222,7 +222,7 @@ def _suggest_remedy(context: FindingContext, port: _Port, *, is_confirmed: bool)
     renew = give_advice(Advice.RENEW, evidence, renewal=renewal, otherwise=CHECK_STORE)
     if is_store_ca and port.stored:
         return give_advice(Advice.BRING, evidence, otherwise=renew)
-    return give_advice(Advice.PLACE, evidence, name=port.probe.name, otherwise=renew)
+    return give_advice(Advice.PLACE, evidence, otherwise=renew)
 
 
 def _suggest_renewal(context: FindingContext, port: _Port) -> str:

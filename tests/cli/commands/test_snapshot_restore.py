@@ -451,3 +451,24 @@ def test_a_member_without_a_name_is_shown_by_its_address(cluster):
     output = cluster.imagegen(*RESTORE, "--dry-run")
     assert " a, c, https://192.0.2.2:2380" in output
     assert "are not in" not in output
+
+
+def test_the_refusal_of_another_directory_has_the_way_out(cluster):
+    append(cluster.path, "data_disk: {device: /dev/sdb}\n")
+    for name in cluster.names:
+        cluster.stop(name)
+    refusal = operator.refuse(cluster, *RESTORE, *SSH, kind="other-directory")
+    assert "/var/lib/etcd on the member, but /var/lib/etcd/data in the spec" in refusal
+    assert "new-machines" not in refusal
+    assert "change the spec back" in cluster.imagegen("diff", "--ssh")
+    append(cluster["b"].server.locate(guest.ETCD_DEFAULTS), "ETCD_DATA_DIR=/var/lib/etcd/data\n")
+    assert "new-machines" in operator.refuse(cluster, *RESTORE, *SSH)
+
+
+def test_both_kinds_of_restore_end_with_a_backup(cluster):
+    operator.add_backups(cluster)
+    assert "imagegen backup now" in cluster.imagegen(*RESTORE, "--yes")
+    options = ("--from-snapshot", "saved.db", "--new-cluster", "--force", "--offline")
+    steps = cluster.imagegen("build", *options)
+    assert "imagegen backup now" in steps
+    assert "delete out/made/snapshot.iso" in steps

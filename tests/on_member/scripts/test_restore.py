@@ -16,7 +16,7 @@ from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.scripts import run_script
 from tests.harness.simulation.wal import encode_wal
-from tests.helpers.command import tree
+from tests.helpers.command import append, edit, tree
 
 
 @pytest.fixture
@@ -207,3 +207,36 @@ def test_the_data_directory_belongs_to_root_while_root_writes_there(cluster, mon
     monkeypatch.setattr("tests.harness.simulation.scripts._ignore", record_owner)
     monkeypatch.setattr(SimulatedMachine, "_restore", check_and_restore)
     cluster.run_scripts("restore", order="b")
+
+
+@pytest.mark.parametrize(
+    ("setting", "values"),
+    [
+        (
+            "etcd: {wal_directory: /var/lib/etcd/wal}",
+            "not set on the member, but /var/lib/etcd/wal",
+        ),
+        ("data_disk: {device: /dev/sdb}", "/var/lib/etcd on the member, but /var/lib/etcd/data"),
+    ],
+)
+def test_other_directories_are_refused_until_the_spec_has_the_members(simulated, setting, values):
+    old_data = tree(simulated["b"].data)
+    append(simulated.path, setting)
+    check_refused(write_scripts(simulated), values)
+    edit(simulated.path, setting, "")
+    write_scripts(simulated).run_scripts("restore", order="b")
+    check_restored(simulated, old_data)
+
+
+def test_another_name_of_the_same_directory_is_accepted(simulated):
+    old_data = tree(simulated["b"].data)
+    simulated["b"].data.with_name("link").symlink_to("etcd")
+    append(simulated.path, "etcd: {data_directory: /var/lib/link}")
+    write_scripts(simulated).run_scripts("restore", order="b")
+    check_restored(simulated, old_data)
+
+
+def test_unknown_directories_do_not_prevent_a_restore(cluster, monkeypatch):
+    monkeypatch.setattr("imagegen.on_member.scripts.restore.read_present_settings", lambda *_: {})
+    cluster.run_scripts("restore", order="b")
+    assert cluster["b"].database == SNAPSHOT
