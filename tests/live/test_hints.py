@@ -103,6 +103,7 @@ def test_every_repair_of_a_member_works(name: str, tmp_path: Path) -> None:
         "Set ETCD_INITIAL_CLUSTER_TOKEN to x. Then run imagegen member replace SPEC a",
         "Change it back on the member",
         "Repeat the revocation",
+        "Delete /var/lib/etcd, and run `imagegen apply SPEC --ssh`",
     ],
 )
 def test_the_operator_fails_on_a_repair_that_it_cannot_read(hint: str) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.live.hints.operator import DIFF, Finding, Operator, read_findings
-from tests.live.hints.steps import RefusedError, read_steps, take_steps
+from tests.live.hints.steps import RefusedError, list_ways, read_steps, take_steps
 
 #: Commands that only look or save data do not count.
 MAX_COMMANDS = 7
@@ -63,5 +63,6 @@ def select_different(findings: list[Finding]) -> list[Finding]:
     """Return one finding for each repair, because several members and commands print the same."""
     repairs: dict[tuple[str, ...], Finding] = {}
     for finding in findings:
-        repairs.setdefault(tuple(step[0] for step in read_steps(finding.hint)), finding)
+        for way in list_ways(finding):
+            repairs.setdefault(tuple(step[0] for step in read_steps(way.hint)), way)
     return list(repairs.values())

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 from enum import Enum, auto
+from itertools import pairwise
 
 from imagegen.etcd.destructive_advice import Evidence
-from tests.docs.pages import list_shell_lines, read_section
+from imagegen.store.store import Store
+from tests.docs.pages import list_inline_code, list_shell_lines, read_section
 from tests.documents.rendered import files_in
 from tests.helpers.command import append
 from tests.helpers.releases import install_section
@@ -20,7 +23,7 @@ _ALTERNATIVE = re.compile(
     r"(?:To undo it|To continue without|To keep the|To convert|Without SSH|Otherwise|Until"
     r"|To replace it anyway)\b"
 )
-#: An instruction that changes something. Its sentence must have a known step.
+#: An instruction that changes something. Each one must belong to a known step.
 _CHANGE = re.compile(
     r"(?i)(?:^|, |: |\b(?:then|first|and|or|so) )"
     r"(?:add(?! --ssh)|attach|boot(?! is)|change|copy|correct|delete"
@@ -52,9 +55,20 @@ def read_steps(hint: str) -> list[re.Match[str]]:
     steps = []
     for sentence in re.split(r"(?<=\.)\s+", text):
         found = [match for pattern in _STEPS for match in pattern.finditer(sentence)]
-        assert found or not _CHANGE.search(sentence), f"cannot read {sentence!r} in: {hint}"
+        starts = [change.start() for change in _CHANGE.finditer(sentence)]
+        for start, end in pairwise((*starts, len(sentence))):
+            is_known = any(match.start() < end and match.end() > start for match in found)
+            assert is_known, f"cannot read {sentence[start:end]!r} in: {hint}"
         steps += sorted(found, key=re.Match.start)
     return steps
+
+
+def list_ways(finding: Finding) -> Iterator[Finding]:
+    """Yield a finding, and once more with the part of its hint for an operator without SSH."""
+    yield finding
+    if by_hand := finding.hint.partition("Without SSH, ")[2]:
+        assert read_steps(by_hand), f"cannot read {by_hand!r}"
+        yield replace(finding, hint=by_hand)
 
 
 def take_steps(operator: Operator, finding: Finding) -> None:
@@ -128,6 +142,14 @@ def _build_from_survivor(operator, _, match):
     lines = list_shell_lines(read_section("restore", "New machines"))
     [build] = (line for line in lines if line.startswith("imagegen build"))
     _run(operator, re.sub(r"\S+\.db", "FILE", build.removeprefix("imagegen ")))
+
+
+@_step(r"`imagegen docs certificates a-member-with-an-old-crl`")
+def _revoke_again(operator, *_):
+    section = read_section("certificates", "A member with an old CRL")
+    command = list_inline_code(section.partition("Without SSH")[2])[0].removeprefix("imagegen ")
+    serial = min(Store(operator.cluster.pki, "life").load_existing().pki.revoked)
+    _run(operator, fill_in(command.replace("NUMBER", f"{serial:x}")))
 
 
 @_step(
