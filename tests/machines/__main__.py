@@ -39,6 +39,7 @@ from .life import LIFE, restored
 from .own_template import OWN_TEMPLATES
 from .red_hat import RED_HAT
 from .report import Report, Trial
+from .restores import RESTORES
 from .reuse import REUSES
 from .scenario import SCENARIOS as ARRIVALS
 from .sites import SITES
@@ -57,6 +58,7 @@ WITH_OWN_GUEST = (
     | OWN_TEMPLATES
     | CAUSES
     | REUSES
+    | RESTORES
     | DETACHED_SEEDS
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST

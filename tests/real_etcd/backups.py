@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
+from datetime import datetime, timedelta
 from pathlib import Path
 
 from tests.conftest import require_program
@@ -31,23 +32,23 @@ SERVER = "rest:http://192.0.2.1:8000/"
 
 
 @contextmanager
-def running(backup: str, folder: Path) -> Iterator[NamespaceCluster]:
-    """Form a cluster with the packages of Debian 12, next to a REST server that only appends."""
+def running(backup: str, folder: Path, restic: str = "0.14") -> Iterator[NamespaceCluster]:
+    """Form a cluster with the etcd of Debian 12, next to a REST server that only appends."""
     (folder / "restic-password").write_text("correct horse\n")
     spec = spec_of_debian(12) + backup
-    with booted(spec, "3.4", folder, offer_packages(folder), Packaged) as cluster:
+    with booted(spec, "3.4", folder, offer_packages(folder, restic), Packaged) as cluster:
         for member in cluster.members:
             (member.folder / METRICS).mkdir(parents=True)
         with serving_backups(cluster, folder):
             yield cluster
 
 
-def offer_packages(folder: Path) -> Path:
-    """Return a new directory for a web server, with etcd and restic of Debian 12."""
+def offer_packages(folder: Path, restic: str = "0.14", etcd: str = "3.4") -> Path:
+    """Return a new directory for a web server, with Debian's packages of these versions."""
     (served := folder / "served").mkdir()
-    programs = Path(require_program("restic-0.14")).resolve().parents[2]
-    [restic] = programs.glob("packages/restic_*.deb")
-    offer(served, package("3.4"), package("3.4", "etcd-client"), restic)
+    programs = Path(require_program(f"restic-{restic}")).resolve().parents[2]
+    [restic_package] = programs.glob("packages/restic_*.deb")
+    offer(served, package(etcd), package(etcd, "etcd-client"), restic_package)
     return served
 
 
@@ -78,6 +79,20 @@ def make_due(member: Member) -> None:
     """Let each run make a backup."""
     settings = member.folder / "etc/imagegen/backup.json"
     settings.write_text(settings.read_text().replace('"every": 3600', '"every": 1'))
+
+
+def list_backup_ids(cluster: NamespaceCluster) -> list[str]:
+    """Return the first column of `backup list`."""
+    _, *rows = imagegen(cluster, "backup", "list", "cluster.yaml").splitlines()
+    return [row.split()[0] for row in rows]
+
+
+def compose_old_backup(cluster: NamespaceCluster, days: int) -> tuple[str, ...]:
+    """Return restic's arguments for a backup of this age, whose content is standard input."""
+    tags = f"cluster-id={cluster.manifest['cluster_id']},revisions=1-1,member=old,size=1"
+    made = f"{datetime.now() - timedelta(days=days):%Y-%m-%d %H:%M:%S}"
+    path = "--stdin-filename=/var/lib/imagegen-backup/work/etcd.db"
+    return "backup", f"--tag={tags}", "--host=small", f"--time={made}", "--stdin", path
 
 
 def imagegen(cluster: NamespaceCluster, *arguments: str) -> str:

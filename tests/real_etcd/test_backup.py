@@ -23,6 +23,7 @@ from tests.real_etcd.backups import (
     BACKUP,
     SERVER,
     back_up,
+    compose_old_backup,
     follow_set_up,
     imagegen,
     make_due,
@@ -113,28 +114,6 @@ def test_backups_over_sftp(tmp_path: Path) -> None:
             made = back_up(cluster.members[0])
         assert (made["reason"], float(made["proven_keys"])) == ("", 0)
         assert (served / "restic/config").exists()
-
-
-def test_backups_to_s3(tmp_path: Path) -> None:
-    """restic creates the bucket, with the key from the environment file."""
-    for folder in ("buckets", "metadata"):
-        (tmp_path / folder).mkdir()
-    (tmp_path / "s3.env").write_text(
-        "AWS_ACCESS_KEY_ID=etcd\nAWS_SECRET_ACCESS_KEY=battery staple\n"
-    )
-    backup = BACKUP.replace("REPOSITORY", "s3:http://192.0.2.1:7070/etcd-backups")
-    server = (
-        *("env", "ROOT_ACCESS_KEY=etcd", "ROOT_SECRET_KEY=battery staple"),
-        *(require_program("versitygw"), "--port=192.0.2.1:7070"),
-        *("posix", f"--sidecar={tmp_path}/metadata", f"{tmp_path}/buckets"),
-    )
-    with running(f"{backup}  environment_file: s3.env\n", tmp_path) as cluster:
-        with cluster.operator.while_running(*server):
-            made = back_up(cluster.members[0])
-            seen = back_up(cluster.members[1])
-        assert (made["reason"], float(made["proven_keys"])) == ("", 0)
-        assert seen["last_success_timestamp_seconds"] == made["last_success_timestamp_seconds"]
-        assert (tmp_path / "buckets/etcd-backups/config").exists()
 
 
 def expire(certificate: Path, pki: Path) -> None:
@@ -239,6 +218,10 @@ def test_running_members_get_and_lose_backups(tmp_path: Path) -> None:
         assert first.run(*restic, "init").returncode == 0
         other = ("--tag=cluster-id=f", "--host=small", "--stdin")
         assert first.run(*restic, "backup", *other, stdin="of another cluster").returncode == 0
+        for days in (3, 2):
+            assert (
+                first.run(*restic, *compose_old_backup(cluster, days), stdin="old").returncode == 0
+            )
         first.run("chown", "-R", "backup", "/opt/backups")
         make_due(first)
         for _ in range(2):

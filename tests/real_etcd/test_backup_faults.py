@@ -19,7 +19,16 @@ from tests.harness.namespaces.machine import Member
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.versions import NEWEST_3_5
 from tests.harness.waiting import eventually
-from tests.real_etcd.backups import BACKUP, back_up, imagegen, make_due, running
+from tests.helpers.s3_server import create_server_certificate
+from tests.real_etcd.backups import (
+    BACKUP,
+    back_up,
+    compose_old_backup,
+    imagegen,
+    list_backup_ids,
+    make_due,
+    running,
+)
 
 pytestmark = [pytest.mark.etcd, pytest.mark.xdist_group("backup-faults")]
 
@@ -46,6 +55,13 @@ class Storage:
         tags = {item["short_id"]: ",".join(item["tags"]) for item in json.loads(listing)}
         return {key: "".join(re.findall(r"proof-of=(\w+)", text)) for key, text in tags.items()}
 
+    def add_old_backup(self) -> str:
+        """Add a backup that `keep` does not keep, and return its ID."""
+        before, command = self.list_ids(), self.restic(*compose_old_backup(self.cluster, days=2))
+        subprocess.run(command, input=b"old", check=True, capture_output=True)
+        [added] = self.list_ids().keys() - before
+        return added
+
     def forget_proofs(self) -> None:
         """Make a test due, as after a week."""
         proofs = [key for key, backup in self.list_ids().items() if backup]
@@ -55,17 +71,14 @@ class Storage:
 @pytest.fixture(scope="module")
 def storage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Storage]:
     folder = tmp_path_factory.mktemp("faults")
-    pair = ("-keyout", folder / "server-key.pem", "-out", folder / "server.pem")
-    names = ("-subj", "/CN=backups", "-addext", "subjectAltName=IP:192.0.2.1")
-    new = ("req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256")
-    subprocess.run(("openssl", *new, *names, *pair), check=True, capture_output=True)
+    certificate, key = create_server_certificate(folder, "192.0.2.1")
     (folder / "restic.env").write_text(ENVIRONMENT)
     spec = BACKUP.replace("REPOSITORY", REPOSITORY) + (
         "  keep: {hourly: 1}\n  ca_file: server.pem\n  environment_file: restic.env\n"
     )
     server = (
         *(require_program("rest-server"), "--no-auth", f"--listen={ADDRESS}", "--tls"),
-        *(f"--tls-cert={pair[3]}", f"--tls-key={pair[1]}", f"--path={folder}/storage"),
+        *(f"--tls-cert={certificate}", f"--tls-key={key}", f"--path={folder}/storage"),
     )
     with running(spec, folder) as cluster, cluster.operator.while_running(*server):
         cluster.etcdctl("put", "/app/setting", "kept")
@@ -82,11 +95,13 @@ def read_log(member: Member) -> str:
 def test_retention_keeps_the_proven_backup_and_reports_a_lock(storage: Storage) -> None:
     first, second, _ = storage.cluster.members
     [proven] = filter(None, storage.list_ids().values())
+    old = storage.add_old_backup()
     for _ in range(2):
         assert back_up(first)["reason"] == ""
-    assert proven in storage.list_ids()
-    assert len(storage.list_ids()) <= 4  # with its proof, the newest, and one of the last hour
+    assert {proven, old} & storage.list_ids().keys() == {proven}
+    assert len(storage.list_ids()) == 4  # with its proof, and both recent backups
 
+    storage.add_old_backup()
     locks = storage.path / "locks"
     reader = storage.restic("backup", "--stdin", "--tag=other")
     with storage.cluster.operator.while_running("sh", "-c", 'sleep infinity | "$@"', "sh", *reader):
@@ -118,8 +133,9 @@ def test_a_backup_on_demand_and_its_age(storage: Storage) -> None:
 
 def test_one_key_comes_back_as_the_page_describes(storage: Storage) -> None:
     commands = list(list_shell_lines(read_section("restore", "Get one key back")))
+    newest = list_backup_ids(storage.cluster)[-1]
     storage.cluster.etcdctl("del", "/app/setting")
-    imagegen(storage.cluster, *commands[0].split()[1:])
+    imagegen(storage.cluster, *commands[0].replace("ID", newest).split()[1:])
     programs = storage.folder / "programs"
     programs.mkdir()
     for name in ("etcd", "etcdctl", "etcdutl"):

@@ -19,6 +19,7 @@ from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Packaged
 from tests.harness.versions import NEWEST_3_5
+from tests.real_etcd.backups import list_backup_ids
 
 from .recovery import format_spec
 from .typist import Typist
@@ -65,11 +66,14 @@ def test_the_page(tmp_path: Path) -> None:
         assert "saved a backup" in typist.follow(sections.pop("Set up"))
         typist.follow(sections.pop("Save one snapshot"))
         assert b"/app/setting" in (tmp_path / "snapshot.db").read_bytes()
-        assert "yes, 1 key" in typist.follow(read_section("restore", "Get a backup"))
+        choice = ("--id ID", f"--id {list_backup_ids(cluster)[-1]}")
+        assert "yes, 1 key" in typist.follow(
+            read_section("restore", "Get a backup").replace(*choice)
+        )
         assert b"/app/setting" in (tmp_path / "demo.db").read_bytes()
 
         cluster.etcdctl("del", "/app/setting")
-        typist.follow(read_section("restore", "Get one key back"))
+        typist.follow(read_section("restore", "Get one key back").replace(*choice))
         assert cluster.etcdctl("get", "/app/setting", "--print-value-only") == "kept"
 
         damaged, lost = sections.pop("A damaged or lost repository").split("With the reason `gone`")
