@@ -55,7 +55,12 @@ def read_steps(hint: str) -> list[re.Match[str]]:
     steps = []
     for sentence in re.split(r"(?<=\.)\s+", text):
         found = [match for pattern in _STEPS for match in pattern.finditer(sentence)]
-        starts = [change.start() for change in _CHANGE.finditer(sentence)]
+        # After a colon or "or", a later instruction only explains or replaces the one before it.
+        starts = [
+            change.start()
+            for index, change in enumerate(_CHANGE.finditer(sentence))
+            if index == 0 or not change[0].startswith((": ", "or "))
+        ]
         for start, end in pairwise((*starts, len(sentence))):
             is_known = any(match.start() < end and match.end() > start for match in found)
             assert is_known, f"cannot read {sentence[start:end]!r} in: {hint}"
@@ -124,6 +129,7 @@ def _repeat(operator, finding, _):
 @_step(
     r"Restore quorum first|[Ff]irst (fix|correct) the|start a new cluster\.|Do not "
     r"|If the members' addresses have changed|If you meant to remove|Correct https:"
+    r"|run the generated script"  # the operator runs scripts together with their command
 )
 def _continue_elsewhere(*_):
     """Do nothing. The step is in another sentence or hint, or is for another situation."""
