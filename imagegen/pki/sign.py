@@ -101,7 +101,7 @@ class Signer:
         It does not start before the certificate that it replaces: members would take it for an
         older one, and refuse it.
         """
-        name, expiry = _create_name(leaf.common_name), self.compute_expiry(leaf, now)
+        name, expiry = _create_subject(leaf), self.compute_expiry(leaf, now)
         start = max(now - BACKDATED, self.certificate.not_valid_before_utc)
         if replaced and replaced.not_valid_before_utc <= now:
             start = max(start, replaced.not_valid_before_utc)
@@ -247,6 +247,13 @@ def _create_builder(
         .not_valid_after(expiry)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
+
+
+def _create_subject(leaf: Leaf) -> x509.Name:
+    if leaf.common_name:
+        return _create_name(leaf.common_name)
+    # RFC 5280 (4.1.2.6) forbids an empty subject without alternative names, and Java enforces that.
+    return x509.Name([x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, leaf.owner)])
 
 
 def _create_name(common_name: str, organization: str = "") -> x509.Name:
