@@ -14,7 +14,7 @@ from tests.helpers.quotations import list_phrases, read_messages
 
 #: Code that `make test` does not run completely, although it has no mark.
 SLOW_PATHS = (
-    *("first_boot/", "harness/", "kubernetes/", "machines/", "real_etcd/"),
+    *("first_boot/", "harness/", "kubernetes/", "machines/", "real_clients/", "real_etcd/"),
     *("lab/__main__.py", "lab/getting_started.py", "lab/reboot.py"),
     *("live/test_client.py", "live/test_probe.py"),
 )

@@ -31,6 +31,7 @@ LINUX_ONLY = {
         "tests/lab/",
         "tests/live/access/test_member_access.py",
         "tests/machines/",
+        "tests/real_clients/",
         "tests/real_etcd/",
         "tests/test_crashes.py",
     ),

@@ -21,10 +21,11 @@ def test_add_a_client_and_retire_the_cluster(etcd: str, tmp_path: Path) -> None:
     clients = read_section("clients", "Endpoints") + read_section("clients", "Add a client")
     with formed(format_spec(), etcd, tmp_path) as cluster:
         typist = Typist(cluster, tmp_path, {"etcdctl": f"etcdctl-{etcd}"})
+        cluster.etcdctl("put", "/app/setting", "on")
         output = typist.follow(clients)
         _, endpoints = next(list_blocks(clients))
         assert endpoints.splitlines()[1] in output
-        assert output.count(", started, demo-") == 3
+        assert "/app/setting" in output
 
         cluster.etcdctl("put", "/last", "write")
         typist.follow(read_section("maintenance", "Retire a cluster"))

@@ -1,0 +1,1 @@
+"""Real programs that stay connected while imagegen changes their cluster."""
