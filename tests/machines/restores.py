@@ -17,6 +17,7 @@ def _save_and_delete(cluster: ContainerCluster) -> None:
     start_cluster(cluster)
     cluster.imagegen("snapshot save cluster.yaml saved.db")
     cluster.etcdctl("del before")
+    cluster.etcdctl("put unsaved write")
 
 
 def _run_restore_script(cluster: ContainerCluster, name: str) -> str:

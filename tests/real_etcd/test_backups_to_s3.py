@@ -38,7 +38,7 @@ class Mistake:
 
 MISTAKES = {
     "secret": Mistake("s3.env", SECRET, f"{SECRET}x", "signature we calculated does not match"),
-    "key ID": Mistake("s3.env", "ID=etcd", "ID=cancelled", "Id you provided does not exist"),
+    "key ID": Mistake("s3.env", "ID=etcd", "ID=cancelled", "provided access key ID"),
     "CA": Mistake("cluster.yaml", "  ca_file", "# ca_file", "signed by unknown authority"),
     "port": Mistake("cluster.yaml", ":7070", ":7071", "connection refused"),
 }

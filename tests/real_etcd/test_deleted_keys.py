@@ -88,7 +88,7 @@ def test_a_prefix_comes_back(minor, is_from_timer, authentication, releases, tmp
         typist.type("imagegen backup now --ssh")
 
         for key in ("/app/a b\n'c'", "/app/changed", "/app/leased since", "/apple"):
-            cluster.etcdctl("put", key, "-old\n")
+            cluster.etcdctl("put", "--", key, "-old\n")
         cluster.etcdctl("put", "/app/empty", "")
         cluster.shell(r"set -a; . ./etcdctl.env; printf '\0\377\n' | etcdctl put /app/binary")
         for key in ("/app/lock", "/app/released lock"):
