@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import subprocess
 from pathlib import Path
@@ -14,6 +13,7 @@ from cryptography import x509
 
 from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.helpers.command import Run
+from tests.helpers.dashboard import read_panels
 
 SPEC = (EXAMPLES / "smallest.yaml").read_text()
 FOLDER = Path("out/small/monitoring")
@@ -237,10 +237,15 @@ def test_check_reports_only_a_readable_key(tmp_path):
     assert "client-key.pem: has mode 0644" in Run("check", "out", cwd=tmp_path).err
 
 
-def test_the_dashboard_has_no_graph_for_what_the_spec_lacks(monitoring):
-    text = (monitoring / "dashboard.json").read_text()
-    assert "imagegen_certificate" in text
-    assert "imagegen_backup" not in text
+def test_missing_data_is_never_green_and_an_expiry_is_not_cut_off(monitoring):
+    panels = read_panels(monitoring.parent)
+    first_row = [panel for panel in panels if panel["gridPos"]["y"] == 0]
+    assert sum(panel["gridPos"]["w"] for panel in first_row) == 24
+    for panel in first_row:
+        assert panel["targets"][0]["instant"]  # a range would show the last value that existed
+        assert panel["fieldConfig"]["defaults"]["thresholds"]["steps"][0]["color"] != "green"
+    axes = [panel["fieldConfig"]["defaults"] for panel in panels if "expires" in panel["title"]]
+    assert axes == [{"unit": "s"}] * 2
 
 
 def list_alerts(monitoring: Path) -> list[dict[str, Any]]:
@@ -332,9 +337,9 @@ def test_alerts_fire_only_with_a_cause(monitoring, tmp_path, case):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_a_plain_cluster_gets_the_files_without_timers(tmp_path):
+def test_a_plain_cluster_gets_the_files_without_timers(monitoring, tmp_path):
     assert Run("build", EXAMPLES / "icc-etcd-plain.yaml", cwd=tmp_path).status == 0
     folder = tmp_path / "out/icc-etcd/monitoring"
     etcd, _ = yaml.safe_load((folder / "scrape.yaml").read_text())["scrape_configs"]
     assert etcd["relabel_configs"][0]["replacement"] == "clients"  # alerts expect no timer
-    assert json.loads((folder / "dashboard.json").read_text())["panels"]
+    assert (folder / "dashboard.json").read_text() == (monitoring / "dashboard.json").read_text()

@@ -27,10 +27,11 @@ from tests.harness.namespaces.cluster import (
 from tests.harness.namespaces.machine import Member
 from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
+from tests.helpers.dashboard import read_colours, read_panels
 from tests.pki.signing import sign_again
 from tests.real_etcd.published import fetch, publish, serve
 
-from .prometheus import Prometheus, export_metrics
+from .prometheus import SHORTER, Prometheus, export_metrics
 
 pytestmark = pytest.mark.etcd
 
@@ -74,7 +75,7 @@ def report_backup(member: Member, age: timedelta, status: int) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_prometheus_fires_each_alert(cluster, tmp_path):
+def test_prometheus_fires_each_alert(cluster, etcd, tmp_path):
     """Stay silent without a cause, show data in every graph, and report each cause."""
     require_program("strace")
     publish(cluster)
@@ -92,8 +93,9 @@ def test_prometheus_fires_each_alert(cluster, tmp_path):
             Prometheus(cluster, tmp_path / "out/small", tmp_path).running()
         )
         check_silence(cluster, server)
-        check_dashboard(cluster, server)
+        check_dashboard(cluster, server, etcd)
         cause_faults_of_timers(cluster, server, tmp_path)
+        wait_for_red(cluster, server, "Firing alerts", "Newest backup", "Proven backup")
         first_exporter.close()
         cause_elections(cluster, server)
         server.wait_for("EtcdNodeExporterDown", "EtcdMetricMissing")
@@ -103,8 +105,13 @@ def test_prometheus_fires_each_alert(cluster, tmp_path):
         for member in cluster.members[1:]:
             member.kill()
         server.wait_for("EtcdMemberDown", "EtcdNoQuorum")
+        wait_for_red(cluster, server, "Members")
+        expire_certificates(cluster, server)
         server.forget_targets()
         server.wait_for("EtcdNotMonitored")
+        colours = read_colours(cluster.output, server.query)
+        del colours["Client certificates"]  # the rules have these dates
+        assert "green" not in set().union(*colours.values())
     assert not server.untested
 
 
@@ -120,12 +127,34 @@ def check_silence(cluster: NamespaceCluster, server: Prometheus) -> None:
     assert not server.list_fired()
 
 
-def check_dashboard(cluster: NamespaceCluster, server: Prometheus) -> None:
-    dashboard = json.loads((cluster.client.parent / "monitoring/dashboard.json").read_text())
-    for panel in dashboard["panels"]:
-        query = panel["targets"][0]["expr"].replace("$cluster", "small")
-        eventually(lambda query=query: bool(server.query(query)), query)
+def check_dashboard(cluster: NamespaceCluster, server: Prometheus, etcd: str) -> None:
+    queries = [item["expr"] for panel in read_panels(cluster.output) for item in panel["targets"]]
+    for query in (text.replace("btrfs", SHORTER["btrfs"]) for text in queries):
+        needs_3_5 = "apply_duration" in query and etcd == "3.4"
+        if not (needs_3_5 or "handling_seconds" in query):  # that needs ETCD_METRICS=extensive
+            eventually(lambda query=query: bool(server.query(query)), query)
         assert "NaN" not in [series["value"][1] for series in server.query(query)], query
+    colours = read_colours(cluster.output, server.query)
+    assert colours == {title: {"green"} for title in colours}
+
+
+def wait_for_red(cluster: NamespaceCluster, server: Prometheus, *titles: str) -> None:
+    for title in titles:
+        eventually(lambda t=title: "red" in read_colours(cluster.output, server.query)[t], title)
+
+
+def expire_certificates(cluster: NamespaceCluster, server: Prometheus) -> None:
+    """Let a member report that one of its own files and a client's file have expired."""
+    member = cluster.members[0]
+    for path in (member.folder / "etc/etcd/server.pem", cluster.client / "app.pem"):
+        path.write_bytes(sign_again(path, cluster.folder / "pki/small", days=-0.001))
+    fetch(member)
+    report_client_file(member, cluster.client / "app.pem")
+    with export_metrics(member):
+        for metric in ("certificate", "client"):
+            query = f"imagegen_{metric}_not_after_timestamp_seconds < time()"
+            eventually(lambda query=query: bool(server.query(query)), query)
+        wait_for_red(cluster, server, "Member certificates", "Client certificates")
 
 
 def cause_faults_of_timers(cluster: NamespaceCluster, server: Prometheus, folder: Path) -> None:
