@@ -172,7 +172,7 @@ def follow_recipe(operator, page: str, heading: str) -> list[int]:
     for program, *arguments in map(shlex.split, list_shell_lines(section)):
         if program == "git":
             git(operator.folder, *arguments)
-        else:
+        elif program == "imagegen" and "|" not in arguments:  # boot-production runs the others
             statuses.append(operator.try_imagegen(*arguments, typed="y\n").returncode)
     return statuses
 

@@ -14,7 +14,13 @@ import yaml
 
 import imagegen
 from tests.conftest import require_program
-from tests.docs.pages import list_blocks, list_inline_code, list_shell_lines, read, split_sections
+from tests.docs.pages import (
+    list_blocks,
+    list_inline_code,
+    list_shell_lines,
+    read,
+    read_section,
+)
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.helpers.programs import PYTHON
 
@@ -83,21 +89,13 @@ def test_the_python_page_has_every_public_name() -> None:
 
 
 @pytest.mark.slow
-def test_getting_started_builds_a_cluster_for_production(tmp_path: Path) -> None:
-    """Follow both pages up to the build. tests/lab/getting_started.py boots its trial cluster."""
-    require_program("openssl")
-    sections = split_sections(
-        read(Path("docs/getting-started.md")) + read(Path("docs/production.md"))
-    )
-    commands: list[str] = []
-    for heading in ("Write the spec", "Prepare for production", "Build"):
-        for language, block in list_blocks(sections[heading]):
-            if language == "yaml":
-                commands.append(f"cat >>cluster.yaml <<'END'\n{block}END")
-            else:
-                commands += list_shell_lines(f"```{language}\n{block}```")
-    type_in_new_home(tmp_path, commands)
-    output = tmp_path / "out/demo"
-    assert "imagegen-backup.timer" in (output / "members/demo-1/user-data").read_text()
-    for name in ("monitoring/alerts.yaml", "client/ca.pem", "client/app.pem", "client/app-key.pem"):
-        assert (output / name).is_file()
+def test_getting_started_builds_a_cluster(tmp_path: Path) -> None:
+    """tests/lab/getting_started.py boots it."""
+    text = "".join(read_section("getting-started", name) for name in ("Write the spec", "Build"))
+    type_in_new_home(tmp_path, list(list_shell_lines(text)))
+    assert (tmp_path / "out/demo/members/demo-1/seed.iso").is_file()
+
+
+def test_the_quick_start_leads_to_production(demo: Path) -> None:
+    for file in (demo / "cluster.yaml", demo.parent / "printed"):
+        assert file.read_text().count("imagegen docs production") == 1

@@ -12,6 +12,7 @@ import yaml
 from imagegen.base.problems import ImagegenError
 from imagegen.inspection.path_check import check_path, find_problems
 from tests.conftest import EXAMPLES, NOW
+from tests.helpers.examples import read_example
 from tests.helpers.releases import install_section
 from tests.inspection.tree import SPEC, Tree
 
@@ -218,8 +219,9 @@ def test_missing_settings_for_production_are_only_notes(more, kinds, tmp_path):
 )
 def test_examples_have_the_settings_for_production(path, tmp_path):
     """Three examples are minimal on purpose: the smallest spec, and the tutorial's cluster."""
-    spec = yaml.safe_load(path.read_text())
+    spec = yaml.safe_load(read_example(path))
     spec.get("pki", {}).pop("imports", None)  # the files do not exist
+    spec.pop("backup", None)
     shutil.copy(EXAMPLES / "site/base.yaml", tmp_path)
     (tmp_path / "c.yaml").write_text(yaml.safe_dump(spec))
     problems = find_problems(tmp_path / "c.yaml", now=NOW)

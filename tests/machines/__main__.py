@@ -37,6 +37,7 @@ from .kept_programs import KEPT_PROGRAMS
 from .later_seeds import LATER_SEEDS
 from .life import LIFE, restored
 from .own_template import OWN_TEMPLATES
+from .production import PRODUCTION
 from .red_hat import RED_HAT
 from .report import Report, Trial
 from .restores import RESTORES
@@ -57,6 +58,7 @@ WITH_OWN_GUEST = (
     | BORROWED
     | OWN_TEMPLATES
     | CAUSES
+    | PRODUCTION
     | REUSES
     | RESTORES
     | DETACHED_SEEDS

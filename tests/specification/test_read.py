@@ -13,6 +13,7 @@ from imagegen.specification.model import Spec
 from imagegen.specification.read import parse_spec
 from imagegen.specification.reference import spec_schema
 from tests.conftest import EXAMPLES
+from tests.helpers.examples import read_example
 from tests.specification.specs import PLAIN, find_problems, list_settings_with
 
 
@@ -21,7 +22,7 @@ from tests.specification.specs import PLAIN, find_problems, list_settings_with
     "path", sorted((*EXAMPLES.glob("*.yaml"), *EXAMPLES.glob("*/cluster.yaml"))), ids=str
 )
 def test_examples_are_valid(path):
-    text = path.read_text()
+    text = read_example(path)
     _, warnings = parse_spec(text, source=path.name)
     assert not warnings
     jsonschema.validate(yaml.safe_load(text), spec_schema())

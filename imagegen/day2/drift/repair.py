@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from imagegen.cluster.cluster import Cluster
 from imagegen.day2.drift.difference import APPLY, REMOVE_UNKNOWN, Difference, DifferenceKind
 from imagegen.day2.rollout.member_update import MemberUpdate
-from imagegen.documents.member_files import list_member_files
+from imagegen.documents.member_files import Requires, list_member_files
 
 _REMOVED = (DifferenceKind.UNKNOWN_SETTING, DifferenceKind.UNWANTED_FILE)
+_READ_AT_START = (DifferenceKind.SETTING, DifferenceKind.UNKNOWN_SETTING, DifferenceKind.RESTART)
 _INSTALLED = (
     DifferenceKind.CERTIFICATE,
     DifferenceKind.KEY,
@@ -23,6 +25,17 @@ _INSTALLED = (
 def is_repaired(difference: Difference, *, remove_unknown: bool) -> bool:
     """Tell whether `imagegen apply` removes a difference."""
     return difference.remedy == APPLY or (remove_unknown and difference.remedy == REMOVE_UNKNOWN)
+
+
+def list_restarting_members(cluster: Cluster, repairs: Sequence[Difference]) -> list[str]:
+    """Return the members whose etcd has to restart for these repairs."""
+    paths = {file.path for file in list_member_files(cluster) if file.requires is Requires.RESTART}
+    names = (
+        item.member
+        for item in repairs
+        if item.kind in _READ_AT_START or (item.kind in _INSTALLED and item.subject in paths)
+    )
+    return list(dict.fromkeys(names))
 
 
 def add_repairs(update: MemberUpdate, repairs: Sequence[Difference]) -> MemberUpdate:

@@ -159,6 +159,16 @@ class MemberAccess:
         error = connection.explain_failure()
         if isinstance(error, NotUpError) and self._reaches_any_member():
             return  # the command reports a member that is down
+        self._warn_once(error)
+
+    def warn_of_failed_logins(self) -> None:
+        """Warn of each running member whose login has failed, even if its ports did not need it."""
+        for machine in self._machines:
+            connection = self._connections.get(machine.login)
+            if connection and connection.has_failed and machine.endpoints[0] in self._direct:
+                self._warn_once(connection.explain_failure())
+
+    def _warn_once(self, error: SshError) -> None:
         warning = replace(error.problems[0], severity=Severity.WARNING)
         if warning not in self._warnings:
             self._warnings.add(warning)

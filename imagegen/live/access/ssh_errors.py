@@ -20,6 +20,7 @@ _CHANGE_USER = (
     " spec's keys to its default user, such as debian on Debian, and ubuntu on Ubuntu. Some clouds"
     " have another user, such as root: see `imagegen docs platforms the-ssh-user`"
 )
+_ADD_KEY = "If the member lacks your key, see `imagegen docs lost-workstation`"
 _TYPE_PASSWORD = (
     "Run this command on a terminal, where it asks for the password, or allow {user} to run sudo"  # noqa: S105
     ' without a password. See also "By hand" in `imagegen docs maintenance`'
@@ -63,7 +64,7 @@ def suggest_remedy(output: str, login: SshLogin, *, is_jump_host: bool = False) 
     cause = next((part for part in _HINTS if part in output), "")
     hint = _HINTS.get(cause, _TRY_LOGIN)
     if cause in _DENIALS and not is_jump_host:
-        hint += f". {_CHANGE_USER}"
+        hint += f". {_CHANGE_USER}. {_ADD_KEY}"
     user = login.settings.get("user", "USER")
     return hint.format(known_host=shlex.quote(login.known_host), login=login.command, user=user)
 

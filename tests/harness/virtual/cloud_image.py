@@ -41,7 +41,14 @@ PACKAGES_SINCE_DEBIAN_13 = (
     "zstd",
 )
 #: Packages that the package source has in addition to etcd, for :func:`add_packages`.
-OPTIONAL = ("qemu-guest-agent", "restic", "rsyslog", "ssl-cert")
+OPTIONAL = (
+    "prometheus",
+    "prometheus-node-exporter",
+    "qemu-guest-agent",
+    "restic",
+    "rsyslog",
+    "ssl-cert",
+)
 
 #: Where the root partition starts, in bytes.
 ROOT_OFFSET = 128 << 20

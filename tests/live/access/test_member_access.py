@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -174,3 +175,16 @@ def test_a_login_that_has_worked_is_repeated_after_a_denial(ssh_config):
         ssh_config.write_text(valid)
         connection.open()
         assert connection.is_open
+
+
+def test_a_failed_login_is_reported_even_if_the_ports_do_not_need_it(
+    ssh_config, monkeypatch, capsys
+):
+    monkeypatch.setattr(
+        "imagegen.live.access.member_access.dial_directly", lambda *_: nullcontext()
+    )
+    with open_access("user: unknown") as access:
+        access.prepare()
+        assert not access.run_on_members(["a"], ["true"])
+        access.warn_of_failed_logins()
+    assert capsys.readouterr().err.count("warning[login]: a: ") == 1

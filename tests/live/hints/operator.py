@@ -215,7 +215,9 @@ class Operator:
 
 def find_hints(output: str) -> list[str]:
     """Return the hints of errors and notes, without repetitions."""
-    hints = re.findall(r"^\s*hint: (.+(?:\n  imagegen .+)?)", output, re.MULTILINE)
+    hints = re.findall(
+        r"^\s*hint: (.+(?:\n(?:  imagegen|If|On the member,) .+)*)", output, re.MULTILINE
+    )
     return list(dict.fromkeys(hints))
 
 
