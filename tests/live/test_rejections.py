@@ -62,7 +62,9 @@ def find(cluster, *lines: str) -> list[dict]:
 
 
 def ask_status(cluster) -> list[dict]:
-    report = json.loads(cluster.imagegen("status", "--ssh", "--json"))
+    done = cluster.try_imagegen("status", "--ssh", "--json")
+    assert done.returncode == 0
+    report = json.loads(done.stdout)
     return [
         item for item in report["problems"] + report["notes"] if item["kind"] == "rejected-client"
     ]
