@@ -5,6 +5,7 @@ A script is passed to `sh -c` as text, so it also runs on a machine whose /tmp h
 
 from __future__ import annotations
 
+import shlex
 from functools import cache
 
 from imagegen.documents.program import SOURCES
@@ -20,3 +21,8 @@ def read_shell_script(name: str) -> str:
 def compose_shell_command(name: str, *arguments: str) -> tuple[str, ...]:
     """Return the command that runs a script with these arguments."""
     return ("sh", "-c", read_shell_script(name), "sh", *arguments)
+
+
+def compose_shell_program(name: str, *arguments: str) -> str:
+    """Return a script with its arguments as one text, for a shell that is started without any."""
+    return f"set -- {shlex.join(arguments)}\n{read_shell_script(name)}"

@@ -14,39 +14,10 @@ from ipaddress import ip_address
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
+from imagegen.documents.shell_scripts import compose_shell_command
 from imagegen.live.client import Caller
 from imagegen.specification.setting_types import Address
 
-_PROGRAM = """\
-marks=$1 state=$2 disabled=$3 dropin=$4 etc=$5 data=$6
-shift 6
-PATH=$PATH:/usr/sbin:/sbin
-label() { sed "s/^/imagegen-$1 /"; }
-try_as_root() { sudo -n "$@" || "$@"; }
-exec 2>/dev/null
-
-for peer; do ip -oneline route get "$peer" | label route; done
-grep -rliE '^[^#]*(inet6? +dhcp|dhcp[46]?[:=] *(yes|true|ipv)|method=auto)' \\
-  "$etc/network/interfaces" "$etc/network/interfaces.d" "$etc/netplan" "$etc/systemd/network" \\
-  "$etc/NetworkManager/system-connections" | label dhcp-file
-[ ! -e "$disabled" ] || echo yes | label disabled
-ls "$state" | sed -n 's/^finished-//p' | label last-seed
-label last-seed <"$etc/imagegen/seed"
-if [ -e "$marks/../boot-finished" ] && [ -e "$marks/config_write_files" ] && [ -e "$dropin" ]; then
-  for module in runcmd scripts_user; do
-    [ -e "$marks/config_$module" ] || echo "$module" | label missing-module
-  done
-elif [ -e "$marks/../boot-finished" ] && [ ! -e "$marks/config_write_files" ]; then
-  grep -q ^ETCD_NAME= "$etc/default/etcd" || echo write_files | label missing-module
-fi
-if systemctl is-active --quiet etcd; then
-  head -n 1 "$state/ran" | label last-start
-else
-  try_as_root head -n 1 "$state/ran" | label last-start
-  try_as_root ls -d "$data/member" | label data
-  try_as_root journalctl --quiet --boot --unit=etcd --lines=200 --output=cat | label log
-fi
-"""
 #: raft stops if the leader remembers entries that this member had acknowledged, and now lacks.
 _LOST_ENTRIES = re.compile(r"tocommit\(\d+\) is out of range")
 _LOG_LINES, _LINE_LENGTH = 3, 240
@@ -75,7 +46,7 @@ class Diagnosis:
 
     @classmethod
     def parse(cls, output: str) -> Diagnosis:
-        """Read what the program has printed."""
+        """Read what diagnose.sh has printed."""
 
         def select(label: str) -> list[str]:
             lines = re.findall(rf"^imagegen-{label} (.*)", output, re.MULTILINE)
@@ -141,6 +112,6 @@ def diagnose_members(
         return {}
     paths = (guest.MARKS, guest.STATE_DIRECTORY, guest.CLOUD_INIT_OFF, guest.ETCD_DROPIN, "/etc")
     peers = (str(member.peer_address) for member in cluster.members)
-    command = ("sh", "-c", _PROGRAM, "sh", *paths, cluster.data_directory, *peers)
+    command = compose_shell_command("diagnose", *paths, cluster.data_directory, *peers)
     outputs = caller.run_on_members(list(names), command)
     return {name: Diagnosis.parse(output) for name, output in outputs.items()}
