@@ -1,4 +1,5 @@
-# One machine for each member of cluster.yaml. Run `imagegen build cluster.yaml` first.
+# One machine for each member of cluster.yaml. First build with your platform's limit for
+# user-data. For AWS, run: imagegen build cluster.yaml --limit 16384
 
 terraform {
   required_version = ">= 1.4" # for terraform_data

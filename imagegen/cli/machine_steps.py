@@ -98,6 +98,11 @@ class Build:
         """Tell whether a machine can get a new seed. Other platforms choose its instance-id."""
         return all(target.makes_seed for target in self.secrets_by_target)
 
+    @property
+    def may_follow_machines(self) -> bool:
+        """Tell whether the platform may have had machines with the members' names."""
+        return self.options.new_cluster or self.record.has_run
+
     def format_path(self, name: str) -> str:
         """Return the path of a file in the cluster's output, quoted for a shell."""
         return quote(str(self.built.directory / name))
@@ -132,7 +137,8 @@ def format_creation(build: Build) -> str:
 
 
 def _format_delivery(build: Build, target: Target) -> str:
-    instructions = target.get_instructions(build.spec)
+    seed_url = build.session.choose_options(build.members[0]).payload.seed_url
+    instructions = target.get_instructions(build.spec, has_seed_url=bool(seed_url))
     if target.name != EXISTING:
         return _format_instructions(instructions, build)
     selection = "".join(f" --member {name}" for name in build.options.members)
@@ -165,6 +171,8 @@ def _list_preparations(build: Build, target: Target) -> Iterator[str]:
     """Yield what the operator must do first, so that the machines will be reachable."""
     if suggestion := suggest_ssh_user(build.spec, target.default_user(build.spec)):
         yield suggestion
+    if target.succession and build.may_follow_machines:
+        yield _format_instructions(target.succession, build)
     cluster = build.built.cluster
     members = [
         member
@@ -174,7 +182,13 @@ def _list_preparations(build: Build, target: Target) -> Iterator[str]:
     if not members or target.addressing is Addressing.BY_PLATFORM:
         return
     for member in members:
-        mac = find_mac_address(cluster, member, [target]) or "the machine's MAC address"
+        mac = find_mac_address(cluster, member, [target])
+        if not mac and target.addressing is Addressing.BY_CHANGING_MAC:
+            yield (
+                f"First set `mac` for {member.name} in the spec, and repeat this command. Otherwise"
+                " the VM can get a new MAC address at each start, and lose its reservation."
+            )
+        mac = mac or "the machine's MAC address"
         yield f"On the DHCP server, reserve {member.plan.address} for {mac} ({member.name})."
     is_by_mac = all(identifies_by_mac(compose_member_network(cluster, m)) for m in members)
     if not is_by_mac or build.record.has_run:

@@ -32,7 +32,12 @@ class Distribution:
     has_early_dhcp: bool
     #: Whether the cloud image boots with net.ifnames=0, so that its first NIC is eth0.
     keeps_eth0: bool
+    #: The pattern of the names that its useradd accepts; None if that was not tried.
+    user_names: str | None
 
+
+#: The names that shadow's useradd accepts, unless a distribution has changed the rule.
+USUAL_USER_NAMES = r"(?![0-9]+$|\.\.?$)[a-zA-Z0-9_.][a-zA-Z0-9_.-]*\$?"
 
 #: What the Red Hat family shares. Its cloud-init is that of 9.6 and later.
 _red_hat = partial(
@@ -42,6 +47,7 @@ _red_hat = partial(
     cloud_init=(24, 4),
     has_strict_apt=False,
     has_early_dhcp=False,
+    user_names=None,
 )
 
 RELEASES: Mapping[str, Distribution] = {
@@ -54,6 +60,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_strict_apt=False,
         has_early_dhcp=False,
         keeps_eth0=False,
+        user_names=r"[^-+~:,\s][^:,\s]{0,31}",
     ),
     "debian-13": Distribution(
         aliases=("trixie", "13"),
@@ -64,6 +71,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_strict_apt=True,
         has_early_dhcp=False,
         keeps_eth0=False,
+        user_names=USUAL_USER_NAMES,
     ),
     # Debian 14 is still in testing and may get a newer etcd; `etcd.version` can then set it.
     "debian-14": Distribution(
@@ -75,6 +83,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_strict_apt=True,
         has_early_dhcp=False,
         keeps_eth0=False,
+        user_names=None,
     ),
     "ubuntu-22.04": Distribution(
         aliases=("jammy",),
@@ -85,6 +94,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_strict_apt=False,
         has_early_dhcp=False,
         keeps_eth0=False,
+        user_names=None,
     ),
     "ubuntu-24.04": Distribution(
         aliases=("noble", "24.04"),
@@ -95,6 +105,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_strict_apt=False,
         has_early_dhcp=False,
         keeps_eth0=False,
+        user_names=None,
     ),
     "ubuntu-25.10": Distribution(
         aliases=("questing", "25.10"),
@@ -105,6 +116,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_strict_apt=False,
         has_early_dhcp=False,
         keeps_eth0=False,
+        user_names=None,
     ),
     "ubuntu-26.04": Distribution(
         aliases=("resolute", "26.04"),
@@ -115,6 +127,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_strict_apt=False,
         has_early_dhcp=True,
         keeps_eth0=False,
+        user_names=None,
     ),
     "ubuntu-26.10": Distribution(
         aliases=("stonking", "26.10"),
@@ -125,6 +138,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_strict_apt=False,
         has_early_dhcp=True,
         keeps_eth0=False,
+        user_names=None,
     ),
     "almalinux-9": _red_hat(aliases=("alma-9",), default_user="almalinux", keeps_eth0=True),
     "almalinux-10": _red_hat(aliases=("alma-10",), default_user="almalinux", keeps_eth0=True),

@@ -310,10 +310,13 @@ ABSOLUTE_PATH = Text(
     parse=_normalize_path,
     hint="use a path such as /var/lib/etcd, with only letters, digits and the characters /._@:+-",
 )
+#: A name with one star, and at least one other character.
+_DISK_PATTERN = r"/dev/disk/by-(id|path)/(?=..)[A-Za-z0-9._@:+-]*\*[A-Za-z0-9._@:+-]*"
 DEVICE = replace(
     ABSOLUTE_PATH,
-    pattern=rf"{ABSOLUTE_PATH.pattern}|/dev/disk/by-id/[A-Za-z0-9._@:+-]+\*",
-    hint="use a path such as /dev/disk/by-id/virtio-etcd-data",
+    pattern=f"{ABSOLUTE_PATH.pattern}|{_DISK_PATTERN}",
+    hint="use a path such as /dev/disk/by-id/virtio-etcd-data, or a name in /dev/disk/by-id or"
+    " /dev/disk/by-path with only one `*`",
     suggest=lambda text: f"/dev/{text}" if text.isalnum() else "",
 )
 FILE_NAME = Text(

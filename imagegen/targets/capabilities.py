@@ -123,12 +123,11 @@ def _check_data_disk(disk: DataDisk, payloads: Iterable[Target]) -> Iterator[Pro
         else:
             continue
         if target.data_disk_names:
-            yield create_warning(
-                "data_disk.device",
-                f"{target.name}: {reason}",
-                "set it to the path of the data disk on this platform, for example"
-                f" {target.data_disk_device}",
-            )
+            hint = "set it to the path of the data disk on this platform"
+            if "/by-path/" in target.data_disk_device:
+                hint += " (look it up on one VM with `ls -l /dev/disk/by-path`)"
+            hint += f", for example {target.data_disk_device}"
+            yield create_warning("data_disk.device", f"{target.name}: {reason}", hint)
 
 
 def _check_network(spec: Spec, target: Target, coverage: NetworkCoverage) -> Iterator[Problem]:
@@ -136,6 +135,8 @@ def _check_network(spec: Spec, target: Target, coverage: NetworkCoverage) -> Ite
     hint = "configure these settings on the platform or in the image"
     if coverage is NetworkCoverage.ADDRESSES:
         settings = [name for name in settings if name not in _BY_ADDRESSES]
+    elif coverage is NetworkCoverage.FIRST_ADDRESS:
+        settings = [name for name in settings if name != "network.prefix"]
     else:
         hint += (
             ". First boot waits until each member has exactly the addresses in the spec, so the "

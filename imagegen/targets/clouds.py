@@ -240,7 +240,10 @@ TARGETS = (
         """ "device": "/dev/oracleoci/oraclevdb", "launchCreateVolumeDetails":"""
         """ {"volumeCreationType": "ATTRIBUTES", "sizeInGBs": 50}}]'{% endif %}"""
         " --metadata file://members/NAME/oci/metadata.json`."
-        " A flexible shape also needs --shape-config",
+        " A flexible shape also needs --shape-config. Oracle's limit of 32,000 bytes also counts"
+        " all other metadata, such as SSH keys, so put those keys into the spec. If Oracle refuses"
+        " the size, shorten extra_user_data, or build without backups and add them later with"
+        " imagegen apply",
         source="https://docs.oracle.com/en-us/iaas/Content/Compute/Tasks/updatinginstancemetada.htm;"
         " https://github.com/k3s-io/k3s/issues/977",
         files=_format_oci_metadata,
@@ -305,7 +308,7 @@ TARGETS = (
         " and v4 APIs document a limit of 128,000 characters, but the hypervisor reportedly"
         " enforces 32 KB (cluster-api-provider-nutanix#408)",
         files=_format_nutanix_cloud_init,
-        data_disk_device="/dev/sdb",
+        data_disk_device="/dev/disk/by-path/*-scsi-0:0:1:0",
         data_disk_names=("sd",),
         keys_disk=KeysDisk.BY_OPERATOR,
     ),

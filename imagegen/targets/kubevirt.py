@@ -39,7 +39,7 @@ from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.yaml_layout import format_yaml_block
 from imagegen.specification.secrets import Secrets
 from imagegen.targets.needs import Need
-from imagegen.targets.target import KeysDisk, Payload, PayloadOptions, SizeLimit, Target
+from imagegen.targets.target import Addressing, KeysDisk, Payload, PayloadOptions, SizeLimit, Target
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -173,7 +173,12 @@ def _list_requirements(documents: NodeDocuments) -> str:
     ]
     if documents.secrets == Secrets.SPLIT:
         needs.append(f"Secret {name}-keys, from keys.yaml in this directory")
-    return "# Create these objects first:\n" + "".join(f"#   {need}\n" for need in needs)
+    return (
+        "# Create these objects first:\n"
+        + "".join(f"#   {need}\n" for need in needs)
+        + "# On Harvester, use the namespace default, or write networkName as"
+        f" NAMESPACE/{_get_network_name(documents, 0)}.\n"
+    )
 
 
 _KEEP_SECRETS = "do not delete the Kubernetes Secrets: a VM cannot restart or migrate without them"
@@ -190,16 +195,23 @@ TARGETS = (
         ' set NAMESPACE, and run: `kubectl apply --server-side -n "$NAMESPACE" -f'
         " members/NAME/kubevirt`. Without --server-side, kubectl stores a copy of the Secret in"
         " an annotation. KubeVirt uses the VM's firmware UUID as the instance-id. Any user who"
-        " can read Secrets in the namespace can read the private keys",
+        " can read Secrets in the namespace can read the private keys. To drain a node,"
+        " Kubernetes needs ReadWriteMany disks, and one more node than etcd has members. Otherwise"
+        " stop the node's member before each drain, start it afterwards, and wait until etcd is"
+        " healthy before the next node",
         source="https://kubevirt.io/user-guide/user_workloads/startup_scripts/",
         unverified="booting on a Kubernetes cluster",
         makes_data_disk=True,
         provides=Need.ALL & ~Need.DISK,
         retirement="unless you have already created the new VirtualMachine, delete the old one."
         " Its disks stay:"
-        ' `kubectl delete -n "$NAMESPACE" virtualmachine NAME`. The new machine must not use'
-        " those disks. Create new ones with other names, and write these names into the list of"
-        " volumes in members/NAME/kubevirt/vm.yaml",
+        ' `kubectl delete -n "$NAMESPACE" virtualmachine NAME`',
+        succession="a new machine must not use the disks of an earlier one, but the generated"
+        " members/NAME/kubevirt/vm.yaml always names the first disks, and imagegen undoes edits in"
+        " it. If an earlier machine had this name, create disks with other names. Write these"
+        " names into a kustomize patch or a copy of that folder, and apply that instead, now and"
+        " later. Protect a copy, because it has private keys",
+        addressing=Addressing.BY_CHANGING_MAC,
         package=package,
         keys_disk=KeysDisk.BY_SCRIPT,
         seed_removal=_KEEP_SECRETS,

@@ -31,7 +31,9 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:
     """Return user-data, and a file for netplan."""
     payload = generic.package(documents, options, name="multipass", encoding=Encoding.PLAIN)
     netplan = {f"{documents.folder}/multipass/netplan.yaml": render_netplan(documents).encode()}
-    return replace(payload, files={**payload.files, **netplan}, network=NetworkCoverage.ADDRESSES)
+    return replace(
+        payload, files={**payload.files, **netplan}, network=NetworkCoverage.FIRST_ADDRESS
+    )
 
 
 def render_netplan(documents: NodeDocuments) -> str:

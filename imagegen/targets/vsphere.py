@@ -150,7 +150,7 @@ TARGETS = (
         " Client:"
         " `VM=NAME members/NAME/vsphere/remove-keys.sh`",
         provides=Need.SIZE | Need.OWN_HOST,
-        data_disk_device="/dev/sdb",
+        data_disk_device="/dev/disk/by-path/*-scsi-0:0:1:0",
         data_disk_names=("sd", "nvme"),
     ),
 )

@@ -144,12 +144,13 @@ def check_default_user(root: Path) -> Iterator[Finding]:
         description = "`users` lacks the default user, who gets the seed's SSH keys"
         yield Finding("warning", users.path, description, remedy)
     for path, config in reversed(files.items()):
-        match config:
-            case {"system_info": {"default_user": {"sudo": rule}}}:
-                if "NOPASSWD" not in str(rule):
-                    description = "`default_user.sudo` does not permit sudo without a password"
-                    yield Finding("warning", path, description, remedy)
-                return
+        system = config and config.get("system_info")
+        user = system.get("default_user") if isinstance(system, dict) else None
+        if isinstance(user, dict) and "sudo" in user:
+            if "NOPASSWD" not in str(user["sudo"]):
+                description = "`default_user.sudo` does not permit sudo without a password"
+                yield Finding("warning", path, description, remedy)
+            return
 
 
 def check_image(root: Path) -> Iterator[Finding]:

@@ -164,3 +164,45 @@ def test_the_reservation_has_the_mac_address_of_the_script(target, script, tmp_p
 )
 def test_only_the_operators_dhcp_server_needs_reservations(target, network, count, tmp_path):
     assert build(tmp_path, target, more=f"network: {network}").out.count(" reserve ") == count
+
+
+def test_the_steps_for_kubevirt_cover_restarts_drains_and_harvester(tmp_path):
+    run = build(tmp_path, "kubevirt", more="network: {dhcp: true}\n")
+    assert run.out.count("First set `mac`") == run.out.count("reserve") > 0
+    assert "one more node than etcd has members" in run.out
+    assert "kustomize" not in run.out
+    assert "networkName as NAMESPACE/c." in next(tmp_path.rglob("vm.yaml")).read_text()
+
+
+def test_later_machines_on_kubevirt_get_their_disks_from_a_copy(simulated):
+    simulated.imagegen("build", "--target", "kubevirt", "--force")
+    simulated.stop("c")
+    simulated.etcd.pass_time(30)
+    replacement = simulated.imagegen("member", "replace", "cluster.yaml", "c")
+    for steps in (replacement, simulated.imagegen("build", "--new-cluster", "--force")):
+        assert "a kustomize patch or a copy" in steps
+
+
+def test_multipass_names_the_gateway_and_further_nics(tmp_path):
+    nic = "{mac: '52:54:00:f1:00:0b', addresses: [10.241.0.11/24]}"
+    (tmp_path / "cluster.yaml").write_text(
+        "cluster: c\nnetwork: {prefix: 24, gateway: 10.240.0.1}\n"
+        f"members: [{{name: a, address: 10.240.0.11, mac: '52:54:00:f0:00:0b', nics: [{nic}]}}]"
+    )
+    run = Run("build", "--target", "multipass", cwd=tmp_path)
+    assert "have no effect: network.gateway, nics.addresses\n" in run.err
+
+
+@pytest.mark.parametrize(
+    ("target", "words"), [("openstack", "SECURITY_GROUP"), ("oci", "all other metadata")]
+)
+def test_the_steps_name_what_the_platform_would_block(target, words, tmp_path):
+    assert words in build(tmp_path, target).out
+
+
+def test_a_web_server_is_needed_until_cloud_init_is_disabled(tmp_path):
+    flags = ("--seed-url", "https://a.test", "--secrets", "embed", "--allow-secrets-over-network")
+    steps = build(tmp_path, "nocloud-dir", *flags).out
+    assert "--seed-url" not in steps
+    assert "at every boot" in steps
+    assert "sudo touch /etc/cloud/cloud-init.disabled" in list_commands(steps)

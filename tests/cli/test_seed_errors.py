@@ -24,6 +24,11 @@ ACCEPTED_BEFORE = {
         "useradd",
         True,
     ),
+    "user name": (
+        "distribution: debian-12\nextra_user_data: {users: [default, {name: a b}]}",
+        "rejects the name",
+        True,
+    ),
     "disk": (
         "data_disk: {device: /dev/vdb}\n"
         "extra_user_data: {fs_setup: [{device: /dev/vdb, filesystem: ext4, overwrite: true}]}",

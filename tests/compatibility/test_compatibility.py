@@ -11,6 +11,7 @@ import pytest
 
 from imagegen import Options, build_cluster, check_path, load_spec
 from imagegen.base.problems import Severity
+from imagegen.specification import model
 from tests.compatibility import command_line, python_api
 from tests.conftest import EXAMPLES, NOW, ROOT
 from tests.docs.pages import list_inline_code, read_section
@@ -87,11 +88,13 @@ def test_a_new_public_attribute_is_documented() -> None:
     """The next release would make it a promise. An internal one needs an underscore."""
     pages = (ROOT / "docs/python.md", ROOT / "cloud_init_templates/README.md")
     code = " ".join(word for page in pages for word in list_inline_code(page.read_text()))
+    settings = " ".join(list_inline_code((ROOT / "docs/spec.md").read_text()))
     released = read(VERSIONS[-1], "python")["classes"]
     undocumented = [
         f"{cls}.{name}"
         for cls, attributes in python_api.describe_python_api()["classes"].items()
         for name in attributes.keys() - released.get(cls, attributes).keys()
-        if name not in re.findall(r"\w+", code)
+        if name
+        not in re.findall(r"\w+", f"{code} {settings}" if cls.startswith(model.__name__) else code)
     ]
     assert undocumented == []

@@ -31,6 +31,7 @@ from .attempts import ATTEMPTS
 from .borrowed import BORROWED
 from .causes import CAUSES
 from .detached_seeds import DETACHED_SEEDS
+from .disk_order import DISK_ORDERS
 from .drill import DRILLS as INCIDENTS
 from .events import EVENT_SCENARIOS
 from .kept_programs import KEPT_PROGRAMS
@@ -45,6 +46,7 @@ from .reuse import REUSES
 from .scenario import SCENARIOS as ARRIVALS
 from .sites import SITES
 from .ubuntu import UBUNTU
+from .withdrawn_seeds import WITHDRAWN_SEEDS
 
 DRILLS = INCIDENTS | LIFE
 #: These need the guest that the Makefile selects for them.
@@ -62,6 +64,8 @@ WITH_OWN_GUEST = (
     | REUSES
     | RESTORES
     | DETACHED_SEEDS
+    | WITHDRAWN_SEEDS
+    | DISK_ORDERS
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 

@@ -48,7 +48,7 @@ class ProductionSite:
         self.machines[seed.name] = power.enter_context(Container(self.testbed, seed))
 
     def start_s3(self, secret: str) -> None:
-        """Start the server anew. It accepts only this secret."""
+        """Restart the server. It accepts only this secret."""
         power, network = self._power_on("s3"), self.testbed.network
         command = prepare_s3_server(self.storage, S3, secret)
         power.callback(end, network.spawn(*command, log=self.storage / "log"))

@@ -3,8 +3,10 @@
 import json
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
+import yaml
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import (
     BestAvailableEncryption,
@@ -13,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import (
     PrivateFormat,
 )
 
-from tests.conftest import ROOT
+from tests.conftest import ROOT, require_program
 from tests.packer.images import PRIVATE_KEY, create_sealed_image, run_script, write_files
 
 CLOUD, SITE = "etc/cloud/cloud.cfg", "etc/cloud/cloud.cfg.d/99-site.cfg"
@@ -171,3 +173,13 @@ def test_sealing_spares_only_its_own_scripts(tmp_path):
     command = ("sh", "-ec", '. "$0"; empty_except_scripts "$1"', scripts / "common.sh", tmp_path)
     subprocess.run(command, check=True)
     assert sorted(tmp_path.rglob("*")) == before
+
+
+@pytest.mark.programs
+def test_python_3_9_loads_each_program(tmp_path):
+    """verify.sh can check a mounted image from a host with RHEL 9."""
+    scripts = ROOT / "packer/scripts"
+    (tmp_path / "yaml").symlink_to(Path(yaml.__file__).parent)
+    code = "\n".join(f"import {path.stem}" for path in scripts.glob("*.py"))
+    command = (require_program("python-3.9"), "-B", "-c", code)
+    subprocess.run(command, env={"PYTHONPATH": f"{scripts}:{tmp_path}"}, check=True)

@@ -106,7 +106,8 @@ def test_a_forgotten_client_stops_the_rotation(tmp_path):
 
         before = [member.etcd for member in site.cluster.members]
         output = site.type(KEEP_ASKING, f"{NEXT_STEP} || status=$?", 'test "$status" = 1')
-        assert re.findall(r"192\.0\.2\.\d+", output) == [forgotten.address]
+        error = output.partition("error[rejected-client]")[2]
+        assert re.findall(r"192\.0\.2\.\d+", error) == [forgotten.address]
         after = [member.etcd for member in site.cluster.members]
         assert sum(old != new for old, new in zip(before, after, strict=True)) == 1
         site.check_clients()

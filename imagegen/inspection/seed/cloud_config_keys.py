@@ -85,6 +85,20 @@ _MISPLACED_KEYS = {
     "datasource": "set it under /etc/cloud/cloud.cfg.d in the VM image",
     "datasource_list": "set it under /etc/cloud/cloud.cfg.d in the VM image",
 }
+#: Keys that are not in cloud-init's schema, but that it still converts to these keys of `apt`.
+_OLD_APT_KEYS = {
+    "add_apt_repo_match": "add_apt_repo_match",
+    "apt_custom_sources_list": "sources_list",
+    "apt_ftp_proxy": "ftp_proxy",
+    "apt_http_proxy": "http_proxy",
+    "apt_https_proxy": "https_proxy",
+    "apt_mirror": "primary",
+    "apt_mirror_search": "primary",
+    "apt_mirror_search_dns": "primary",
+    "apt_preserve_sources_list": "preserve_sources_list",
+    "apt_proxy": "proxy",
+    "apt_sources": "sources",
+}
 
 
 #: A message, a hint, and the path of a value in the document.
@@ -107,6 +121,10 @@ def _find_problems(
         if hint := _MISPLACED_KEYS.get(key):
             message = f"{key}: cloud-init ignores this key in user-data"
             yield message, hint, document.find_mark(key)
+            continue
+        if new_key := _OLD_APT_KEYS.get(key):
+            message = f"{key} is deprecated, although cloud-init still applies it"
+            yield message, f"use `{new_key}` below `apt` instead", document.find_key_mark(key)
             continue
         if key not in KEYS:
             yield *explain_unknown_key(key, config, KEYS), document.find_key_mark(key)

@@ -12,6 +12,7 @@ from imagegen.specification.cloud_config.accounts import find_group_conflicts
 from imagegen.specification.cloud_config.disks import check_erased_disks
 from imagegen.specification.cloud_config.file_modes import suggest_mode
 from imagegen.specification.cloud_config.placeholders import (
+    JINJA_HINT,
     NAMES,
     PLACEHOLDER,
     PLACEHOLDER_HINT,
@@ -217,7 +218,7 @@ def check_pasted_headers(draft: Draft) -> Iterator[SettingProblem]:
     has_tags = re.search(r"\{[{%]", str(draft.get(dict, *path)))
     if has_tags and re.search(rf"{comments}## *template: *jinja", text):
         message = "is a Jinja template, but members would get its {{ ... }} as text"
-        yield create_seed_error(path, message, f"remove the header. {PLACEHOLDER_HINT}")
+        yield create_seed_error(path, message, JINJA_HINT)
     if re.search(rf"{comments}#include(-once)?\s+https?:", text):
         hint = "download the file, and write `extra_user_data: base.yaml`"
         yield create_seed_error(path, "has an #include, which members would not get", hint)

@@ -46,7 +46,7 @@ def find_group_conflicts(
     groups: dict[str, Path] = dict.fromkeys(image_groups, ())
     groups |= dict.fromkeys(_list_names(config.get("groups")), ("groups",))
     created: set[str] = set()
-    for path, user in _list_users(config, default_names):
+    for path, user in list_users(config, default_names):
         name = str(user["name"])
         # cloud-init creates a user's primary group only together with other groups.
         creates_groups = path and user.get("groups") and user.get("create_groups", True)
@@ -61,10 +61,10 @@ def find_group_conflicts(
 
 def list_user_names(config: Mapping[Any, Any], default_names: Collection[str] = ()) -> list[str]:
     """Return the users that a cloud-config creates, given the names of the default user."""
-    return [user["name"] for _, user in _list_users(config, default_names)]
+    return [user["name"] for _, user in list_users(config, default_names)]
 
 
-def _list_users(
+def list_users(
     config: Mapping[Any, Any], default_names: Collection[str]
 ) -> Iterator[tuple[Path, dict[str, Any]]]:
     """Yield the users in the order of their creation, with underscores in their keys."""

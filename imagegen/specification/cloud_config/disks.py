@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
+from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
 from typing import Any, NamedTuple
 
@@ -112,9 +113,15 @@ def _split_partition(name: str) -> tuple[str, str]:
 
 
 def _overlap(first: str, second: str) -> bool:
-    """Tell whether two names are for the same device, or for a disk and its partition."""
+    """Tell whether two names are for the same device, or for a disk and its partition.
+
+    The second one may be a pattern.
+    """
     (disk, partition), (other_disk, other_partition) = map(_split_partition, (first, second))
-    return disk == other_disk and (
+    # The end of a name such as pci-0000:00:05.0 only looks like a partition.
+    if fnmatchcase(first, second) or fnmatchcase(disk, second):
+        return True
+    return fnmatchcase(disk, other_disk) and (
         partition == other_partition or "" in (partition, other_partition)
     )
 

@@ -11,6 +11,10 @@ from typing import Any
 
 NAMES = ("name", "fqdn", "address", "cluster")
 PLACEHOLDER_HINT = "For a member's values, write " + ", ".join(f"${{imagegen.{n}}}" for n in NAMES)
+JINJA_HINT = (
+    f"replace each `{{{{ ... }}}}` and `{{% ... %}}`. {PLACEHOLDER_HINT}."
+    " Then remove the line `## template: jinja`"
+)
 #: A second dollar sign makes it ordinary text.
 PLACEHOLDER = re.compile(r"(?P<escape>\$?)\$\{imagegen\.(?P<name>\w*)\}")
 

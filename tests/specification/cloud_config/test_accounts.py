@@ -122,3 +122,20 @@ def test_a_plain_member_has_group_etcd_even_if_useradd_creates_no_groups(version
     config = compose_plain_config(sources, [], {})
     assert not run_in(version, _CREATE, json.dumps([str(tmp_path), config]).encode())
     assert "\netcd:" in (tmp_path / "etc/group").read_text()
+
+
+@pytest.mark.parametrize("setting", ["users: [{name: '%s'}]", "users: ['a, %s']", "user: '%s'"])
+@pytest.mark.parametrize("name", ["${admin_user}", "$USERNAME", "@USER@"])
+@pytest.mark.parametrize(
+    ("distribution", "blocks"),
+    [("debian-13", [True]), ("debian-12", []), ("ubuntu-26.04", [False])],
+)
+def test_a_name_is_judged_by_the_useradd_of_the_distribution(setting, name, distribution, blocks):
+    problems = list_problems(f"{PLAIN}distribution: {distribution}\n" + EXTRA % (setting % name))
+    assert [p.blocks_seeds for p in problems if "nobody could log in" in p.what] == blocks
+
+
+@pytest.mark.parametrize("name", ["Ann.Lee", "1st", "host$", "${imagegen.cluster}-admin"])
+def test_an_unusual_name_that_useradd_accepts_is_not_reported(name):
+    for start in (PLAIN, DEBIAN):
+        parse_clean(start + EXTRA % f"users: [{{name: '{name}'}}]")

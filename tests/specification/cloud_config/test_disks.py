@@ -64,3 +64,26 @@ def test_a_name_of_another_kind_causes_a_warning() -> None:
     start = "data_disk: {device: /dev/disk/by-id/virtio-etcd}\n"
     [problem] = list_problems(compose(start, "fs_setup: [{device: /dev/vdb, overwrite: true}]"))
     assert (problem.severity, problem.blocks_seeds) == ("warning", False)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "erased", "is_refused"),
+    [
+        ("by-path/*-lun-1", "by-path/acpi-VMBUS:00-vmbus-5f3c-lun-1", True),
+        ("by-path/*-lun-1", "by-path/acpi-VMBUS:00-vmbus-5f3c-lun-1-part2", True),
+        ("by-path/*-lun-1", "by-path/acpi-VMBUS:00-vmbus-5f3c-lun-2", False),
+        ("by-path/pci-*:05.0", "by-path/pci-0000:00:05.0-part1", True),
+        ("by-path/pci-*:05.0", "by-path/pci-0000:00:05.1", False),
+        ("by-id/scsi-0HC_Volume_*", "by-id/scsi-0HC_Volume_17", True),
+    ],
+)
+def test_a_pattern_stands_for_each_disk_that_it_matches(pattern, erased, is_refused):
+    disk = f"data_disk: {{device: '/dev/disk/{pattern}'}}\n"
+    extra = f"fs_setup: [{{device: '/dev/disk/{erased}', overwrite: true}}]"
+    assert [p.blocks_seeds for p in list_problems(compose(disk, extra))] == [True] * is_refused
+
+
+@pytest.mark.parametrize("name", ["sd*", "disk/by-path/*", "disk/by-id/*a*", "disk/by-id/*/a"])
+def test_a_wider_pattern_is_refused(name):
+    [problem] = list_problems(f"{PLAIN}data_disk: {{device: '/dev/{name}'}}\n")
+    assert "only one" in problem.hint

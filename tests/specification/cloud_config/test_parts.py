@@ -113,3 +113,33 @@ def test_the_build_warns_and_the_backup_has_the_file(read, tmp_path):
 def test_what_members_would_not_fill_in_blocks_new_seeds(setting):
     _, warnings = parse_spec(f"{spec_of('c')}extra_user_data: {setting}\n", source="c.yaml")
     assert [problem.blocks_seeds for problem in warnings].count(True) == 1
+
+
+@pytest.mark.parametrize(
+    "text", ["{% if admin %}", "timezone: UTC\n%{ if admin ~}", "password: {{ secret }}"]
+)
+def test_a_template_of_another_tool_is_named(read, text):
+    with pytest.raises(ImagegenError, match=r"seems to be a template.*Render it"):
+        read("[base]", base=f"#cloud-config\n{text}\n")
+
+
+def test_only_a_faulty_file_with_tags_is_taken_for_a_template(read):
+    assert read("[base]", base="runcmd: ['docker ps --format {{.ID}}']")["runcmd"]
+    with pytest.raises(ImagegenError) as caught:
+        read("[base]", base="runcmd: [a")
+    assert "seems to be" not in str(caught.value)
+
+
+def test_the_header_of_jinja_is_removed_last(read):
+    with pytest.raises(
+        ImagegenError, match=r"hint: [rR]eplace each .* remove the line \S+ template"
+    ):
+        read("[base]", base="## template: jinja\n#cloud-config\nfqdn: '{{ v1.local_hostname }}'")
+
+
+@pytest.mark.parametrize("key", ["apt_proxy", "apt_mirror", "apt_sources"])
+def test_an_old_key_for_apt_is_not_called_ignored(key, tmp_path):
+    (tmp_path / "c.yaml").write_text(f"{spec_of('c')}extra_user_data: {{{key}: 'http://a.test'}}")
+    messages = Run("check", "c.yaml", cwd=tmp_path).err
+    assert f"{key} is deprecated" in messages
+    assert "below `apt`" in messages

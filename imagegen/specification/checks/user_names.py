@@ -1,0 +1,39 @@
+"""Check that useradd accepts the names of the users in extra_user_data."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from imagegen.specification.cloud_config.accounts import list_users
+from imagegen.specification.cloud_config.placeholders import PLACEHOLDER
+from imagegen.specification.distributions import RELEASES, USUAL_USER_NAMES
+from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
+
+_CONSEQUENCE = (
+    "cloud-init would then create no further user, and skip the default user's SSH keys, so"
+    " possibly nobody could log in"
+)
+_HINT = (
+    "use letters, digits, `_`, `.` and `-`, and begin with a letter. If the file is a template,"
+    " render it first: see `imagegen docs sites templates`"
+)
+
+
+def check_user_names(draft: Draft) -> Iterator[SettingProblem]:
+    """Refuse seeds with a name that the distribution rejects. Warn if its rule is unknown."""
+    config = draft.get(dict, "extra_user_data") or {}
+    distribution = draft.get(str, "distribution") or ""
+    rule = RELEASES[distribution].user_names if distribution in RELEASES else None
+    for place, user in list_users(config, default_names=()):
+        name = user["name"]
+        if not name or re.fullmatch(rule or USUAL_USER_NAMES, PLACEHOLDER.sub("a", name)):
+            continue
+        path = ("extra_user_data", *(place or ["user" if "user" in config else "system_info"]))
+        if rule:
+            message = f"useradd of {distribution} rejects the name {name!r}. {_CONSEQUENCE}"
+            yield create_seed_error(path, message, _HINT)
+        else:
+            yield create_warning(
+                path, f"useradd may reject the name {name!r}. {_CONSEQUENCE}", _HINT
+            )
