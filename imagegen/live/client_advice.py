@@ -26,6 +26,10 @@ HELP_REJECTED = (
     "If this is one of your clients, give it the files of the newest build, and restart it. A"
     " load balancer's address stands for its health check and for all clients behind it"
 )
+UPDATE_BACKUP_CLIENT = (
+    "The members' backups are a client too. Give them their new certificate with `imagegen apply"
+    " SPEC --ssh`."
+)
 #: What clients need after each step of a rotation, before the next one.
 _ROTATION_TASKS = {
     1: f"Copy ca.pem, which contains both CAs, from {{folder}} to each client. {RESTART}",
@@ -87,13 +91,9 @@ LOGINS_FAIL = (
 
 def advise_password_clients(advice: str, spec: Spec) -> list[str]:
     """Return a line with advice on logins and the clients that it concerns, if there are any."""
-    clients = [client for client in spec.clients if client.has_password]
-    if not (spec.authentication and clients):
-        return []
-    line = f"{advice}: {', '.join(client.name for client in clients)}."
-    if any(client.for_ == Software.PATRONI for client in clients):
-        line += " Patroni does not need that."
-    return [line]
+    # Patroni follows all these changes by itself.
+    names = [c.name for c in spec.clients if c.has_password and c.for_ != Software.PATRONI]
+    return [f"{advice}: {', '.join(names)}."] if spec.authentication and names else []
 
 
 def describe_new_password(name: str) -> str:
@@ -113,8 +113,7 @@ def describe_new_endpoints(spec: Spec, urls: Sequence[str]) -> str:
     lines = ["The members' client URLs change, and most clients do not learn that by themselves."]
     if spec.client_endpoints:
         lines += (
-            "Before you change another member, point the DNS names or the load balancer of"
-            " `client_endpoints` at:",
+            "Make sure that the DNS names or the load balancer of `client_endpoints` lead to:",
             f"  {','.join(urls)}",
         )
     if not spec.client_endpoints or MEMBER_NAMES in spec.client_endpoints:

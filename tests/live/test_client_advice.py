@@ -3,8 +3,9 @@
 import pytest
 
 from imagegen.live import client_advice as advice
-from tests.harness.simulation.operator import BUILD
-from tests.helpers.command import append, edit
+from imagegen.specification.read import parse_spec
+from tests.harness.simulation.operator import BUILD, SSH, read_pki
+from tests.helpers.command import append, edit, spec_of
 
 
 @pytest.mark.parametrize(
@@ -73,3 +74,23 @@ def test_names_and_load_balancers_get_their_own_advice(simulated):
     output = plan(simulated, "remove", "c")
     assert "load balancer" in output
     assert advice.UPDATE_ENDPOINTS not in output
+
+
+def test_patroni_is_not_among_the_clients_to_restart():
+    clients = "[{name: db, for: patroni}, {name: app, password: true, access: root}]"
+    more = f"authentication: true\ninstall: {{mode: preinstalled}}\nclients: {clients}\n"
+    spec, _ = parse_spec(spec_of("c") + more, source="c.yaml")
+    assert advice.advise_password_clients("restart", spec) == ["restart: app."]
+
+
+@pytest.mark.slow
+def test_the_backups_get_their_certificate_before_the_old_ca_is_dropped(simulated):
+    (simulated.path.parent / "password").write_text("correct horse\n")
+    backup = "{repository: 'rest:https://a.test/', password_file: password, client: app}"
+    append(simulated.path, f"backup: {backup}\n")
+    assert "backups are a client" in simulated.imagegen("certs", "renew", "--client", "app")
+    simulated.imagegen("certs", "rotate-ca", "--client", *SSH)
+    assert "backups are a client" in simulated.imagegen("certs", "rotate-ca", "--next", *SSH)
+    simulated.imagegen("apply", *SSH)
+    certificate = simulated["a"].server.locate("/etc/imagegen/backup-client.pem").read_text()
+    assert certificate == read_pki(simulated).clients["app"].certificate_pem

@@ -121,10 +121,12 @@ def _take_over(site: ProductionSite, lost: Workstation, person: Workstation, fil
 
     person.type(*list_shell_lines(get_in))
     edit(spec, lost.public_key, colleague.public_key)
-    (person.folder / "old.pub").write_text(f"{lost.public_key}\n")
     (person.folder / "new.pub").write_text(f"{colleague.public_key}\n")
     *change_keys, reboot = list_shell_lines(ssh_key)
-    person.type(*change_keys)
+    for owner in (person, lost):  # the first attempt is a mistake
+        (person.folder / "old.pub").write_text(f"{owner.public_key}\n")
+        output = person.type(*change_keys)
+        require(("FAILED" in output) == (owner is person), output)
     person.type(reboot)  # ssh has used up the answers of the first terminal
     colleague.type(*(f"ssh debian@{address} sudo true" for address in ADDRESSES.values()))
     person.type(*list_shell_lines(keys))

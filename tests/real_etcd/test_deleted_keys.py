@@ -109,12 +109,14 @@ def test_a_prefix_comes_back(minor, is_from_timer, authentication, releases, tmp
         after = read_keys(cluster)
         typist.type("imagegen backup now --ssh")
 
-        _, needed, _ = list_backup_ids(cluster)
+        _, needed, too_late = list_backup_ids(cluster)
         recipe = read_section("restore", "Get a prefix back")
-        recipe = recipe.replace("--id ID", f"--id {needed}").replace("out/demo", "out/small")
+        recipe = recipe.replace("out/demo", "out/small")
         (tmp_path / "put-back.py").write_text(dict(list_blocks(recipe))["python"])
         with cluster.written_to():
-            typist.type(*list_shell_lines(recipe))
+            for backup in (too_late, needed):
+                typist.type(*list_shell_lines(recipe.replace("--id ID", f"--id {backup}")))
+        assert len([*tmp_path.glob("prefix.*/present.json")]) == 2
         returned = (b"/app/a b\n'c'", b"/app/changed", b"/app/empty", b"/app/binary")
         assert read_keys(cluster) == after | {key: before[key] for key in returned}
         assert [member.etcd for member in cluster.members] == processes

@@ -45,6 +45,8 @@ def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
     if not start_over and all(problem.what.startswith(_NEVER_SEEN) for problem in problems):
         problem = _ask_member(rollout, problems[0].where, "start-over")
         problems = [problem] if problem else []
+    if any(problem.what.startswith("gone: ") for problem in problems):
+        problems = [problem for problem in problems if not problem.what.startswith(_NEVER_SEEN)]
     if problems:
         raise ProblemsError(problems)
 

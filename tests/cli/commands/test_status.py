@@ -135,8 +135,9 @@ def test_members_with_different_data_are_not_healthy(
 
 def test_an_unreachable_cluster_has_one_cause(capsys: pytest.CaptureFixture[str]) -> None:
     print_report(REPORTS["nobody"])
-    lines = capsys.readouterr().out.splitlines()
+    *lines, second_step = capsys.readouterr().out.splitlines()
     assert [line.partition(":")[0] for line in lines] == ["a", "b", "c", "error", "hint"]
+    assert second_step.startswith("On the member")
     print_report(REPORTS["nobody"], verbose=True)
     assert "0 of 3 voting members are serving" in capsys.readouterr().out
 

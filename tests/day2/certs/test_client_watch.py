@@ -55,14 +55,16 @@ def test_the_step_stops_once_and_the_printed_command_finishes_it(cluster, simula
     ]
     assert sum(server.accepts(old, "") for server in cluster.etcd.servers) == 2
     command = done.stderr.partition("`imagegen ")[2].partition("`")[0]
-    assert cluster.try_imagegen(*command.split(), typed="y\n").returncode == 0
+    done = cluster.try_imagegen(*command.split(), typed="y\n")
+    assert (done.returncode, FORGOTTEN in done.stdout + done.stderr) == (0, True)
     assert not any(server.accepts(old, "") for server in cluster.etcd.servers)
 
 
 def test_clients_that_were_rejected_before_do_not_stop_it(cluster, monkeypatch):
     reject_after_restart(cluster, monkeypatch)
     done = take_step_3(cluster)
-    assert (done.returncode, "warning" in done.stderr) == (0, False)
+    assert (done.returncode, done.stderr.count("warning")) == (0, 1)
+    assert HEALTH_CHECK in done.stderr.partition("as before this run")[2]
 
 
 def test_with_yes_it_only_warns(cluster, monkeypatch):

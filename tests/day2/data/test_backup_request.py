@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -46,8 +46,10 @@ def test_who_creates_the_repository(last_answer, creations, tmp_path):
         probe=lambda: ClusterState(cluster_id=1, probes=()),
         report=lambda *_: None,
     )
-    with suppress(ProblemsError):
+    with nullcontext() if creations else pytest.raises(ProblemsError) as caught:
         request_backup(rollout)
+    if last_answer == GONE:  # the others would advise the command that has just failed
+        assert [problem.what for problem in caught.value.problems] == [GONE]
     assert requests == ["now"] * len(names) + ["start-over"] * creations
 
 
