@@ -19,6 +19,8 @@ PidFile /run/sshd.pid
 UsePAM no
 StrictModes no
 PermitRootLogin prohibit-password
+# Otherwise each login would run the .bashrc of this machine's root, which can write anywhere.
+SetEnv HOME=/run
 Subsystem sftp internal-sftp
 """
 _CLIENT = """\
