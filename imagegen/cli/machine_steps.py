@@ -185,7 +185,7 @@ def _list_preparations(build: Build, target: Target) -> Iterator[str]:
         mac = find_mac_address(cluster, member, [target])
         if not mac and target.addressing is Addressing.BY_CHANGING_MAC:
             yield (
-                f"First set `mac` for {member.name} in the spec, and repeat this command. Otherwise"
+                f"First give {member.name} a mac in the spec, and repeat this command. Otherwise"
                 " the VM can get a new MAC address at each start, and lose its reservation."
             )
         mac = mac or "the machine's MAC address"

@@ -168,7 +168,7 @@ def test_only_the_operators_dhcp_server_needs_reservations(target, network, coun
 
 def test_the_steps_for_kubevirt_cover_restarts_drains_and_harvester(tmp_path):
     run = build(tmp_path, "kubevirt", more="network: {dhcp: true}\n")
-    assert run.out.count("First set `mac`") == run.out.count("reserve") > 0
+    assert run.out.count("a mac in the spec") == run.out.count("reserve") > 0
     assert "one more node than etcd has members" in run.out
     assert "kustomize" not in run.out
     assert "networkName as NAMESPACE/c." in next(tmp_path.rglob("vm.yaml")).read_text()

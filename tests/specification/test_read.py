@@ -23,7 +23,7 @@ from tests.specification.specs import PLAIN, find_problems, list_settings_with
 )
 def test_examples_are_valid(path):
     text = read_example(path)
-    _, warnings = parse_spec(text, source=path.name)
+    _, warnings = parse_spec(text, source=str(path))
     assert not warnings
     jsonschema.validate(yaml.safe_load(text), spec_schema())
 

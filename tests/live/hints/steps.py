@@ -69,7 +69,7 @@ def read_steps(hint: str) -> list[re.Match[str]]:
 
 
 def list_ways(finding: Finding) -> Iterator[Finding]:
-    """Yield a finding, and once more with the part of its hint for an operator without SSH."""
+    """Yield a finding, and again with the part of its hint for an operator without SSH."""
     yield finding
     if by_hand := finding.hint.partition("Without SSH, ")[2]:
         assert read_steps(by_hand), f"cannot read {by_hand!r}"
@@ -130,6 +130,7 @@ def _repeat(operator, finding, _):
     r"Restore quorum first|[Ff]irst (fix|correct) the|start a new cluster\.|Do not "
     r"|If the members' addresses have changed|If you meant to remove|Correct https:"
     r"|run the generated script"  # the operator runs scripts together with their command
+    r"|Restart each client|Repeat what has failed"  # the simulation lacks both
 )
 def _continue_elsewhere(*_):
     """Do nothing. The step is in another sentence or hint, or is for another situation."""
@@ -186,11 +187,12 @@ def _ask_company(operator, _, match):
 # --- on the members -------------------------------------------------------------------
 
 
-@_step(r"(\b[Ss]top|Free)(?: its)? (?:etcd|the address)( on (?:all|the old) members)?")
+@_step(r"(\b[Ss]top|Free)(?: its| or move the)? (?:etcd|the address)( on (?:all|the old) members)?")
 def _stop_etcd(operator, finding, match):
     named = re.findall(r"(?:--from|replace SPEC) (\w+)", finding.hint)
+    frees_address = match[1] == "Free" or "move" in match[0]
     for server in operator.etcd.servers:
-        if match[2] or server.name in named or (match[1] == "Free" and server.foreign):
+        if match[2] or server.name in named or (frees_address and server.foreign):
             operator.etcd.stop(server.name)
     operator.etcd.pass_time(30)
 
