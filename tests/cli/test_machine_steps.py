@@ -179,7 +179,10 @@ def test_later_machines_on_kubevirt_get_their_disks_from_a_copy(simulated):
     simulated.stop("c")
     simulated.etcd.pass_time(30)
     replacement = simulated.imagegen("member", "replace", "cluster.yaml", "c")
-    for steps in (replacement, simulated.imagegen("build", "--new-cluster", "--force")):
+    for steps in (
+        replacement,
+        simulated.imagegen("build", "--new-cluster", "--force", "--offline"),
+    ):
         assert "a kustomize patch or a copy" in steps
 
 
