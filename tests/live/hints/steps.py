@@ -131,6 +131,7 @@ def _repeat(operator, finding, _):
     r"|If the members' addresses have changed|If you meant to remove|Correct https:"
     r"|run the generated script"  # the operator runs scripts together with their command
     r"|Restart each client|Repeat what has failed"  # the simulation lacks both
+    r"|If this machine has no route to the members, .*"  # in the simulation, it has one
 )
 def _continue_elsewhere(*_):
     """Do nothing. The step is in another sentence or hint, or is for another situation."""
@@ -179,7 +180,7 @@ def _pin_release(operator, *_):
     append(operator.spec, f"{install_section('3.5.37')}\n")
 
 
-@_step(r"Get a renewed (CA )?certificate")
+@_step(r"Get a renewed (CA )?certificate [^,]+, and replace the file")
 def _ask_company(operator, _, match):
     (issue_ca if match[1] else issue_leaves)(operator.folder, days=1000)
 
