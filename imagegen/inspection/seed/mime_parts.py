@@ -123,7 +123,7 @@ def _expand_part(
     if kind in _COMPRESSED:
         compressed = content if isinstance(content, bytes) else content.encode()
         content, kind = decompress(compressed), "text/plain"
-        if compressed and content is compressed:
+        if compressed and content == compressed:
             raise CloudInitStageError(
                 "a MIME part is declared as compressed, but its content is not",
                 hint="correct that part's Content-Type",
