@@ -185,9 +185,11 @@ def _list_preparations(build: Build, target: Target) -> Iterator[str]:
         mac = find_mac_address(cluster, member, [target])
         if not mac and target.addressing is Addressing.BY_CHANGING_MAC:
             yield (
-                f"First give {member.name} a mac in the spec, and repeat this command. Otherwise"
-                " the VM can get a new MAC address at each start, and lose its reservation."
+                f"First give {member.name} a mac in the spec, and build again with --force."
+                " Otherwise the VM can get a new MAC address at each start, and lose its"
+                " reservation."
             )
+            mac = "that MAC address"
         mac = mac or "the machine's MAC address"
         yield f"On the DHCP server, reserve {member.plan.address} for {mac} ({member.name})."
     is_by_mac = all(identifies_by_mac(compose_member_network(cluster, m)) for m in members)

@@ -19,7 +19,7 @@ _LARGEST_ADVISED_QUOTA = 8 * 2**30
 _VIRTIO = re.compile(r"/dev/disk/by-id/virtio-([A-Za-z0-9._-]{1,20})")
 
 #: Matches device names that a second virtio disk cannot have.
-_OTHER_DISKS = re.compile(r"/dev/(disk/by-id/|[sh]d|xvd|nvme|vd(?!b$))")
+_OTHER_DISKS = re.compile(r"/dev/(disk/by-id/|disk/by-path/.*(scsi|lun)-|[sh]d|xvd|nvme|vd(?!b$))")
 
 
 @frozen

@@ -314,9 +314,10 @@ ABSOLUTE_PATH = Text(
 _DISK_PATTERN = r"/dev/disk/by-(id|path)/(?=..)[A-Za-z0-9._@:+-]*\*[A-Za-z0-9._@:+-]*"
 DEVICE = replace(
     ABSOLUTE_PATH,
+    description="an absolute path or a pattern for a disk",
     pattern=f"{ABSOLUTE_PATH.pattern}|{_DISK_PATTERN}",
     hint="use a path such as /dev/disk/by-id/virtio-etcd-data, or a name in /dev/disk/by-id or"
-    " /dev/disk/by-path with only one `*`",
+    " /dev/disk/by-path with only one `*` and some other characters",
     suggest=lambda text: f"/dev/{text}" if text.isalnum() else "",
 )
 FILE_NAME = Text(

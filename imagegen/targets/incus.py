@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from fnmatch import fnmatchcase
 
 from imagegen.base.problems import Problem, create_warning
 from imagegen.base.yaml import load_trusted_yaml
@@ -123,6 +124,8 @@ def _name_device(disk: DataDisk) -> str:
 
 def _check_data_disk(spec: Spec) -> Iterator[Problem]:
     device = spec.data_disk.device if spec.data_disk else ""
+    if any(fnmatchcase(_DATA_DISK.replace("incus", name), device) for name in ("incus", "lxd")):
+        return
     if ("incus_" in device or "lxd_" in device) and not _DISK_PATH.fullmatch(device):
         yield create_warning(
             "data_disk.device",

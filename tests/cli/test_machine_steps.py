@@ -168,7 +168,11 @@ def test_only_the_operators_dhcp_server_needs_reservations(target, network, coun
 
 def test_the_steps_for_kubevirt_cover_restarts_drains_and_harvester(tmp_path):
     run = build(tmp_path, "kubevirt", more="network: {dhcp: true}\n")
-    assert run.out.count("a mac in the spec") == run.out.count("reserve") > 0
+    assert (
+        run.out.count("a mac in the spec, and build again with --force")
+        == run.out.count("reserve")
+        > 0
+    )
     assert "one more node than etcd has members" in run.out
     assert "kustomize" not in run.out
     assert "networkName as NAMESPACE/c." in next(tmp_path.rglob("vm.yaml")).read_text()
@@ -209,3 +213,24 @@ def test_a_web_server_is_needed_until_cloud_init_is_disabled(tmp_path):
     assert "--seed-url" not in steps
     assert "at every boot" in steps
     assert "sudo touch /etc/cloud/cloud-init.disabled" in list_commands(steps)
+
+
+def test_a_later_build_does_not_call_served_seeds_unused(simulated):
+    flags = ("--seed-url", "https://a.test", "--secrets", "embed", "--allow-secrets-over-network")
+    simulated.imagegen("status")
+    steps = simulated.imagegen("build", "--target", "nocloud-dir", "--force", *flags)
+    assert steps.index("at every boot") < steps.index("To delete them")
+
+
+@pytest.mark.parametrize(
+    ("target", "pattern", "exists"),
+    [
+        ("incus", "by-id/scsi-*_incus_data", True),
+        ("incus", "by-id/scsi-*_incus_other", False),
+        ("qemu", "by-path/*-lun-1", False),
+        ("qemu", "by-path/pci-*:05.0", True),
+    ],
+)
+def test_a_pattern_is_compared_with_the_platforms_disk(target, pattern, exists, tmp_path):
+    run = build(tmp_path, target, more=f"data_disk: {{device: '/dev/disk/{pattern}'}}")
+    assert ("not exist" not in run.err) is exists

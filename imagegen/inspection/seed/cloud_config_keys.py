@@ -92,12 +92,12 @@ _OLD_APT_KEYS = {
     "apt_ftp_proxy": "ftp_proxy",
     "apt_http_proxy": "http_proxy",
     "apt_https_proxy": "https_proxy",
-    "apt_mirror": "primary",
-    "apt_mirror_search": "primary",
-    "apt_mirror_search_dns": "primary",
+    "apt_mirror": "primary: [{arches: [default], uri: URL}]",
+    "apt_mirror_search": "primary: [{arches: [default], search: [URL]}]",
+    "apt_mirror_search_dns": "primary: [{arches: [default], search_dns: true}]",
     "apt_preserve_sources_list": "preserve_sources_list",
     "apt_proxy": "proxy",
-    "apt_sources": "sources",
+    "apt_sources": "sources: {NAME: {source: LINE}}",
 }
 
 
@@ -122,9 +122,8 @@ def _find_problems(
             message = f"{key}: cloud-init ignores this key in user-data"
             yield message, hint, document.find_mark(key)
             continue
-        if new_key := _OLD_APT_KEYS.get(key):
-            message = f"{key} is deprecated, although cloud-init still applies it"
-            yield message, f"use `{new_key}` below `apt` instead", document.find_key_mark(key)
+        if key in _OLD_APT_KEYS:
+            yield *_explain_old_apt_key(key, config), document.find_key_mark(key)
             continue
         if key not in KEYS:
             yield *explain_unknown_key(key, config, KEYS), document.find_key_mark(key)
@@ -142,6 +141,17 @@ def _find_problems(
                     yield f"in {key}: {message}", hint, mark
     for what, hint in _check_default_user(config):
         yield what, hint, document.find_mark("ssh_authorized_keys")
+
+
+def _explain_old_apt_key(key: str, config: Mapping[Any, Any]) -> tuple[str, str]:
+    hint = f"use `{_OLD_APT_KEYS[key]}` below `apt` instead"
+    if config.get("apt") is None:
+        return f"{key} is deprecated, although cloud-init still converts it", hint
+    message = (
+        f"{key} is deprecated. Because user-data also has `apt`, cloud-init ignores this key, or"
+        " fails if the two disagree"
+    )
+    return message, hint
 
 
 def _check_value(

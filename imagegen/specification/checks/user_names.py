@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from imagegen.specification.cloud_config.accounts import list_users
+from imagegen.specification.cloud_config.accounts import list_groups, list_users
 from imagegen.specification.cloud_config.placeholders import PLACEHOLDER
 from imagegen.specification.distributions import RELEASES, USUAL_USER_NAMES
 from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
@@ -25,15 +25,20 @@ def check_user_names(draft: Draft) -> Iterator[SettingProblem]:
     config = draft.get(dict, "extra_user_data") or {}
     distribution = draft.get(str, "distribution") or ""
     rule = RELEASES[distribution].user_names if distribution in RELEASES else None
+
+    def is_accepted(name: str) -> bool:
+        return bool(re.fullmatch(rule or USUAL_USER_NAMES, PLACEHOLDER.sub("a", name)))
+
     for place, user in list_users(config, default_names=()):
         name = user["name"]
-        if not name or re.fullmatch(rule or USUAL_USER_NAMES, PLACEHOLDER.sub("a", name)):
-            continue
         path = ("extra_user_data", *(place or ["user" if "user" in config else "system_info"]))
-        if rule:
+        if rule and not is_accepted(name):
             message = f"useradd of {distribution} rejects the name {name!r}. {_CONSEQUENCE}"
             yield create_seed_error(path, message, _HINT)
-        else:
-            yield create_warning(
-                path, f"useradd may reject the name {name!r}. {_CONSEQUENCE}", _HINT
-            )
+        elif not is_accepted(name):
+            message = f"useradd may reject the name {name!r}. {_CONSEQUENCE}"
+            yield create_warning(path, message, _HINT)
+        for group in list_groups(user):
+            if not (is_accepted(group) or group.isdigit()):
+                message = f"useradd may fail unless the image has the group {group!r}"
+                yield create_warning(path, f"{message}. {_CONSEQUENCE}", _HINT)

@@ -72,10 +72,12 @@ def list_users(
     has_default = bool(config.get("user"))
     for index, entry in enumerate(entries if isinstance(entries, list) else [entries]):
         settings = _normalize(entry)
-        for name in _list_names(settings.get("name", "default") if settings else entry):
+        # cloud-init splits a text at its commas, but takes the name in a mapping as it is.
+        names = [settings.get("name", "default")] if settings else _list_names(entry)
+        for name in names:
             if name == "default":
                 has_default = True
-            else:
+            elif isinstance(name, str):
                 yield ("users", index), settings | {"name": name}
     if has_default:
         override = config.get("user")
@@ -83,6 +85,11 @@ def list_users(
         default |= {"name": override} if isinstance(override, str) else _normalize(override)
         for name in _list_names(default.get("name")) or default_names:
             yield (), default | {"name": name}
+
+
+def list_groups(user: Mapping[str, Any]) -> list[str]:
+    """Return the groups that cloud-init passes to useradd for a user."""
+    return _list_names(user.get("groups")) + _list_names(user.get("primary_group"))
 
 
 def _normalize(entry: object) -> dict[str, Any]:
@@ -94,4 +101,5 @@ def _list_names(value: object) -> list[str]:
     """Return the names in a text with commas, in the keys of a mapping, or in a list of both."""
     items = value if isinstance(value, list) else [value]
     texts = [text for item in items for text in (item if isinstance(item, Mapping) else [item])]
-    return [name.strip() for text in texts if isinstance(text, str) for name in text.split(",")]
+    names = (name.strip() for text in texts if isinstance(text, str) for name in text.split(","))
+    return [name for name in names if name]

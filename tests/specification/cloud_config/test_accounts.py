@@ -139,3 +139,19 @@ def test_a_name_is_judged_by_the_useradd_of_the_distribution(setting, name, dist
 def test_an_unusual_name_that_useradd_accepts_is_not_reported(name):
     for start in (PLAIN, DEBIAN):
         parse_clean(start + EXTRA % f"users: [{{name: '{name}'}}]")
+
+
+@pytest.mark.parametrize(
+    ("user", "blocks"),
+    [
+        ("{name: ''}", [True]),
+        ("{name: 'a,b'}", [True]),
+        ("'a,b,'", []),
+        ("{name: ops, groups: [domain admins]}", [False]),
+        ("{name: ops, primary_group: $GROUP}", [False]),
+        ("{name: ops, groups: 'adm, sudo', primary_group: '100'}", []),
+    ],
+)
+def test_other_entries_for_which_useradd_fails(user, blocks):
+    problems = list_problems(f"{PLAIN}distribution: debian-13\n" + EXTRA % f"users: [{user}]")
+    assert [p.blocks_seeds for p in problems if "nobody could log in" in p.what] == blocks

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import shutil
 import subprocess
 
 import pytest
@@ -11,7 +12,10 @@ import yaml
 from imagegen.base.problems import ImagegenError
 from imagegen.inspection.seed.write_files import decode_content
 from imagegen.specification.read import parse_spec
+from tests.conftest import EXAMPLES
+from tests.docs.pages import list_shell_lines, read_section
 from tests.helpers.command import Run, spec_of
+from tests.helpers.terraform import install_program
 
 
 @pytest.fixture
@@ -143,3 +147,27 @@ def test_an_old_key_for_apt_is_not_called_ignored(key, tmp_path):
     messages = Run("check", "c.yaml", cwd=tmp_path).err
     assert f"{key} is deprecated" in messages
     assert "below `apt`" in messages
+
+
+@pytest.mark.parametrize(
+    ("more", "is_ignored"),
+    [("", False), ("  apt: {conf: x}", True), ("install: {apt: {mirror: 'http://m.test'}}", True)],
+)
+def test_the_new_key_for_apt_disables_the_old_ones(more, is_ignored, tmp_path):
+    spec = f"{spec_of('c')}extra_user_data:\n  apt_proxy: http://a.test\n{more}"
+    (tmp_path / "c.yaml").write_text(spec)
+    assert ("ignores this key" in Run("check", "c.yaml", cwd=tmp_path).err) is is_ignored
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("program", ["terraform", "tofu"])
+def test_the_manual_renders_a_template_beside_a_module_that_is_not_built(program, read, tmp_path):
+    _, *lines = list_shell_lines(read_section("sites", "Templates"))
+    environment = install_program(program, tmp_path / "bin") | {"TMPDIR": str(tmp_path)}
+    shutil.copy(EXAMPLES / "terraform/main.tf", tmp_path)
+    # The second template fails, which must not replace the result of the first.
+    for variable, status in (("hostname", 0), ("missing", 1)):
+        (tmp_path / "base.tftpl").write_text(f"runcmd:\n- echo ${{{variable}}}\n")
+        command = ("sh", "-c", "\n".join(lines))
+        assert subprocess.call(command, cwd=tmp_path, env=environment) == status
+        assert read("base.yaml") == {"runcmd": ["echo ${imagegen.name}"]}
