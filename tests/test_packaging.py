@@ -23,7 +23,7 @@ from imagegen.cli.manual import find_examples, find_pages
 from imagegen.documents import guest
 from imagegen.documents.program import join_program
 from imagegen.documents.templates import NAMES, OLD_PROGRAMS
-from tests.conftest import EXAMPLES, FROZEN, ROOT
+from tests.conftest import EXAMPLES, FROZEN, ROOT, require_program
 from tests.docs.messages import find_checkout_paths, find_docs_arguments, list_texts
 from tests.docs.pages import list_links
 from tests.documents.rendered import files_in
@@ -248,3 +248,13 @@ def test_editable_install_uses_the_templates_of_the_checkout(tmp_path):
         assert (tmp_path / "mine" / name).read_bytes() == (
             ROOT / "cloud_init_templates" / name
         ).read_bytes()
+
+
+@pytest.mark.full
+@pytest.mark.programs
+def test_make_replaces_the_environment_of_another_python(tmp_path):
+    venv = tmp_path / "venv"
+    subprocess.run((require_program("python-3.9"), "-m", "venv", "--without-pip", venv), check=True)
+    make = ("make", f"{venv}/.runs", f"VENV={venv}", f"PYTHON={sys.executable}", "PIP=true")
+    subprocess.run(make, cwd=ROOT, check=True, timeout=300)
+    assert (venv / "bin/python3").resolve() == Path(sys.executable).resolve()
