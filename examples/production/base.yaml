@@ -26,3 +26,7 @@ write_files:
       IOWeight=1000
       # If memory runs out, the kernel kills almost any other process first.
       OOMScoreAdjust=-999
+  # Debian's list of file systems that node exporter ignores, without /mnt and /media.
+  - path: /etc/default/prometheus-node-exporter
+    content: |
+      ARGS="--collector.filesystem.mount-points-exclude=^/(dev|proc|run|sys|var/lib/docker/.+|var/lib/containers/storage/.+)($|/)"
