@@ -6,10 +6,10 @@
 set -eu
 
 dir=${1:?usage: make-certificates.sh DIR}
-here=$(cd "$(dirname "$0")" && pwd)
+here=$(CDPATH='' cd -- "$(dirname "$0")" && pwd)
 umask 077
 mkdir -p "$dir"
-cd "$dir"
+CDPATH='' cd -- "$dir"
 
 cfssl gencert -loglevel=4 -initca "$here/ca-csr.json" | cfssljson -bare ca
 

@@ -35,7 +35,7 @@ list_former_sudoers() { # ROOT
 # Empty a directory. These scripts stay, because verify.sh runs after the sealing.
 empty_except_scripts() { # DIRECTORY
     [ -d "$1" ] || return 0
-    own=$(cd "$(dirname "$0")" && pwd -P)
+    own=$(CDPATH='' cd "$(dirname "$0")" && pwd -P)
     set -- "$1/" -xdev -mindepth 1
     for script in check-base-image.sh cloud_settings.py common.sh configure-apt.sh etcd.service \
         findings.py install-etcd.sh login_settings.py network_settings.py prepare-image.sh \

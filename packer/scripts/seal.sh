@@ -6,7 +6,7 @@
 set -eu
 # A hardened image may have a umask that hides new files from other users.
 umask 022
-scripts=$(cd "$(dirname "$0")" && pwd -P)
+scripts=$(CDPATH='' cd "$(dirname "$0")" && pwd -P)
 # shellcheck source=/dev/null
 . "$scripts/common.sh"
 
