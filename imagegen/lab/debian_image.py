@@ -105,7 +105,11 @@ def find_mirror() -> DebianMirror:
 
 def get_image_path(release: str) -> Path:
     """Return the path of the cached image of a release."""
-    cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
+    try:
+        cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
+    except RuntimeError:
+        message = "cannot find the image cache: this user does not have a home directory"
+        raise ImagegenError(message, hint="set XDG_CACHE_HOME to a directory") from None
     return Path(cache, "imagegen", f"{release}-amd64.raw")
 
 

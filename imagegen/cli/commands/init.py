@@ -4,6 +4,7 @@ import re
 import shlex
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import Annotated, Any
@@ -264,7 +265,7 @@ def _confirm_even_number(members: int) -> bool:
 
 
 def _warn_of_missing_key(spec: Path) -> Problem:
-    keys = _list_public_keys(Path.home() / ".ssh")
+    keys = _list_own_keys()
     hint = (
         "Create a key with `ssh-keygen -t ed25519`, and add the public key to ssh_authorized_keys"
     )
@@ -279,10 +280,17 @@ def _warn_of_missing_key(spec: Path) -> Problem:
 
 def _find_own_key() -> list[Path]:
     """Return the file of the user's own SSH public key, if there is one."""
-    found = _list_public_keys(Path.home() / ".ssh")[:1]
+    found = _list_own_keys()[:1]
     if found:
         print_message(f"using {found[0]} for SSH access to the members")
     return found
+
+
+def _list_own_keys() -> list[Path]:
+    """Return the user's SSH public keys. The home directory may be unknown or unreadable."""
+    with suppress(RuntimeError, OSError):
+        return _list_public_keys(Path.home() / ".ssh")
+    return []
 
 
 def _list_public_keys(directory: Path) -> list[Path]:
