@@ -21,12 +21,16 @@ from typing import IO, BinaryIO
 
 from imagegen.base.ownership import copy_owner
 from imagegen.base.paths import exists, is_dir
+from imagegen.base.problems import Problem, create_warning
 
 #: Modes for files and directories that may contain private keys: only the owner has access.
 PRIVATE = 0o600
 PRIVATE_DIRECTORY = 0o700
 #: Errors of file systems without links and modes, such as FAT on a USB stick.
 NOT_SUPPORTED = (errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP)
+#: Errors of file systems that cannot sync, such as VirtualBox's shared folders for a directory.
+_CANNOT_SYNC = (errno.EINVAL, errno.EBADF, *NOT_SUPPORTED)
+WITHOUT_MODES = "is on a file system without Unix permissions"
 #: The most bytes that :func:`read_small_file` accepts.
 SMALL_FILE = 2 << 20
 
@@ -63,10 +67,20 @@ def write_new_file(path: Path, data: bytes, *, mode: int = PRIVATE, durable: boo
 
 def set_mode(descriptor: int, mode: int) -> None:
     """Set the mode of an open file, unless its file system does not have modes."""
-    try:
+    with ignore_unsupported():
         os.fchmod(descriptor, mode)
+
+
+@contextmanager
+def ignore_unsupported() -> Iterator[None]:
+    """Continue if a file system refuses to set a mode or a time.
+
+    A share also refuses if it gives all files to another user.
+    """
+    try:
+        yield
     except OSError as error:
-        if error.errno not in NOT_SUPPORTED:
+        if error.errno not in (*NOT_SUPPORTED, errno.EACCES, errno.EINVAL):
             raise
 
 
@@ -77,6 +91,22 @@ def has_modes(directory: Path) -> bool:
         set_mode(file.fileno(), PRIVATE)
         return os.fstat(file.fileno()).st_mode & 0o777 == PRIVATE
     return True
+
+
+def is_exposed(path: Path) -> bool:
+    """Tell whether other users have access to a path, because its file system lacks modes."""
+    with suppress(OSError):
+        if path.stat().st_mode & 0o077:
+            return not has_modes(path if is_dir(path) else path.parent)
+    return False
+
+
+def warn_of_exposed_file(path: Path) -> Iterator[Problem]:
+    """Yield a warning if a new private file is open to other users."""
+    if is_exposed(path):
+        message = f"{WITHOUT_MODES}: other users may be able to read it"
+        hint = "If other users have access to this file system, move the file to another one"
+        yield create_warning(str(path), message, hint)
 
 
 @contextmanager
@@ -97,10 +127,14 @@ def open_new_file(path: Path, *, mode: int = PRIVATE) -> Iterator[BinaryIO]:
         try:
             os.link(temporary, path)  # unlike a rename, this never replaces an existing file
         except OSError as error:
-            if error.errno not in NOT_SUPPORTED:
+            if error.errno not in (*NOT_SUPPORTED, errno.EACCES):
                 raise
             temporary.rename(path)
-        sync_directory(path.parent)
+        try:
+            sync_directory(path.parent)
+        except OSError:
+            path.unlink()  # the caller reports that the file was not written
+            raise
     finally:
         temporary.unlink(missing_ok=True)
 
@@ -187,12 +221,16 @@ def get_temporary_path(path: Path) -> Path:
 
 
 def _sync(descriptor: int) -> None:
-    """Write a file to the disk. On macOS, fsync alone leaves it in the disk's cache."""
-    if hasattr(fcntl, "F_FULLFSYNC"):
+    """Write a file to the disk, if its file system can do that."""
+    if hasattr(fcntl, "F_FULLFSYNC"):  # on macOS, fsync leaves the file in the disk's cache
         with suppress(OSError):  # some file systems do not support it
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
             return
-    os.fsync(descriptor)
+    try:
+        os.fsync(descriptor)
+    except OSError as error:
+        if error.errno not in _CANNOT_SYNC:
+            raise
 
 
 def sync_file(file: IO[bytes]) -> None:
@@ -208,7 +246,10 @@ def is_truncated(actual: bytes, expected: bytes) -> bool:
 
 def sync_directory(directory: Path) -> None:
     """Sync the names in a directory to disk."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    except PermissionError:  # the user may add files to this directory, but not list it
+        return
     try:
         _sync(descriptor)
     finally:

@@ -11,10 +11,11 @@ failure they may be truncated; the next build repairs them.
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import field
 from functools import partial
 from pathlib import Path, PurePosixPath
@@ -22,7 +23,7 @@ from pathlib import Path, PurePosixPath
 from imagegen.base import files
 from imagegen.base.ownership import copy_owner, explain_access_errors
 from imagegen.base.paths import exists, is_dir, is_symlink
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
 from imagegen.documents.output_names import MANIFEST
@@ -174,7 +175,7 @@ def write_artifacts(
         artifacts, key=lambda artifact: (artifact.path.name == MANIFEST, artifact.path)
     )
     directory = root / cluster
-    with _explain_errors(directory):
+    with _explain_errors(directory), _explain_other_file_system(directory):
         files.make_private_directory(root)
         # Compare the files only after taking the lock: another build may be writing them.
         with files.open_staging_directory(root, cluster) as staging:
@@ -207,11 +208,35 @@ def write_artifacts(
     return changes
 
 
+@contextmanager
+def _explain_other_file_system(directory: Path) -> Iterator[None]:
+    """Explain why a file cannot be renamed from the staging directory to its place."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        raise ImagegenError(
+            "cannot write: this directory, or a folder in it, is a mount point or a link to another"
+            " file system",
+            where=str(directory),
+            hint="Mount or link the whole --output directory instead, then run the command again",
+        ) from None
+
+
+def warn_of_exposed_output(directory: Path) -> Iterator[Problem]:
+    """Yield a warning if the file system of a cluster's directory ignores the keys' modes."""
+    if files.is_exposed(directory):
+        message = f"{files.WITHOUT_MODES}: other users may be able to read keys"
+        hint = "use --output to build on another file system, and copy only the seeds that you need"
+        yield create_warning(str(directory), message, hint)
+
+
 def _make_folder(folder: Path, artifact: Artifact) -> None:
     """Create the folder of an artifact. The cluster's directory around it stays private."""
     files.make_private_directory(folder)
     if artifact.is_public:
-        with suppress(PermissionError):  # some file systems do not have modes
+        with files.ignore_unsupported():
             folder.chmod(PUBLIC_DIRECTORY)
 
 

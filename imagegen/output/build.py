@@ -22,9 +22,7 @@ from imagegen.documents.plain_config import check_plain_support
 from imagegen.documents.template_faults import check_templates
 from imagegen.inputs.load import LoadedSpec, collect_notes
 from imagegen.inputs.options import Options
-from imagegen.output.artifacts import (
-    FileChanges,
-)
+from imagegen.output.artifacts import FileChanges, warn_of_exposed_output
 from imagegen.output.changes import Change, ChangeEffect
 from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
@@ -127,7 +125,10 @@ def build_cluster(loaded: LoadedSpec, options: Options) -> BuiltCluster:
     refused one also the store.
     """
     with open_for_build(loaded, options) as session:
-        return commit_build(session)
+        built = commit_build(session)
+    if options.dry_run:
+        return built
+    return replace(built, problems=(*built.problems, *warn_of_exposed_output(built.directory)))
 
 
 def open_for_build(loaded: LoadedSpec, options: Options) -> AbstractContextManager[Session]:

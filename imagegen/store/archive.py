@@ -140,7 +140,8 @@ def unpack(file: Path, folder: Path) -> None:
             with files.create_file(path) as copy:
                 shutil.copyfileobj(content, copy)
                 files.sync_file(copy)
-            os.utime(path, (info.mtime, info.mtime))
+            with files.ignore_unsupported():
+                os.utime(path, (info.mtime, info.mtime))
     for generation in folder.glob(f"[!_]*/{GENERATIONS}/*"):
         for name in (MEMBERS, CLIENTS):
             files.make_private_directory(generation / name)

@@ -11,6 +11,7 @@ from typing import Annotated
 
 import typer
 
+from imagegen.base.files import warn_of_exposed_file
 from imagegen.base.problems import create_warning
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
@@ -154,6 +155,8 @@ def backup(
             )
         return
     print_problems(result.warnings)
+    if file != PIPE:
+        print_problems(warn_of_exposed_file(file))
     if file != PIPE and would_git_add(file):
         hint = f"Move it out of the repository, because it has CA keys: mv -- {quote(str(file))} ~/"
         print_problems([create_warning(str(file), NOT_IGNORED, hint)])
@@ -189,6 +192,8 @@ def restore(
             "This backup does not contain a spec. Use the spec that built the cluster: a new one "
             "from `imagegen init` lacks the cluster's clients and settings."
         )
+    for cluster in result.restored:  # the file system may have ignored the keys' modes
+        print_problems(Store(pki, cluster).load_existing().warnings)
     print_problems((*spec_files.warnings, *result.problems))
     if result.problems:
         raise typer.Exit(1)
