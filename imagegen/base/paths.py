@@ -11,6 +11,8 @@ import stat
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from imagegen.base.strays import recognize_stray
+
 #: The errors which prove that a path leads to nothing.
 _MISSING = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
@@ -36,10 +38,24 @@ def is_symlink(path: Path) -> bool:
 
 
 def list_matching(directory: Path, pattern: str) -> list[Path]:
-    """Return the sorted entries whose names match a pattern. A missing directory has none."""
+    """Return the sorted entries whose names match a pattern, without stray files.
+
+    A missing directory has none.
+    """
     if not is_dir(directory):
         return []
-    return sorted(path for path in directory.iterdir() if fnmatchcase(path.name, pattern))
+    paths = (path for path in directory.iterdir() if fnmatchcase(path.name, pattern))
+    return sorted(path for path in paths if not recognize_stray(path.name))
+
+
+def list_tree(top: Path) -> list[Path]:
+    """Return everything below a directory, sorted and without stray files. Do not follow links."""
+    paths = []
+    for path in list_matching(top, "*"):
+        paths.append(path)
+        if not is_symlink(path):
+            paths += list_tree(path)
+    return paths
 
 
 def _read_mode(path: Path, *, follow_symlinks: bool = True) -> int:

@@ -14,6 +14,7 @@ from markdown_it import MarkdownIt
 from markdown_it.tree import SyntaxTreeNode
 
 from imagegen.base.package_files import find_shipped_directory
+from imagegen.base.paths import list_tree
 from imagegen.base.problems import ImagegenError
 
 _ROOT = find_shipped_directory("docs").parent
@@ -131,7 +132,7 @@ def find_pages() -> dict[str, str]:
 def find_examples() -> list[str]:
     """Return the paths of the example files."""
     suffixes = {".json", ".py", ".sh", ".tf", ".xml", ".yaml"}
-    paths = (path for path in (_ROOT / "examples").rglob("*") if path.suffix in suffixes)
+    paths = (path for path in list_tree(_ROOT / "examples") if path.suffix in suffixes)
     return sorted(path.relative_to(_ROOT).as_posix() for path in paths)
 
 

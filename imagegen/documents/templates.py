@@ -23,7 +23,7 @@ from jinja2.sandbox import SandboxedEnvironment
 
 from imagegen.base.files import read_small_text
 from imagegen.base.package_files import TEMPLATES, export_files, find_shipped_directory
-from imagegen.base.paths import exists, is_dir
+from imagegen.base.paths import exists, is_dir, list_matching
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors, raise_errors
 from imagegen.base.yaml import format_yaml_scalar, format_yaml_word
 from imagegen.compatibility.release_0_7 import add_old_values
@@ -40,11 +40,11 @@ from imagegen.documents.yaml_layout import (
 
 _SHIPPED = find_shipped_directory(TEMPLATES)
 #: All shipped templates; a user's directory may replace any of them.
-NAMES = tuple(sorted(path.name for path in _SHIPPED.glob("*.j2")))
+NAMES = tuple(path.name for path in list_matching(_SHIPPED, "*.j2"))
 #: The programs and scripts that imagegen 0.2.0 exported. They are data: do not edit or import them.
 _FROZEN = find_shipped_directory("compatibility") / "frozen"
 OLD_PROGRAMS = tuple(
-    sorted(path.name for path in _FROZEN.iterdir() if path.suffix in (".j2", ".py"))
+    path.name for path in list_matching(_FROZEN, "*") if path.suffix in (".j2", ".py")
 )
 
 
@@ -63,7 +63,7 @@ class Templates:
                 hint="create it with: imagegen templates export DIR",
             )
         problems = []
-        for path in sorted(directory.iterdir()):
+        for path in list_matching(directory, "*"):
             if path.name in (*NAMES, *OLD_PROGRAMS):
                 self._replace(path.name, _read_text(path))
             elif path.name not in ("README.md", "__pycache__") and path.name[0] != ".":

@@ -6,7 +6,7 @@ import hashlib
 import stat
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import field, replace
 from datetime import datetime
 from functools import partial
 from itertools import islice
@@ -15,16 +15,18 @@ from typing import Any
 
 from cryptography.x509 import Certificate
 
-from imagegen.base.files import has_modes
+from imagegen.base.files import read_small_file
 from imagegen.base.parallel import map_parallel
 from imagegen.base.paths import exists, is_dir, is_file, is_symlink, list_matching
 from imagegen.base.problems import ImagegenError, Problem, Severity, create_note, create_warning
+from imagegen.base.strays import is_metadata, recognize_stray
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
 from imagegen.documents.output_names import (
     CLIENT,
+    INSTALL_SCRIPT,
     KEYS,
     KEYS_DISC,
     MANIFEST,
@@ -48,12 +50,16 @@ from imagegen.media.iso_reader import read_seed
 from imagegen.media.nocloud import REQUIRED
 from imagegen.media.seed_files import SeedVolume
 from imagegen.output import monitoring
+from imagegen.output.artifacts import warn_of_exposed_output
 from imagegen.output.manifest import HINT, list_files, read_manifest
 from imagegen.pki.certificate_checks import check_credential
 from imagegen.pki.model import Credential, Leaf, Role
 from imagegen.pki.pem import KEY_ENDING, parse_certificates
 from imagegen.specification.nics import find_addresses
 from imagegen.specification.secrets import Secrets
+
+#: The endings of files that do not have secrets. Keys and the install script are exceptions.
+_WITHOUT_SECRETS = (".md", ".pem", ".sh", ".tf", ".xml")
 
 
 def is_output_directory(directory: Path) -> bool:
@@ -201,25 +207,61 @@ def _check_member(
 
 
 def _check_unlisted_files(directory: Path, manifest: Mapping[str, Any]) -> Iterator[Problem]:
-    present = {
-        path.relative_to(directory).as_posix() for path in directory.rglob("*") if is_file(path)
-    }
-    for path in sorted(present - list_files(manifest).keys() - {MANIFEST}):
+    listed = {directory / name for name in (MANIFEST, *list_files(manifest))}
+    for path in _list_checked_paths(directory):
+        if path in listed or not is_file(path):
+            continue
         # Users may keep their own files next to credentials and scripts.
-        if path.partition("/")[0] not in (CLIENT, MONITORING, *ROLLOUTS):
-            hint = "delete this file, or run `imagegen build SPEC --force`"
-            yield make_error(directory / path, "is not in the manifest", hint)
+        if path.relative_to(directory).parts[0] not in (CLIENT, MONITORING, *ROLLOUTS):
+            yield make_error(path, "is not in the manifest", "delete this file")
+        elif (stray := recognize_stray(path.name)) and (
+            stray.original.endswith((KEY_ENDING, "password")) or _contains_key(path)
+        ):
+            message = "looks like a stray copy of a private key or a password"
+            yield create_warning(str(path), message, "delete this file")
+
+
+def _list_checked_paths(directory: Path) -> list[Path]:
+    """Return everything below a directory, except stray files that do not have secrets."""
+    return [
+        path
+        for path in sorted(directory.rglob("*"))
+        if not _is_harmless_stray(path, directory) or _contains_key(path)
+    ]
+
+
+def _contains_key(path: Path) -> bool:
+    with suppress(OSError):
+        return is_file(path) and bool(PRIVATE_KEY.search(read_small_file(path)))
+    return False
+
+
+def _is_harmless_stray(path: Path, directory: Path) -> bool:
+    """Tell whether a path is stray, and not named like a copy of a seed, a key or a password."""
+    if any(map(is_metadata, path.relative_to(directory).parts)):
+        return True
+    stray = recognize_stray(path.name)
+    if not stray:
+        return False
+    if not stray.original:
+        return True
+    original = path.parent / stray.original
+    if original.name.endswith(KEY_ENDING) or original.match(INSTALL_SCRIPT):
+        return False
+    return original.name == MANIFEST or original.suffix in _WITHOUT_SECRETS or _is_script(original)
+
+
+def _is_script(path: Path) -> bool:
+    with suppress(OSError), path.open("rb") as file:
+        return file.read(2) == b"#!"
+    return False
 
 
 def _check_modes(directory: Path) -> Iterator[Problem]:
-    if directory.stat().st_mode & 0o077 and not has_modes(directory):
-        message = (
-            "is on a file system without Unix permissions: other users may be able to read keys"
-        )
-        hint = "use --output to build on another file system, and copy only the seeds that you need"
-        yield make_error(directory, message, hint)
+    for warning in warn_of_exposed_output(directory):
+        yield replace(warning, severity=Severity.ERROR)
         return
-    for path in [directory, *sorted(directory.rglob("*"))]:
+    for path in [directory, *_list_checked_paths(directory)]:
         mode = stat.S_IMODE(path.lstat().st_mode)
         if is_symlink(path):
             yield make_error(path, "is a symbolic link, which imagegen never creates")

@@ -26,6 +26,7 @@ from typing import Any
 from imagegen.base.files import make_private_directory, replace_file, write_new_file
 from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError
+from imagegen.base.strays import recognize_stray
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member
 from imagegen.cluster.hardware import (
@@ -230,7 +231,11 @@ def start_lab(
             payload = replace(options.payload, seed_url=url)
             options = replace(options, targets=("nocloud-dir",), payload=payload)
         built = build_cluster(loaded, options)
-        shutil.copytree(options.pki / built.cluster.name, directory / "pki" / built.cluster.name)
+        shutil.copytree(
+            options.pki / built.cluster.name,
+            directory / "pki" / built.cluster.name,
+            ignore=lambda _, names: list(filter(recognize_stray, names)),
+        )
         with open_namespaces(
             directory, FORWARDER if lab_options.has_outbound_access else (), keep_running=True
         ) as process:

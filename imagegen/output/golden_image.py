@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from imagegen.base.package_files import export_files, find_shipped_directory
+from imagegen.base.paths import list_tree
 from imagegen.documents.contents import ETCD_SERVICE
 from imagegen.documents.templates import Templates
 
@@ -28,6 +29,9 @@ BUILD_USER = "packer"
 #: Where install-etcd.sh finds the unit for a release if it is not beside the script, as in exports
 #: up to 0.7.0. /run is lost when the build ends.
 UNIT = "/run/imagegen/etcd.service"
+
+#: The file of the private SSH key in the seed of a build.
+BUILD_KEY = "id_ed25519"
 
 
 def write_build_seed(directory: Path) -> list[Path]:
@@ -64,7 +68,7 @@ def write_build_seed(directory: Path) -> list[Path]:
     files = {
         "user-data": f"#cloud-config\n{yaml.safe_dump(user_data, sort_keys=False)}".encode(),
         "meta-data": yaml.safe_dump(meta_data, sort_keys=False).encode(),
-        "id_ed25519": private,
+        BUILD_KEY: private,
     }
     return export_files(files, directory, private=True)
 
@@ -75,7 +79,7 @@ def export_packer_files(directory: Path) -> list[Path]:
     # Selected by suffix, because builds in a checkout leave keys and images in this folder.
     files = {
         str(path.relative_to(source)): path.read_bytes()
-        for path in sorted(source.rglob("*"))
+        for path in list_tree(source)
         if path.suffix in (".hcl", ".sh", ".py", ".service", ".md")
     }
     return export_files(files, directory)

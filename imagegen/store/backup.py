@@ -8,8 +8,8 @@ from __future__ import annotations
 import errno
 import hashlib
 import io
+import os
 import shlex
-import shutil
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import IO
 
 from imagegen.base import files
-from imagegen.base.paths import exists, is_dir, is_file
+from imagegen.base.paths import exists, is_dir, is_symlink, list_matching, list_tree
 from imagegen.base.problems import (
     ImagegenError,
     Problem,
@@ -222,13 +222,13 @@ def restore_backup(file: Path, root: Path, *, directory: Path | None = None) -> 
             restored, unchanged = [], []
             for store in stores:
                 existing = Store(root, store.cluster)
-                if _is_unused(existing):
-                    _put_in_place(store, existing)
+                if _is_unused(existing) and _put_in_place(store, existing):
                     restored.append(store.cluster)
                 elif _read_contents(existing) == _read_contents(store):
                     unchanged.append(store.cluster)
                 else:
                     problems.append(_explain_difference(existing))
+                _return_strays(existing)
             spec_files = RestoredFiles()
             if directory is not None:
                 clusters = {store.cluster for store in stores}
@@ -245,19 +245,48 @@ def _is_unused(store: Store) -> bool:
     """Tell whether a store's directory is missing, or has only what a refused build leaves."""
     if not store.is_empty:
         return False
-    files_left = (path for path in store.path.rglob("*") if is_file(path) and not is_stray(path))
-    return all(path == store.path / CURRENT for path in files_left)
+    paths = (path for path in list_tree(store.path) if is_symlink(path) or not is_dir(path))
+    return all(
+        path == store.path / CURRENT or links.is_name_link(path) or is_stray(path) for path in paths
+    )
 
 
-def _put_in_place(store: Store, unused: Store) -> None:
+def _put_in_place(store: Store, unused: Store) -> bool:
+    """Replace an unused directory, but keep its stray files. Return False if it is now in use."""
+    if is_symlink(unused.path) or os.path.ismount(unused.path):
+        message = "is a link or a mount point, which a restore cannot replace"
+        hint = f"Link or mount {unused.path.parent} instead, then run the command again"
+        raise ImagegenError(message, where=str(unused.path), hint=hint)
     links.link_names(store.path, store.path / CURRENT)
-    files.write_new_file(store.path / LOCK, b"")
     if exists(store.path / OBSERVED_FOLDER):
         ignore_observations(store.path)
+    aside = _locate_strays(unused)
     with unused.lock():
-        shutil.rmtree(unused.path)
+        if not _is_unused(unused):  # a build has had the lock
+            return False
+        files.make_private_directory(aside)
+        links.move_strays(unused.path, aside, staying=(unused.path / LOCK,))
+        for path in list_matching(unused.path, "[!.]*"):
+            links.remove_path(path)
+        # The lock is not deleted, because NFS and FUSE would keep the open file in the directory.
+        (unused.path / LOCK).rename(store.path / LOCK)
+    unused.path.rmdir()
     store.path.rename(unused.path)
     files.sync_directory(unused.path.parent)
+    return True
+
+
+def _locate_strays(store: Store) -> Path:
+    """Return where stray files wait during a restore. A staging directory would be deleted."""
+    return store.path.with_name(f".{store.cluster}.strays")
+
+
+def _return_strays(store: Store) -> None:
+    """Put back the stray files that this restore or an interrupted one has moved aside."""
+    aside = _locate_strays(store)
+    if exists(aside):
+        links.move_strays(aside, store.path)
+        aside.rmdir()
 
 
 def _explain_difference(existing: Store) -> Problem:

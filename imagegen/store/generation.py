@@ -14,8 +14,9 @@ from pathlib import Path
 
 from imagegen.base.files import sync_directory, write_new_file
 from imagegen.base.ownership import explain_access_errors
-from imagegen.base.paths import exists
+from imagegen.base.paths import exists, is_file, list_tree
 from imagegen.base.problems import ImagegenError
+from imagegen.base.strays import recognize_stray
 from imagegen.cluster.cluster import TOKEN_KEY
 from imagegen.pki.model import (
     CLIENT_CA,
@@ -58,18 +59,25 @@ def name_client_pair(client: str) -> str:
 
 
 def is_stray(path: Path) -> bool:
-    """Tell whether a file is not part of a store, such as .DS_Store from macOS."""
-    return path.name.startswith(".") or path.name in ("Thumbs.db", "desktop.ini")
+    """Tell whether a file is not part of a store: it is hidden, or another program has left it."""
+    return path.name.startswith(".") or recognize_stray(path.name) is not None
 
 
 def is_copy(path: Path) -> bool:
     """Tell whether a sync program or an editor has named a file. imagegen never uses such names."""
-    return bool(re.search(r"[ (~]|-[A-Z]|[-_]conflict-\d{8}|\.(pem|json)\.(bak|orig)$", path.name))
+    if stray := recognize_stray(path.name):
+        return stray.is_copy
+    return bool(re.search(r"[ (~]|-[A-Z]|[-_]conflict-\d{8}", path.name))
 
 
 def list_entries(folder: Path) -> list[Path]:
     """Return the files and directories in a folder of a store, without stray files and copies."""
     return sorted(path for path in folder.iterdir() if not (is_stray(path) or is_copy(path)))
+
+
+def list_files(top: Path) -> list[Path]:
+    """Return the files below a folder of a store, without stray files."""
+    return [path for path in list_tree(top) if is_file(path) and not is_stray(path)]
 
 
 def has_one_ca(folder: Path) -> bool:
@@ -150,7 +158,7 @@ def read_generation(directory: Path, cluster: str) -> tuple[ClusterRecord, Pki]:
     clients = {
         path.stem: _read_credential(directory, name_client_pair(path.stem))
         for path in client_files
-        if not path.name.endswith(KEY_ENDING)
+        if path.suffix == ".pem" and not path.name.endswith(KEY_ENDING)
     }
     pki = Pki(
         ca=ca,

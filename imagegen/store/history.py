@@ -14,7 +14,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from imagegen.base.paths import is_file
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.base.timestamps import format_timestamp
 from imagegen.base.values import frozen
@@ -78,7 +77,8 @@ def list_generations(store: Store) -> list[Generation]:
             elif previous_record and previous_record.cluster_id != record.cluster_id:
                 changes.insert(0, "new cluster ID")
             # Ignore the record's time, because every status report writes it again.
-            created = min((path.stat().st_mtime for path in folder.rglob("*.pem")), default=0)
+            paths = (path for path in generation.list_files(folder) if path.suffix == ".pem")
+            created = min((path.stat().st_mtime for path in paths), default=0)
             generations.append(
                 Generation(
                     number=number,
@@ -94,15 +94,15 @@ def list_generations(store: Store) -> list[Generation]:
 
 
 def _has_keys(folder: Path) -> bool:
-    return any(not generation.is_stray(path) for path in folder.rglob(f"*{KEY_ENDING}"))
+    return any(path.name.endswith(KEY_ENDING) for path in generation.list_files(folder))
 
 
 def _read_public_files(folder: Path) -> dict[str, str]:
     """Return the contents of every file without a private key, by its path."""
     return {
         str(path.relative_to(folder)): path.read_text(encoding="utf-8", errors="replace")
-        for path in sorted(folder.rglob("*.*"))
-        if is_file(path) and not (path.name.endswith(KEY_ENDING) or generation.is_stray(path))
+        for path in generation.list_files(folder)
+        if path.suffix and not path.name.endswith(KEY_ENDING)
     }
 
 

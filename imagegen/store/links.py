@@ -11,19 +11,20 @@ Reading such a store does not change it. Its links are restored before the next 
 
 from __future__ import annotations
 
+import os
 import shlex
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
 from imagegen.base import files
 from imagegen.base.ownership import copy_owner
-from imagegen.base.paths import exists, is_dir, is_file, is_symlink
+from imagegen.base.paths import exists, is_dir, is_file, is_symlink, list_matching
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
-from imagegen.store.generation import RECORD, is_stray, list_entries
+from imagegen.store.generation import RECORD, is_stray, list_entries, list_files
 from imagegen.store.record import ClusterRecord
 
 CURRENT = "current"
@@ -138,7 +139,7 @@ def find_current(store: Path) -> tuple[int, Path]:
     generations = list_generations(store)
     if is_dir(current):
         return _identify_copy(current, generations), current
-    if generations and not exists(current) and not any(map(is_symlink, store.iterdir())):
+    if generations and not exists(current) and not any(map(is_symlink, list_matching(store, "*"))):
         return max(generations.items())  # every save makes the newest generation current
     return 0, current
 
@@ -177,8 +178,8 @@ def read_contents(top: Path) -> dict[str, bytes]:
     """Return a file, or the files below a directory, by relative path and with LF line endings."""
     return {
         str(path.relative_to(top)): path.read_bytes().replace(b"\r\n", b"\n")
-        for path in (top, *top.rglob("*"))
-        if is_file(path) and not is_stray(path)
+        for path in (top, *list_files(top))
+        if is_file(path)
     }
 
 
@@ -217,13 +218,18 @@ def link_names(store: Path, folder: Path) -> None:
     """Link the plain file names to a generation's files, through ``current``."""
     for name in (path.name for path in list_entries(folder)):
         path, target = store / name, Path(CURRENT, name)
-        if is_symlink(path) and path.readlink() == target:
+        if is_name_link(path):
             continue
         if exists(path) or is_symlink(path):
             hint = "Move this file out of the store, so that imagegen can create the link"
             raise ImagegenError(f"blocks a link to {target}", where=str(path), hint=hint)
         create_link(path, target)
         copy_owner(store / GENERATIONS, path)
+
+
+def is_name_link(path: Path) -> bool:
+    """Tell whether a path is one of the links that :func:`link_names` creates."""
+    return is_symlink(path) and path.readlink() == Path(CURRENT, path.name)
 
 
 def link_current(store: Path, number: int) -> None:
@@ -241,15 +247,40 @@ def restore_links(layout: Layout) -> None:
     """Replace the copies in a locked store by links. The next run completes an interrupted one."""
     store, generations = layout.store, layout.store / GENERATIONS
     saved = generations / str(layout.number)
+    kept = saved if exists(saved) else layout.folder
     for path in layout.copies:
+        move_strays(path, kept / path.name if is_dir(kept / path.name) else kept)
         remove_path(path)
     if layout.folder.name == CURRENT:
+        if exists(saved):
+            move_strays(layout.folder, saved)
         layout.folder.rename(generations / UNFINISHED if exists(saved) else saved)
         files.sync_directory(generations)
     link_current(store, layout.number)
     link_names(store, saved)
     files.sync_directory(store)
     remove_path(generations / UNFINISHED)
+
+
+def move_strays(folder: Path, target: Path, *, staying: Container[Path] = ()) -> None:
+    """Move the stray files below a folder to their places in ``target``, and replace nothing.
+
+    If ``target`` lacks a subfolder, its stray files go to the nearest folder that exists.
+    """
+    if is_symlink(folder) or not is_dir(folder):
+        return
+    for path in sorted(folder.iterdir()):
+        place = target / path.name
+        if not is_stray(path):
+            move_strays(path, place if is_dir(place) else target, staying=staying)
+        elif path not in staying:
+            while os.path.lexists(place) and not _has_same_bytes(path, place):
+                place = place.with_name(f"{place.name}~")
+            path.rename(place)
+
+
+def _has_same_bytes(first: Path, second: Path) -> bool:
+    return is_file(first) and is_file(second) and first.read_bytes() == second.read_bytes()
 
 
 def remove_path(path: Path) -> None:

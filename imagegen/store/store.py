@@ -41,7 +41,7 @@ from cryptography import x509
 from imagegen.base import files
 from imagegen.base.json_values import format_json
 from imagegen.base.ownership import copy_owner
-from imagegen.base.paths import exists, is_dir, is_symlink, list_matching
+from imagegen.base.paths import exists, is_dir, is_symlink, list_matching, list_tree
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.pki import revocations
@@ -287,7 +287,7 @@ class Store:
         """Warn about keys that other users can read. An error would prevent their renewal."""
         open_paths = [
             path
-            for path in (self.path, base, *base.rglob("*"))
+            for path in (self.path, base, *list_tree(base))
             if (is_dir(path) or _is_secret(path)) and path.stat().st_mode & 0o077
         ]
         if open_paths:
@@ -452,7 +452,7 @@ class Store:
         files.sync_directory(generations)
         links.link_current(self.path, number)
         for path in self.path.iterdir():
-            if is_symlink(path) and not exists(path):
+            if links.is_name_link(path) and not exists(path):
                 path.unlink()  # delete the link to a file that the new generation does not have
 
     def _delete_old_keys(self) -> None:
@@ -462,8 +462,9 @@ class Store:
         next run deletes the remaining keys.
         """
         for folder in list(self.list_generations().values())[:-KEEPS_KEYS]:
-            for path in filter(_is_secret, folder.rglob("*")):
-                path.unlink()
+            for path in filter(_is_secret, generation.list_files(folder)):
+                if not generation.is_copy(path):
+                    path.unlink()
 
 
 def _find_copies(folder: Path) -> Iterator[Problem]:

@@ -34,6 +34,9 @@ LINUX_ONLY = {
         "tests/real_clients/",
         "tests/real_etcd/",
         "tests/test_crashes.py",
+        "tests/test_shares.py::test_sshfs_a_killed_restore_loses_nothing",
+        "tests/test_shares.py::test_sshfs_a_linked_cluster_directory",
+        "tests/test_shares.py::test_sshfs_two_restores_at_once",
     ),
     "loopback addresses other than 127.0.0.1": (
         "tests/day2/data/test_old_cluster_check.py",

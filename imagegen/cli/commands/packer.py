@@ -1,7 +1,9 @@
 """``imagegen packer``: export Packer files for golden images."""
 
+from imagegen.base.files import warn_of_exposed_file
 from imagegen.cli import parameters
-from imagegen.output.golden_image import export_packer_files, write_build_seed
+from imagegen.cli.display.output import print_problems
+from imagegen.output.golden_image import BUILD_KEY, export_packer_files, write_build_seed
 
 
 def export(directory: parameters.ExportDirectory) -> None:
@@ -14,3 +16,4 @@ def seed(directory: parameters.ExportDirectory) -> None:
     """Write the seed that a Packer build boots from, with a user and a temporary SSH key."""
     for path in write_build_seed(directory):
         print(path)
+    print_problems(warn_of_exposed_file(directory / BUILD_KEY))

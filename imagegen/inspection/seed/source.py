@@ -12,8 +12,9 @@ from difflib import get_close_matches
 from pathlib import Path, PurePath
 from typing import BinaryIO
 
-from imagegen.base.paths import exists, is_dir, is_file
+from imagegen.base.paths import exists, is_dir, is_file, list_matching
 from imagegen.base.problems import ImagegenError, explain_os_errors
+from imagegen.base.strays import is_metadata
 from imagegen.base.values import frozen
 from imagegen.inspection.seed import config_drive
 from imagegen.inspection.seed.cloud_config_keys import KEYS
@@ -149,7 +150,8 @@ def is_spec(data: bytes, *, source: str) -> bool:
 
 def has_documents(folder: Path) -> bool:
     """Tell whether a directory contains a document of a seed, even under a similar name."""
-    return _has_drive(folder) or any(guess_document(entry.name) for entry in folder.iterdir())
+    names = (entry.name for entry in list_matching(folder, "*"))
+    return _has_drive(folder) or any(map(guess_document, names))
 
 
 def _has_drive(folder: Path) -> bool:
@@ -201,6 +203,8 @@ def _read_folder(path: Path) -> SeedSource:
                 files.append(ImageFile(name=name, modified=None, content=read_image(entry)))
             return _create_drive_source(str(path), tuple(files))
         for entry in sorted(filter(is_file, path.iterdir())):
+            if is_metadata(entry.name):
+                continue
             # Only the names of other files matter.
             content = read_image(entry) if entry.name in NOCLOUD else b""
             files.append(ImageFile(name=entry.name, modified=None, content=content))
