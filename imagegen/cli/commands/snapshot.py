@@ -10,11 +10,12 @@ from typing import Annotated
 
 import typer
 
+from imagegen.base.files import warn_of_exposed_file
 from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.access import choose_caller, open_access, reach_cluster
-from imagegen.cli.display.output import print_message, print_table
+from imagegen.cli.display.output import print_message, print_problems, print_table
 from imagegen.cli.inputs import OUT, PKI, read_spec
 from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
 from imagegen.day2.data.snapshot import save_snapshot
@@ -78,6 +79,7 @@ def save(
     elif not (data.is_known or saved.source.as_recorded or is_alone):
         print_message(f"  the members' data was not compared: {data.why}")
     print_message(f"  revision {status.revision} or later; members: {names}")
+    print_problems(warn_of_exposed_file(file))
 
 
 def rescue(
@@ -122,6 +124,7 @@ def rescue(
                 before_restore=before_restore,
             )
         print_message(f"wrote {file}: {snapshot.size} bytes, SHA-256 {snapshot.sha256}")
+        print_problems(warn_of_exposed_file(file))
         _print_rescues(file)
         return
     print_message(f"""wrote {script.path}; the data is not saved yet
