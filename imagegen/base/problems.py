@@ -40,6 +40,7 @@ class Problem:
     ``excerpt`` shows the place: a line of the file, and a caret below it.
     ``summary`` is one line about a note that every build of the spec would repeat.
     ``blocks_seeds`` marks a warning that is an error for new seeds; see :func:`judge_for_seeds`.
+    ``_is_doubt`` marks a warning that is a note in ``check``; see :func:`create_doubt`.
     """
 
     where: str
@@ -50,6 +51,7 @@ class Problem:
     summary: str = ""
     blocks_seeds: bool = False
     kind: str = ""
+    _is_doubt: bool = False
 
     def to_json(self) -> dict[str, str]:
         """Return the problem as a JSON object for scripts."""
@@ -72,6 +74,20 @@ def create_warning(where: str, what: str, hint: str = "", *, kind: str = "") -> 
     return Problem(where=where, what=what, hint=hint, severity=Severity.WARNING, kind=kind)
 
 
+def create_doubt(where: str, what: str, hint: str = "", *, kind: str = "") -> Problem:
+    """Create a warning that ``check`` reports as a note.
+
+    Use this for a new warning about a spec that may work, so that it still passes
+    ``check --strict``.
+    """
+    return replace(create_warning(where, what, hint, kind=kind), _is_doubt=True)
+
+
+def is_doubt(problem: Problem) -> bool:
+    """Tell whether a problem comes from :func:`create_doubt`."""
+    return problem._is_doubt
+
+
 def create_note(
     where: str, what: str, hint: str = "", *, summary: str = "", kind: str = ""
 ) -> Problem:
@@ -89,6 +105,14 @@ def judge_for_seeds(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     """
     return tuple(
         replace(problem, severity=Severity.ERROR) if problem.blocks_seeds else problem
+        for problem in problems
+    )
+
+
+def judge_for_check(problems: Iterable[Problem]) -> tuple[Problem, ...]:
+    """Return the problems as ``check`` reports them: doubts are notes."""
+    return tuple(
+        replace(problem, severity=Severity.NOTE) if is_doubt(problem) else problem
         for problem in problems
     )
 

@@ -17,6 +17,7 @@ from imagegen.base.problems import (
     ImagegenError,
     Problem,
     Severity,
+    judge_for_check,
     judge_for_seeds,
     select_warnings,
     soften_errors,
@@ -63,6 +64,10 @@ def check_path(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
 
 def find_problems(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
     """Return what :func:`check_path` returns, and also the notes."""
+    return list(judge_for_check(_inspect_path(path, now, jobs)))
+
+
+def _inspect_path(path: Path, now: datetime, jobs: int) -> list[Problem]:
     if is_dir(path) and (is_output_directory(path) or not has_documents(path)):
         return check_output(path, now=now, jobs=jobs)
     try:

@@ -31,11 +31,20 @@ class SettingProblem(NamedTuple):
     hint: str = ""
     severity: Severity = Severity.ERROR
     blocks_seeds: bool = False
+    is_doubt: bool = False
 
 
 def create_warning(path: Path, what: str, hint: str = "") -> SettingProblem:
     """Create a problem that does not make the spec invalid."""
     return SettingProblem(path, what, hint, Severity.WARNING)
+
+
+def create_doubt(path: Path, what: str, hint: str) -> SettingProblem:
+    """Create a warning that ``check`` reports as a note.
+
+    Use this instead of a warning for a spec that may work, and that a release accepted silently.
+    """
+    return SettingProblem(path, what, hint, Severity.WARNING, is_doubt=True)
 
 
 def create_seed_error(path: Path, what: str, hint: str) -> SettingProblem:
