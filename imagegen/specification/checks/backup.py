@@ -6,8 +6,17 @@ import re
 from collections.abc import Iterator
 
 from imagegen.specification.distributions import get_family
-from imagegen.specification.draft import Draft, SettingProblem, create_warning
+from imagegen.specification.draft import Draft, SettingProblem, create_doubt, create_warning
 from imagegen.specification.model import BackupSpec, Install
+
+_S3 = re.compile(r"s3:(?P<scheme>https?://|//|)(?P<host>[^/]*)/*(?P<path>.*)")
+#: A provider's endpoint with a bucket's name before it.
+_BUCKET_IN_HOST = re.compile(
+    r"(?P<bucket>[\w.-]+)\.(?P<endpoint>"
+    r"s3([.-](?!.*\bvpce\.)[\w.-]+)?\.(amazonaws\.com(\.cn)?|backblazeb2\.com|wasabisys\.com"
+    r"|scw\.cloud|cloud\.ovh\.net)|storage\.googleapis\.com"
+    r"|[\w-]+\.(digitaloceanspaces|linodeobjects|your-objectstorage)\.com)(:443)?"
+)
 
 
 def check_backup(draft: Draft) -> Iterator[SettingProblem]:
@@ -43,3 +52,28 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
         message = "does not contain restic, which backups need"
         hint = "add the restic package to the bundle, unless the image already has it"
         yield create_warning(("install", "bundle"), message, hint)
+
+
+def check_bucket(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about a bucket in the notation of other tools, which restic reads differently."""
+    setting = ("backup", "repository")
+    repository = draft.get(str, *setting) or ""
+    if match := re.match(r"(gs|azure|b2|swift)://", repository):
+        hint = f"write {match[1]}:BUCKET:/PATH"
+        yield create_doubt(setting, "is a URL, which restic does not accept for this service", hint)
+    if not (match := _S3.fullmatch(repository)) or "@" in match["host"]:
+        return
+    host, path = match["host"].lower(), match["path"]
+    hint = "write s3:https://HOST/BUCKET"
+    known_hosts = {name for _, name in draft.iterate(str, "hosts", int, "names", int)}
+    is_host = "http" in match["scheme"] or re.search("[.:]", host) or host in known_hosts
+    if parts := _BUCKET_IN_HOST.fullmatch(host):
+        meant = f"s3:https://{parts['endpoint']}/{parts['bucket']}/{path}".rstrip("/")
+        message = "has the bucket in the host name, but restic reads the bucket from the path"
+        yield create_doubt(setting, message, f"{hint}: {meant}")
+    elif not is_host and host != "localhost":
+        message = f"restic reads {host} as the name of the server, not of the bucket"
+        example = f"s3:https://s3.REGION.amazonaws.com/{host}/{path}".rstrip("/")
+        yield create_doubt(setting, message, f"{hint}, such as {example}")
+    elif not path:
+        yield create_doubt(setting, "does not name a bucket after the server", hint)
