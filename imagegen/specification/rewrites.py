@@ -23,6 +23,7 @@ from imagegen.specification.checks.user_data import NOT_EXTRA
 from imagegen.specification.distributions import MAY_BE, get_shipped_etcd
 from imagegen.specification.model import VARIABLE_BY_SETTING, EtcdSpec
 from imagegen.specification.schema import Section
+from imagegen.specification.suggestions import OWN_LOGIN_HINT
 from imagegen.specification.yaml_nodes import NULL, Path, find_node
 
 #: Text that a hint must not repeat, because it may be or introduce a secret.
@@ -41,6 +42,8 @@ def suggest_rewrite(root: yaml.Node, path: Path, node: yaml.Node) -> str:
             return _split_name(root, index, text)
         case ("members", int(), "address" | "peer_address" | "client_address" as key):
             return _split_prefix(root, key, text) or _split_port(key, text)
+        case ("members", int(), "ssh_address"):
+            return _split_login(text)
         case ("network", "gateway"):
             return _split_prefix(root, "gateway", text)
         case ("etcd", "settings") | ("etcd",):
@@ -124,6 +127,15 @@ def _split_port(key: str, text: str) -> str:
         return ""
     setting = "peer_port" if key == "peer_address" else "client_port"
     return f"write {_format_address(key, address)}, and add `{setting}: {port}` to the etcd section"
+
+
+def _split_login(text: str) -> str:
+    """Name the place for a user or a port that is written with a host."""
+    pattern = r"(?:ssh://)?([\w.@-]+@)?(?:\[([0-9A-Fa-f:.]+)\]|([\w.-]+|[0-9A-Fa-f:]+))(:[0-9]+)?"
+    match = re.fullmatch(pattern, text, re.ASCII)
+    if not match or not (match[1] or match[4]):
+        return ""
+    return f"write {_format_address('ssh_address', match[2] or match[3])}. {OWN_LOGIN_HINT}"
 
 
 def _get_variable(key: str) -> str:

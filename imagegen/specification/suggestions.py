@@ -54,6 +54,20 @@ _TLS_SWITCHES = (
     "auto_tls",
 )
 
+#: Names that inventories use for the login of one host.
+_LOGIN = re.compile(
+    r"(ansible_)?(ssh_?)?(user(name)?|port|jump_host|(private_)?key_file)"
+    r"|(remote|login)_user|ssh"
+)
+#: The hint for a member that needs another login than the others.
+OWN_LOGIN_HINT = (
+    "`ssh.user`, `ssh.port` and `ssh.jump_host` apply to all members. For a value that differs,"
+    " leave out that setting, and set `User`, `Port`, `ProxyJump` or `IdentityFile` for each host"
+    " in ~/.ssh/config"
+)
+#: Names that inventories use for the address at which other machines reach a host.
+_ACCESS_ADDRESSES = ("access_ip", "access_ip6", "access_address", "etcd_access_address")
+
 #: How many keys of a mapping are searched for the cause of each problem; a file may have thousands.
 SEARCHED_KEYS = 200
 
@@ -138,6 +152,18 @@ def suggest_colon(text: str, names: Collection[str]) -> tuple[str, str]:
     return (head, f"{_ADD_COLON} {head}") if head != text and head in names else ("", "")
 
 
+def _suggest_for_inventory(name: str) -> str:
+    """Return the hint for a host's variable that no single setting of a member replaces."""
+    if name in _ACCESS_ADDRESSES:
+        return (
+            "use peer_address for the address that the other members connect to, and"
+            " client_address for the address that clients connect to"
+        )
+    if name == "port":
+        return f"for etcd, set etcd.client_port or etcd.peer_port. {OWN_LOGIN_HINT}"
+    return OWN_LOGIN_HINT if _LOGIN.fullmatch(name) else ""
+
+
 def suggest_setting(
     path: Path, names: Collection[str], all_paths: Iterable[Path]
 ) -> tuple[str, str]:
@@ -152,6 +178,8 @@ def suggest_setting(
         return "", "move it to etcd.settings"
     if name in _TLS_SWITCHES and path[:-1] in ((), ("etcd",), ("pki",)):
         return "", "remove it: clusters always use mutual TLS, and imagegen issues the certificates"
+    if "ssh_address" in names and (hint := _suggest_for_inventory(name)):
+        return "", hint
     if (suggestion := suggest_colon(name, names))[0]:
         return suggestion
     if (other_name := _OTHER_NAMES.get(name, "")) in names:

@@ -256,3 +256,25 @@ def test_passwords_are_not_shown(settings: str) -> None:
         parse_spec(f"{VALID}{settings}\n", source="c.yaml")
     assert not any("hunter2" in problem.excerpt for problem in caught.value.problems)
     assert "me:hunter2@" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("setting", "words"),
+    [
+        ("ssh_user: root", ["`User`", "leave out"]),
+        ("ansible_user: root", ["`User`"]),
+        ("user: root", ["`User`"]),
+        ("ssh: {user: root}", ["`User`"]),
+        ("ansible_port: 2222", ["`Port`"]),
+        ("ansible_ssh_private_key_file: id", ["`IdentityFile`"]),
+        ("ssh_address: root@10.0.0.13", ["`ssh_address: 10.0.0.13`", "`User`"]),
+        ("ssh_address: c.example.org:2222", ["`ssh_address: c.example.org`", "`Port`"]),
+        ("ssh_address: root@[fd00::13]:22", ['`ssh_address: "fd00::13"`']),
+        ("access_ip: 10.1.0.13", ["peer_address for", "client_address for"]),
+    ],
+)
+def test_hint_for_a_variable_of_one_host_in_an_inventory(setting: str, words: list[str]) -> None:
+    with pytest.raises(ProblemsError) as caught:
+        parse_spec(f"{VALID}    {setting}\n", source="c.yaml")
+    [problem] = caught.value.problems
+    assert all(word in problem.hint for word in words), problem.hint
