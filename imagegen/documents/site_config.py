@@ -127,6 +127,20 @@ def list_commands(spec: Spec, key: str = "runcmd") -> list[str]:
     return texts
 
 
+def list_texts(spec: Spec) -> Iterator[tuple[str, str]]:
+    """Yield the setting and the text of each command and each file."""
+    for key in ("bootcmd", "runcmd"):
+        for index, command in enumerate(list_commands(spec, key)):
+            yield f"{key}[{index}]", command
+    for index, file in enumerate(spec.extra_user_data.get("write_files", ())):
+        yield f"write_files[{index}]", drop_comments(get_file_text(file))
+
+
+def list_file_paths(spec: Spec) -> list[str]:
+    """Return the paths of the files that the site's cloud-config writes."""
+    return [file["path"] for file in spec.extra_user_data.get("write_files", ())]
+
+
 def drop_comments(text: str) -> str:
     """Remove the lines of a script or a configuration that begin with #."""
     return re.sub(r"(?m)^[ \t]*#.*", "", text)

@@ -38,9 +38,12 @@ from imagegen.documents.path_conflicts import (
 from imagegen.etcd.advisories import check_release
 from imagegen.etcd.variable_combinations import check_settings
 from imagegen.inputs.backup_secrets import read_backup_secrets
+from imagegen.inputs.firewall import check_firewall
 from imagegen.inputs.options import Options
 from imagegen.inputs.pinned_files import check_bundle
 from imagegen.inputs.site_rules import check_site_rules
+from imagegen.inputs.source_addresses import check_source_addresses
+from imagegen.inputs.watched_disks import check_watched_disks
 from imagegen.media.encodings import get_file_text
 from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import ImportedPki
@@ -232,6 +235,9 @@ def _load_text(
         *_check_targets(spec),
         *check_ssh_user(spec),
         *check_site_rules(spec),
+        *check_firewall(cluster),
+        *check_source_addresses(cluster, imported),
+        *check_watched_disks(spec),
         *_check_source_keys(spec, now),
     ):
         reader.add_named_problem(problem)

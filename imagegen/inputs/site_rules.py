@@ -14,13 +14,12 @@ from imagegen.base.problems import Problem, create_warning
 from imagegen.documents.cloud_config import needs_default_user
 from imagegen.documents.path_conflicts import GuestPathStage, list_written_paths
 from imagegen.documents.site_config import (
-    drop_comments,
     find_wait_for_etcd,
     guess_wait_for_etcd,
     list_commands,
     list_etcd_directories,
+    list_texts,
 )
-from imagegen.media.encodings import get_file_text
 from imagegen.specification.cloud_config.accounts import list_user_names
 from imagegen.specification.cloud_config.disks import holds_directory
 from imagegen.specification.distributions import list_default_users
@@ -62,17 +61,8 @@ def check_site_rules(spec: Spec) -> Iterator[Problem]:
             yield create_warning(where, rule.what.format(**values), rule.hint.format(**values))
 
 
-def _list_texts(spec: Spec) -> Iterator[tuple[str, str]]:
-    """Yield the setting and the text of each command and each file."""
-    for key in ("bootcmd", "runcmd"):
-        for index, command in enumerate(list_commands(spec, key)):
-            yield f"{key}[{index}]", command
-    for index, file in enumerate(spec.extra_user_data.get("write_files", ())):
-        yield f"write_files[{index}]", drop_comments(get_file_text(file))
-
-
 def _search(spec: Spec, pattern: str | re.Pattern[str]) -> Iterator[str]:
-    return (setting for setting, text in _list_texts(spec) if re.search(pattern, text))
+    return (setting for setting, text in list_texts(spec) if re.search(pattern, text))
 
 
 def _find_removed_user(spec: Spec) -> Iterator[str]:
@@ -86,7 +76,7 @@ def _find_removed_user(spec: Spec) -> Iterator[str]:
 
 
 def _find_denied_login(spec: Spec) -> Iterator[str]:
-    user, text = spec.ssh.user, "\n".join(text for _, text in _list_texts(spec))
+    user, text = spec.ssh.user, "\n".join(text for _, text in list_texts(spec))
 
     def is_listed(keyword: str) -> bool:
         entries = " ".join(re.findall(rf"{keyword}[ \t]+([\w*?@.:/ -]+)", text)).split()
@@ -184,7 +174,7 @@ def _find_stopped_sshd(spec: Spec) -> Iterator[str]:
 def _find_moved_sshd(spec: Spec) -> Iterator[str]:
     files = enumerate(spec.extra_user_data.get("write_files", ()))
     configs = [f"write_files[{index}]" for index, file in files if "sshd_config" in file["path"]]
-    for setting, text in _list_texts(spec):
+    for setting, text in list_texts(spec):
         ports = re.findall(r"\bPort[ \t]+(\d+)", text)
         if setting not in configs:  # a command such as sed names the old port before the new one
             ports = ports[-1:] if "sshd_config" in text else []

@@ -1,0 +1,75 @@
+"""A doubt is a warning of the build, and a note in `check`. No example raises one."""
+
+from __future__ import annotations
+
+import json
+import shutil
+
+import pytest
+import yaml
+
+from imagegen.base.problems import is_doubt
+from imagegen.inputs.load import load_spec
+from tests.conftest import EXAMPLES, NOW
+from tests.helpers.command import Run
+from tests.helpers.examples import read_example
+from tests.inputs.doubts import POLICY_ROUTE, format_members, list_doubts
+
+MEMBER = "address: 10.0.0.N"
+#: A word of each doubt, and a spec that raises it.
+DOUBTS = {
+    "extra_addresses": format_members(POLICY_ROUTE, "install: {mode: preinstalled}"),
+    "EtcdDiskNearlyFull": format_members(
+        MEMBER,
+        "etcd: {data_directory: /mnt/etcd}\ninstall: {extra_packages: [prometheus-node-exporter]}",
+    ),
+    "monitor": format_members(MEMBER, "extra_user_data: {runcmd: [ufw allow from monitor]}"),
+    "10.0.0.3": format_members(
+        MEMBER, "extra_user_data: {runcmd: [ufw allow from 10.9.0.0/24, ufw enable]}"
+    ),
+    "HOST/BUCKET": format_members(MEMBER, "backup: {repository: 's3://b/e', password_file: p}"),
+}
+
+
+@pytest.mark.parametrize("word", DOUBTS)
+def test_the_build_warns_and_a_strict_check_passes(word, tmp_path):
+    (tmp_path / "c.yaml").write_text(DOUBTS[word])
+    (tmp_path / "p").touch(0o600)
+    (tmp_path / "p").write_text("correct horse")
+    check = Run("check", "--strict", "c.yaml", cwd=tmp_path)
+    assert (check.status, word in check.err) == (0, True), check.err
+    [result] = json.loads(Run("check", "--json", "c.yaml", cwd=tmp_path).out)
+    assert {item["severity"] for item in result["problems"] if word in str(item)} == {"note"}
+    build = Run("build", "c.yaml", cwd=tmp_path)
+    assert build.status == 0
+    assert "warning: c.yaml:" in build.err
+    assert word in build.err
+
+
+@pytest.mark.parametrize(
+    "path",
+    sorted(path for path in EXAMPLES.rglob("*.yaml") if path.stem not in ("base", "scripts")),
+    ids=lambda path: str(path.relative_to(EXAMPLES)),
+)
+def test_no_example_raises_a_doubt(path, tmp_path):
+    for base in path.parent.glob("base.yaml"):
+        shutil.copy(base, tmp_path)
+    spec = yaml.safe_load(read_example(path))
+    spec.get("pki", {}).pop("imports", None)  # the files do not exist
+    loaded = load_spec(tmp_path / "c.yaml", yaml.safe_dump(spec).encode(), now=NOW)
+    assert not [problem for problem in loaded.problems if is_doubt(problem)]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "",
+        "--first-address fd00::11",
+        "--data-disk /dev/disk/by-id/a",
+        "--for patroni --existing 10.1.0.1 --existing 10.2.0.1 --existing 10.3.0.1",
+    ],
+)
+def test_a_spec_of_init_does_not_raise_a_doubt(options, tmp_path):
+    run = Run("init", *options.split(), cwd=tmp_path)
+    assert run.status == 0, run.err
+    assert not list_doubts((tmp_path / "cluster.yaml").read_text())
