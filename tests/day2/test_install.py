@@ -115,6 +115,7 @@ def test_a_machine_without_the_member_is_not_renamed(simulated):
         ({"state": "failed"}, 3, 1, "first-boot-failed"),
         ({"state": "failed", "hint": "retrying"}, 0, 1, "failed: why (hint: retrying)"),
         ({"state": "healthy", "instance_id": "earlier"}, 3, 1, "has not reported yet"),
+        (None, 0, 1, "does not contain a result"),
         ({}, 255, 1, "connection was lost"),
     ],
 )
@@ -124,11 +125,9 @@ def test_first_boot_is_followed_to_its_result(
 ):
     own = {"instance_id": simulated.load_model().members[0].instance_id, "reason": "why"}
 
-    def report(_host, _program, say):
-        say(json.dumps(own | result))
-        return unit_status
-
-    monkeypatch.setattr(SimulatedHost, "run", report)
+    content = b"{" if result is None else json.dumps(own | result).encode()
+    monkeypatch.setattr(SimulatedHost, "run", lambda *_: unit_status)
+    monkeypatch.setattr(SimulatedHost, "read_file", lambda *_: [content], raising=False)
     simulated.imagegen("build", "--force", "--member", "a", "--target", "existing")
     assert words in simulated.imagegen(*INSTALL, "--wait", "9s", "--yes", status=status)
 

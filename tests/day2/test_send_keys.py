@@ -90,6 +90,13 @@ def test_another_machine_gets_nothing(rollout, path, reason):
     assert second.received
 
 
+def test_a_damaged_configuration_is_not_called_another_seed(rollout):
+    rollout.hosts["c-1"].files[guest.CONFIG] = "{"
+    with pytest.raises(ImagegenError, match="is damaged"):
+        send_keys(rollout, wait=100)
+    assert not rollout.hosts["c-1"].received
+
+
 def test_a_machine_that_stays_down_is_reported(rollout):
     rollout.hosts["c-3"].refusals = 10_000
     with pytest.raises(ImagegenError, match="c-3: Connection refused"):

@@ -9,8 +9,8 @@ from __future__ import annotations
 import base64
 import shlex
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import field, replace
 from pathlib import Path, PurePosixPath
 
@@ -32,6 +32,7 @@ from imagegen.documents.templates import Templates
 from imagegen.inputs.rescues import Rescue, record_rescue
 from imagegen.inputs.snapshot import Snapshot, write_snapshot
 from imagegen.live.access.member_access import MemberAccess
+from imagegen.live.access.ssh_errors import SshError
 from imagegen.output.artifacts import Artifact, write_artifacts
 from imagegen.specification.model import Spec
 from imagegen.store.former_members import list_addresses, list_former_records
@@ -117,14 +118,32 @@ def fetch_rescued_snapshot(
         )
         if not (path := result.get("snapshot")):
             raise ImagegenError("the script did not produce a snapshot", where=name, hint=manually)
-        pieces = report_pieces(host.read_file(path), say, time.monotonic)
-        snapshot = write_snapshot(pieces, file, source=f"{name}:{path}")
+        with _name_copy_on_member(name, path):
+            stamp = b"".join(host.read_file(guest.STAMP)).decode(errors="replace")
+            crl_paths = (script.cluster.crl_path, script.cluster.peer_crl_path)
+            crls = [base64.b64encode(b"".join(host.read_file(crl))).decode() for crl in crl_paths]
+            pieces = report_pieces(host.read_file(path), say, time.monotonic)
+            snapshot = write_snapshot(pieces, file, source=f"{name}:{path}")
         host.run(f"rm -- {shlex.quote(path)}")
-        stamp = b"".join(host.read_file(guest.STAMP)).decode(errors="replace")
-        crl_paths = (script.cluster.crl_path, script.cluster.peer_crl_path)
-        crls = [base64.b64encode(b"".join(host.read_file(crl))).decode() for crl in crl_paths]
     rescue = Rescue(member=name, size=snapshot.size, stamp=stamp, crls=tuple(filter(None, crls)))
     if position := result.get("position"):
         rescue = replace(rescue, **position)
     record_rescue(file, rescue)
     return snapshot
+
+
+@contextmanager
+def _name_copy_on_member(name: str, path: str) -> Iterator[None]:
+    """Add to an error of the transfer that the rescue itself has succeeded."""
+    try:
+        yield
+    except ImagegenError as error:
+        [problem] = error.problems
+        hint = (
+            f"The rescued snapshot is still on {name}, in {path}. Copy it from there as root, or"
+            " run this command again. Then delete that file, because it contains all data"
+        )
+        if isinstance(error, SshError) and problem.hint:
+            hint += f". {problem.hint}"
+        error.problems = (replace(problem, hint=hint),)
+        raise

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import posixpath
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from itertools import pairwise
@@ -29,10 +28,8 @@ from imagegen.output.stale_seeds import check_draft
 from imagegen.specification.secrets import Secrets
 from imagegen.store.received import Certainty, Delivery
 
-#: Prints the result, and succeeds while first boot is running.
-_READ_RESULT = (
-    f"cat {guest.RESULT}; systemctl is-active --quiet {posixpath.basename(guest.FIRSTBOOT_UNIT)}"
-)
+#: Succeeds while first boot is running.
+_IS_RUNNING = f"systemctl is-active --quiet {posixpath.basename(guest.FIRSTBOOT_UNIT)}"
 _CONTINUE = "Fix the cause, then run this command again"
 
 
@@ -151,16 +148,10 @@ class _Installation:
             session.commit(received={sources.member.member_id: received})
 
     def _check_first_boot(self, name: str) -> None:
-        lines: list[str] = []
-        status = self._rollout.hosts[name].run(_READ_RESULT, say=lines.append)
+        status = self._rollout.hosts[name].run(_IS_RUNNING)
         if status == LOST:
             raise NotUpError("the SSH connection was lost", where=name, hint=_CONTINUE)
-        result = {"state": "waiting", "reason": "first boot has not reported yet", "hint": ""}
-        with suppress(ValueError, TypeError, KeyError):
-            reported = json.loads("".join(lines))
-            is_own = reported["instance_id"] == self.sources[name].member.instance_id
-            if is_own or name not in self._delivered:
-                result |= reported
+        result = self._read_result(name)
         state, reason = result["state"], result["reason"]
         hint = ". ".join(filter(None, (result["hint"], _CONTINUE)))
         if "is a learner" in reason:
@@ -176,6 +167,21 @@ class _Installation:
             if result["hint"] and message == first:
                 message, hint = f"{message} (hint: {result['hint']})", _CONTINUE
             raise NotUpError(message, where=name, hint=hint)
+
+    def _read_result(self, name: str) -> dict[str, str]:
+        """Return what first boot has reported, unless that is from an earlier attempt."""
+        result = {"state": "waiting", "reason": "first boot has not reported yet", "hint": ""}
+        content = b"".join(self._rollout.hosts[name].read_file(guest.RESULT))
+        if not content:
+            return result
+        try:
+            reported = json.loads(content)
+            is_own = reported["instance_id"] == self.sources[name].member.instance_id
+        except (ValueError, TypeError, KeyError):
+            return result | {"reason": f"{guest.RESULT} does not contain a result of first boot"}
+        if is_own or name not in self._delivered:
+            result |= reported
+        return result
 
 
 def _parse_refusals(name: str, lines: Sequence[str]) -> Iterator[Problem]:

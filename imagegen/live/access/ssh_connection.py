@@ -7,6 +7,7 @@ fails for lack of an answer, it is repeated on the terminal.
 from __future__ import annotations
 
 import errno
+import io
 import re
 import shlex
 import socket
@@ -20,6 +21,7 @@ from imagegen.base.debug import LOGGER, log_duration, log_end
 from imagegen.base.paths import exists
 from imagegen.live.access import ssh_errors
 from imagegen.live.access.direct import Endpoint
+from imagegen.live.access.framing import Frame
 from imagegen.live.access.operator import Operator
 from imagegen.live.access.processes import stop_process
 from imagegen.live.access.ssh_errors import NotUpError, SshError
@@ -232,10 +234,15 @@ class SshConnection:
 
     def run(self, command: Sequence[str], data: bytes = b"") -> str | None:
         """Run a command as the user of the login. Return its output, or None if it fails."""
+        frame = Frame()
+        program = frame.enclose(shlex.join(command))
         with log_duration(f"{self.name}: {shlex.join(command)!r}"):
-            ssh = (*self.compose_command(), shlex.join(command))
+            ssh = (*self.compose_command(), shlex.join(("sh", "-c", program)))
             done = subprocess.run(ssh, input=data, capture_output=True, check=False)
-        return None if done.returncode else done.stdout.decode(errors="replace")
+        stream = io.BytesIO(done.stdout)
+        frame.find_beginning(stream)
+        output = b"".join(frame.read(stream))
+        return output.decode(errors="replace") if frame.status == 0 else None
 
     def succeeds(self, command: Sequence[str], data: bytes = b"") -> bool:
         """Run a command as the user of the login, and tell whether it succeeds."""

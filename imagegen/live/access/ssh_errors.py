@@ -11,7 +11,7 @@ _KEY_CHANGED = "HOST IDENTIFICATION HAS CHANGED"
 NEW_HOST_KEY = "its host key has changed"
 _KEY_UNKNOWN = "Host key verification failed"
 _NAME_UNKNOWN = "Could not resolve hostname"
-_DENIALS = ("Permission denied", "Too many authentication failures")
+_DENIED, _TOO_MANY_KEYS = _DENIALS = ("Permission denied", "Too many authentication failures")
 #: What sudo and sudo-rs print if they may not ask for a password.
 _SUDO_PASSWORD = ("a password is required", "interactive authentication is required")
 
@@ -35,6 +35,8 @@ _HINTS = {
     _NAME_UNKNOWN: "Correct this name in the spec or in ssh's configuration",
     "Bad configuration option": _TRY_LOGIN,
     "Please login as the user": _CHANGE_USER,
+    "Unmatched '": "imagegen does not support csh and tcsh. Give {user} another login shell on the"
+    " members, such as bash, or change ssh.user in the spec",
     "must have a tty": "Add `Defaults:{user} !requiretty` to sudoers on the members, or set "
     "ssh.user to root",
     **dict.fromkeys(_SUDO_PASSWORD, _TYPE_PASSWORD),
@@ -42,7 +44,9 @@ _HINTS = {
     "flock: Permission denied": "Add `Defaults:{user} !noexec` to sudoers on the members, or set "
     "ssh.user to root",
     **dict.fromkeys(("sudo:", "sudo-rs:", "sudoers", "is not allowed to execute"), _ALLOW_SUDO),
-    **dict.fromkeys(_DENIALS, f"{_TRY_LOGIN}. Without a terminal, ssh cannot ask for a password"),
+    _TOO_MANY_KEYS: "ssh has offered too many other keys. In ssh's configuration, set"
+    " `IdentityFile` and `IdentitiesOnly yes` for this machine. Then check that `{login}` works",
+    _DENIED: f"{_TRY_LOGIN}. Without a terminal, ssh cannot ask for a password",
 }
 #: The beginnings of lines that report only the effect of an earlier line.
 _EFFECTS = (
@@ -75,7 +79,9 @@ def find_reason(output: str) -> str:
         return NEW_HOST_KEY
     lines = [line for line in map(str.strip, output.splitlines()) if line]
     causes = [line for line in lines if not line.startswith(_EFFECTS)]
-    reason = (causes or lines or ["ssh exited"])[-1]
+    # A login can print further lines after the cause.
+    known = [line for line in causes if any(part in line for part in _HINTS)]
+    reason = (known or causes or lines or ["ssh exited"])[-1]
     return "".join(filter(str.isprintable, reason))
 
 

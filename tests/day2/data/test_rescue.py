@@ -11,6 +11,7 @@ import pytest
 from imagegen.base.problems import ImagegenError
 from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
 from imagegen.day2.rollout.ssh import SshHost
+from imagegen.live.access.ssh_errors import SshError
 from imagegen.specification.read import parse_spec
 from tests.harness.simulation.client import SNAPSHOT
 from tests.helpers.command import Run
@@ -78,3 +79,21 @@ def test_the_file_on_the_member_is_deleted_only_after_it_was_saved(
         fetch_rescued_snapshot(script, folder / "saved.db", Mock(), owner="", say=print)
     assert (folder / "saved.db").exists() is is_saved
     assert programs == ["rm -- /var/tmp/b.db"] * is_saved
+
+
+def test_an_incomplete_transfer_names_the_copy_on_the_member(folder, monkeypatch):
+    def read_file(_host, path):
+        if path == "/var/tmp/b.db":
+            yield SNAPSHOT[:-1]
+            raise SshError("arrived incomplete", kind="incomplete")
+
+    monkeypatch.setattr(SshHost, "connect", lambda *_: None)
+    monkeypatch.setattr(SshHost, "run_script", lambda _h, _f, _c, say, _files: say(WROTE) or 0)
+    monkeypatch.setattr(SshHost, "read_file", read_file)
+    spec, _ = parse_spec(SPEC, source="cluster.yaml")
+    script = write_rescue_script(spec, "b", output=folder / "out", pki=folder / "pki")
+    with pytest.raises(ImagegenError) as caught:
+        fetch_rescued_snapshot(script, folder / "saved.db", Mock(), owner="", say=print)
+    [problem] = caught.value.problems
+    assert (problem.kind, "on b, in /var/tmp/b.db" in problem.hint) == ("incomplete", True)
+    assert not (folder / "saved.db").exists()

@@ -36,6 +36,80 @@ def test_a_script_runs_as_root_and_leaves_nothing(ssh_server, ssh_config, tmp_pa
     assert not ssh_server.leftovers
 
 
+@pytest.mark.parametrize(
+    "login",
+    [
+        "printf 'no newline'; printf 'none here' >&2",
+        "trap 'echo after; echo after >&2; exit 0' EXIT",
+        'echo "$BASH_EXECUTION_STRING"; head -c 200000 /dev/zero >&2',
+    ],
+    ids=["no final newline", "after the command", "the command itself"],
+)
+def test_the_output_of_a_login_is_not_data(ssh_server, ssh_config, tmp_path, login):
+    ssh_server.set_login(login)
+    (file := tmp_path / "file").write_bytes(os.urandom(300_000))
+    lines: list[str] = []
+    with open_hosts("u") as hosts:
+        (host := hosts["a"]).connect()
+        assert host.run("echo first; printf last >&2; exit 3", say=lines.append) == 3
+        host.upload(file, "/run/copy")
+        assert b"".join(host.read_file("/run/copy")) == file.read_bytes()
+        assert not list(host.read_file("/run/missing"))
+    assert lines == ["first", "last"]
+    with open_access("user: u") as access:
+        assert access.run_on_members(["a"], ("printf", "data")) == {"a": "data"}
+        assert access.run_on_members(["a"], ("false",)) == {}
+
+
+def test_a_warning_of_sudo_is_not_data(ssh_server, ssh_config):
+    hosts_file, lines = ssh_server.folder / "etc/hosts", []
+    names = hosts_file.read_text()
+    ssh_server.allow_sudo("NOPASSWD:", "Defaults fqdn")
+    hosts_file.write_text("")
+    try:
+        assert not_prose("unable to resolve host") in ssh_server.run("sudo", "true").stderr
+        with open_hosts("u") as hosts:
+            hosts["a"].connect()
+            assert hosts["a"].run("echo data", say=lines.append) == 0
+    finally:
+        hosts_file.write_text(names)
+    assert lines == ["data"]
+
+
+def test_sudo_needs_to_allow_only_the_shell(ssh_server, ssh_config):
+    (ssh_server.folder / "etc/sudoers").write_text("u ALL=(root) NOPASSWD: /usr/bin/sh -c *\n")
+    with open_hosts("u") as hosts:
+        hosts["a"].connect()
+        assert b"".join(hosts["a"].read_file("/etc/shadow")).startswith(b"root:")
+
+
+def test_sudo_with_noexec_is_named(ssh_server, ssh_config):
+    ssh_server.allow_sudo("NOPASSWD: NOEXEC:")
+    with open_hosts("u") as hosts, pytest.raises(SshError) as caught:
+        hosts["a"].connect()
+    assert "!noexec" in caught.value.problems[0].hint
+
+
+def test_a_file_arrives_whole_if_sudo_logs_it(ssh_server, ssh_config):
+    """sudo drops the output that a slow reader has not taken when the program ends."""
+    ssh_server.allow_sudo("NOPASSWD:", "Defaults log_input, log_output, !compress_io")
+    (ssh_server.folder / "run/large").write_bytes(content := os.urandom(8_000_000))
+    with open_hosts("u") as hosts:
+        hosts["a"].connect()
+        for _ in range(5):
+            assert b"".join(hosts["a"].read_file("/run/large")) == content
+
+
+def test_too_many_keys_are_named(ssh_config, tmp_path):
+    for number in range(7):
+        create_key(tmp_path / f"other-{number}")
+    others = "".join(f"IdentityFile {tmp_path}/other-{number}\n" for number in range(7))
+    ssh_config.write_text(others + ssh_config.read_text())
+    with open_hosts() as hosts, pytest.raises(SshError) as caught:
+        hosts["a"].connect()
+    assert "IdentitiesOnly" in caught.value.problems[0].hint
+
+
 def test_only_one_run_at_a_time(ssh_config):
     with open_hosts() as first:
         first["a"].connect()

@@ -17,7 +17,7 @@ from imagegen.live.access.machines import list_machines
 from imagegen.live.access.member_access import MemberAccess
 from tests.conftest import make_cluster, require_program
 from tests.harness.namespaces.machine import Machine
-from tests.harness.namespaces.sshd import create_key
+from tests.harness.namespaces.sshd import NOISY_LOGIN, create_key
 from tests.harness.waiting import eventually
 
 #: The machine has both addresses, so it can be its own jump host.
@@ -30,6 +30,7 @@ HostKey /etc/ssh/host
 AuthorizedKeysFile /etc/ssh/key.pub
 UsePAM no
 StrictModes no
+SetEnv HOME=/run/u
 Match User u
 DisableForwarding yes
 Match User disabled
@@ -54,12 +55,18 @@ class Server(Machine):
         (self.ssh / "key.pub").write_text(create_key(self.keys / "key"))
         (self.ssh / "config").write_text(SERVER)
         (folder / "etc/hosts").write_text(f"127.0.0.1 {os.uname().nodename}\n")
-        users = f"useradd --create-home --home-dir /run/u u; echo u:{PASSWORD} | chpasswd"
-        users += "; for user in reader disabled; do useradd --password x --home-dir / $user; done"
+        users = "useradd --create-home --home-dir /run/u -s /bin/bash u"
+        users += f"; echo u:{PASSWORD} | chpasswd; chmod 755 /run/u"
+        users += "; for user in reader disabled; do useradd -p x -d / -s /bin/bash $user; done"
         start = "mkdir -p /run/sshd; exec /usr/sbin/sshd -f /etc/ssh/config"
         done = self.run("sh", "-ec", f"{users}; {start}")
         assert done.returncode == 0, done.stderr
         eventually((folder / "run/sshd.pid").exists, "sshd listens")
+        self.set_login(NOISY_LOGIN)
+
+    def set_login(self, commands: str) -> None:
+        """Let each user's shell run these commands at a login."""
+        (self.folder / "run/u/.bashrc").write_text(commands)
 
     def allow_sudo(self, tag: str, defaults: str = "") -> None:
         """Allow the user u sudo, with or without a password."""
@@ -88,6 +95,7 @@ def ssh_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
 def ssh_config(ssh_server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Put an ``ssh`` on PATH that connects to the machine; return its configuration."""
     ssh_server.allow_sudo("NOPASSWD:")
+    ssh_server.set_login(NOISY_LOGIN)
     shutil.copy(ssh_server.keys / "known", tmp_path)
     config, program = tmp_path / "config", tmp_path / "ssh"
     config.write_text(

@@ -30,6 +30,8 @@ UserKnownHostsFile {folder}/known-hosts
 GlobalKnownHostsFile /dev/null
 StrictHostKeyChecking yes
 """
+#: Commands for a .bashrc.
+NOISY_LOGIN = (ROOT / "tests/harness/login.sh").read_text()
 
 
 #: The group of imagegen's processes, so that a firewall can distinguish them from other clients.
@@ -81,7 +83,7 @@ class Ssh:
             (folder / "authorized").write_text((self.folder / "key.pub").read_text())
             (folder / "config").write_text(_SERVER.format(folder="/etc/ssh"))
         server = "mkdir -p /run/sshd; exec /usr/sbin/sshd -f /etc/ssh/config"
-        done = member.run("sh", "-c", server)
+        done = member.run("sh", "-c", f'echo "$0" >/run/.bashrc; {server}', NOISY_LOGIN)
         assert done.returncode == 0, done.stderr
         eventually(lambda: not member.run("test", "-e", "/run/sshd.pid").returncode, "sshd listens")
 

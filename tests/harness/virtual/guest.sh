@@ -1,8 +1,9 @@
 #!/bin/sh
-# Gives a fresh Debian root the suite's own package source; mmdebstrap calls it as `guest.sh ROOT`.
+# Gives a fresh Debian root the suite's own package source, and a login that prints; mmdebstrap
+# calls it as `guest.sh ROOT`.
 #
 # PACKAGE_SOURCE is that source's address and POOL the folder to fill for it;
-# INSTALLABLE are the packages guests will want.
+# INSTALLABLE are the packages guests will want, and LOGIN_OUTPUT the commands that each login runs.
 set -eu
 root=$1
 # shellcheck source=/dev/null  # the guest's
@@ -83,6 +84,12 @@ system_info:
 CFG
 }
 
+# Debian's bash reads this file at each login, but leaves it early unless it is interactive.
+add_login_output() {
+    printf '%s\n%s\n' "$LOGIN_OUTPUT" "$(cat "$root/etc/bash.bashrc")" >"$root/etc/bash.bashrc"
+}
+
+add_login_output
 fill_pool
 create_archives
 use_archives

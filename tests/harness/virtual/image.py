@@ -19,11 +19,14 @@ from typing import Self
 
 from imagegen.lab import debian_image as lab
 from imagegen.lab.debian_image import DebianMirror
+from tests.harness.namespaces.sshd import NOISY_LOGIN
 from tests.harness.virtual.architecture import AMD64, Architecture
 from tests.harness.virtual.host import BootError, run, run_foreign_programs
 from tests.harness.virtual.network import PACKAGE_SOURCE
 
 SCRIPTS = (Path(__file__).with_name("guest.sh"), lab.SCRIPT)
+#: The environment of guest.sh that is the same for all images.
+_GUEST_SETTINGS = {"PACKAGE_SOURCE": PACKAGE_SOURCE, "LOGIN_OUTPUT": NOISY_LOGIN}
 
 UNUSED_AFTER = 7 * 24 * 3600.0
 
@@ -223,14 +226,15 @@ class SystemRecipe:
     def describe(self) -> tuple[object, ...]:
         """Return all that the system depends on, which the path of this checkout is not part of."""
         scripts = (script.read_text() for script in self.scripts)
-        return (*self.sources, *self.packages, *self.settings.items(), PACKAGE_SOURCE, *scripts)
+        settings = {**self.settings, **_GUEST_SETTINGS}
+        return (*self.sources, *self.packages, *settings.items(), *scripts)
 
     @contextmanager
     def install(self, image: Image) -> Iterator[Path]:
         """Fill the image's package source, and yield a temporary root directory."""
         pool = image.packages / self.release.codename
         pool.mkdir(parents=True)
-        settings = {**self.settings, "PACKAGE_SOURCE": PACKAGE_SOURCE, "POOL": str(pool)}
+        settings = {**self.settings, **_GUEST_SETTINGS, "POOL": str(pool)}
         with tempfile.TemporaryDirectory(dir=image.path.parent) as folder:
             root = Path(folder, "root")
             with run_foreign_programs(self.release.architecture):

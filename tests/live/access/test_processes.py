@@ -10,6 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from imagegen.day2.rollout.root_process import RootProcess
 from imagegen.day2.rollout.ssh import SshHost
 from imagegen.live.access import processes
 from imagegen.live.access.ssh_connection import SshConnection
@@ -44,8 +45,12 @@ def test_closing_does_not_hang_after_ctrl_c(kind, small_cluster, tmp_path):
     owner = SshConnection("a", SshLogin(host="a"), tmp_path / "control", Mock())
     if kind == "lock":
         owner = SshHost(small_cluster.members[0], owner, "", Mock())
-    owner._process = subprocess.Popen(("sleep", "600"))
-    press_ctrl_c_during_poll(owner._process)
+        connection = Mock(compose_command=lambda: ("sh", "-c", "exec sleep 600"))
+        owner._process = RootProcess(connection, "lock", None)
+        press_ctrl_c_during_poll(owner._process._ssh)
+    else:
+        owner._process = subprocess.Popen(("sleep", "600"))
+        press_ctrl_c_during_poll(owner._process)
 
     closing = Thread(target=owner.close, daemon=True)
     closing.start()

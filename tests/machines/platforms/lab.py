@@ -37,6 +37,6 @@ def boot_lab(testbed: Testbed) -> str:
         timeout=FIRST_BOOT,
     )
     require(done.returncode == 0, f"{done.stdout}{done.stderr}")
-    size = int((folder / "size").read_text())
+    size = int((folder / "size").read_text().split()[-1])
     require(size > 19 << 30, f"the root file system has {size:,} bytes")
     return "one healthy member"

@@ -185,7 +185,7 @@ def _check_guest(host: Host) -> None:
         return host.log_in(f"{login} sudo {shlex.quote(command)}")
 
     ask("test -d /sys/firmware/efi")
-    size = int(ask("findmnt --bytes --noheadings --output SIZE /"))
+    size = int(ask("findmnt --bytes --noheadings --output SIZE /").split()[-1])
     require(size > 19 << 30, f"the root file system has {size:,} bytes")
     wait_for(lambda: "demo-1: healthy" in ask("cat /dev/vcs1"), what="the screen", timeout=120)
     require("demo-1: healthy" in ask("agetty --show-issue"), "the login prompt lacks the state")
