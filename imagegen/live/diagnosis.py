@@ -1,6 +1,7 @@
 """Read over SSH why a member does not serve: its routes, cloud-init's marks and etcd's log.
 
-Only the log and the owner of the data may need root. sudo is used only if etcd is not running.
+Only the log and the owner of the data may need root. sudo is used only if etcd is not running,
+and the user cannot read them.
 """
 
 from __future__ import annotations

@@ -78,12 +78,12 @@ def read_rejections(cluster: Cluster, names: Collection[str], caller: Caller) ->
     if caller.run_on_members is None or not members:
         return RejectionLog()
     command = compose_shell_command("read-rejections")
-    outputs = caller.run_on_members([member.name for member in members], command)
+    asked = [m.name for m in members if _logs_warnings_to_journal(cluster.settings(m))]
+    outputs = caller.run_on_members(asked, command)
     entries, unread = list[Rejection](), []
     for member in members:
         output = outputs.get(member.name, "")
-        header = re.search(r"imagegen-now (\d+) (.*)", output)
-        if header and _logs_warnings_to_journal(cluster.settings(member)):
+        if header := re.search(r"imagegen-now (\d+) (.*)", output):
             entries += _parse_log(member, output, int(header[1]), header[2].split())
         else:
             unread.append(member.name)

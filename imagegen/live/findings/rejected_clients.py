@@ -48,7 +48,7 @@ def note_unread_logs(names: Sequence[str]) -> Iterator[Finding]:
     if names:
         message = "cannot read etcd's warnings in the journal, so rejected clients are not reported"
         hint = (
-            "The SSH user needs the group adm or systemd-journal, and etcd's log level must be warn"
-            " or lower"
+            "The SSH user needs the group adm or systemd-journal, or sudo without a password."
+            " etcd's log level must be warn or lower"
         )
         yield note("rejected-client", ", ".join(names), message, hint)

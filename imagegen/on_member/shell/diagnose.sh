@@ -4,7 +4,11 @@ marks=$1 state=$2 disabled=$3 dropin=$4 etc=$5 data=$6
 shift 6
 PATH=$PATH:/usr/sbin:/sbin
 label() { sed "s/^/imagegen-$1 /"; }
-try_as_root() { sudo -n "$@" || "$@"; }
+try_as_root() { "$@" || sudo -n "$@"; }
+# A user who may not read the system's journal gets no lines, but not always an error.
+read_journal() {
+  if [ -n "$(journalctl --quiet --system --lines=1)" ]; then journalctl "$@"; else sudo -n journalctl "$@"; fi
+}
 exec 2>/dev/null
 
 for peer; do ip -oneline route get "$peer" | label route; done
@@ -27,5 +31,5 @@ if systemctl is-active --quiet etcd; then
 else
   try_as_root head -n 1 "$state/ran" | label last-start
   try_as_root ls -d "$data/member" | label data
-  try_as_root journalctl --quiet --boot --unit=etcd --lines=200 --output=cat | label log
+  read_journal --quiet --boot --unit=etcd --lines=200 --output=cat | label log
 fi

@@ -1,7 +1,11 @@
 """Step 3 of the clients' CA stops while a forgotten client still has members."""
 
+import re
+
 import pytest
 
+from imagegen.day2.certs.client_watch import RECONNECT_TIME
+from tests.harness.simulation.client import SimulatedClock
 from tests.harness.simulation.machine import OPERATOR_ADDRESS, SimulatedMachine
 from tests.harness.simulation.operator import SSH, read_certificate, read_pki
 from tests.live.rejection_lines import NO_CERTIFICATE, REVOKED, format_rejection, write_journal
@@ -74,6 +78,39 @@ def test_with_yes_it_only_warns(cluster, monkeypatch):
     assert "watching" not in output
 
 
-def test_without_the_journal_it_warns_and_continues(cluster):
+def test_a_client_that_reconnects_during_the_wait_stops_it(cluster, monkeypatch):
+    for name in cluster.names:
+        write_journal(cluster[name])
+    sleep = SimulatedClock.sleep
+
+    def sleep_and_reject(clock, seconds: float) -> None:
+        sleep(clock, seconds)
+        for name in cluster.names if seconds == RECONNECT_TIME else ():
+            write_journal(cluster[name], format_rejection(FORGOTTEN, NO_CERTIFICATE))
+
+    monkeypatch.setattr(SimulatedClock, "sleep", sleep_and_reject)
+    done = take_step_3(cluster)
+    assert (done.returncode, FORGOTTEN in done.stderr) == (1, True)
+
+
+def test_a_single_rejection_from_before_the_step_does_not_stop_it(cluster):
+    for name in cluster.names:
+        write_journal(cluster[name], format_rejection(FORGOTTEN, NO_CERTIFICATE), age=280)
+    done = take_step_3(cluster)
+    assert (done.returncode, FORGOTTEN in done.stdout + done.stderr) == (0, False)
+
+
+def test_without_the_journal_it_warns_before_it_asks(cluster):
+    declined = cluster.try_imagegen(*ROTATE, "--next", "--ssh", typed="y\nn\n")
+    assert (declined.returncode, "cannot read" in declined.stdout) == (1, True)
+    assert read_pki(cluster).rotation.step == 2
     done = take_step_3(cluster)
     assert (done.returncode, "cannot read" in done.stderr) == (0, True)
+    assert "watching" not in done.stdout
+
+
+def test_it_watches_the_first_member_whose_journal_it_can_read(cluster):
+    order = cluster.try_imagegen(*ROTATE, "--next", "--ssh", typed="y\nn\n").stdout
+    _, second, _ = re.findall(r"(?m)^  ([abc])\b", order)
+    write_journal(cluster[second])
+    assert re.findall(r"(\w+): watching", take_step_3(cluster).stdout) == [second]
