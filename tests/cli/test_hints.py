@@ -8,6 +8,8 @@ from unittest import mock
 
 import pytest
 
+from imagegen.base.problems import Problem
+from imagegen.cli.display.output import print_problems
 from imagegen.cli.groups import running_parameters
 from imagegen.cli.hints import complete_commands
 from tests.helpers.command import Run, spec_of
@@ -39,3 +41,11 @@ def test_each_of_several_specs_gets_its_own_hints(tmp_path):
         (tmp_path / f"{name}.yaml").write_text(spec_of(name))
     errors = Run("certs", "list", "a.yaml", "b.yaml", "--pki", "keys", cwd=tmp_path).err
     assert re.findall(r"`imagegen build (\S+) --pki keys`", errors) == ["a.yaml", "b.yaml"]
+
+
+@pytest.mark.parametrize("uses_ssh", [False, True])
+def test_with_ssh_an_etcdctl_command_names_the_port_that_it_needs(uses_ssh, capsys):
+    hint = "Run `etcdctl alarm disarm '--endpoints=https://[2001:db8::1]:4001' --cacert=ca.pem`"
+    with mock.patch.dict(running_parameters, {"through_ssh": uses_ssh}, clear=True):
+        print_problems([Problem(where="a", what="has an alarm", hint=hint)])
+    assert ("port 4001" in capsys.readouterr().err) is uses_ssh

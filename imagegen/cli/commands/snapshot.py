@@ -16,6 +16,7 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.access import choose_caller, open_access, reach_cluster
 from imagegen.cli.display.output import print_message, print_problems, print_table
+from imagegen.cli.hints import BY_HAND
 from imagegen.cli.inputs import OUT, PKI, read_spec
 from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
 from imagegen.day2.data.snapshot import save_snapshot
@@ -132,7 +133,8 @@ def rescue(
 Next, run this command again with --ssh, or follow these steps:
   1. Copy the script to {source}'s machine.
   2. Run it there: sudo sh {script.path.name}{" before-restore" if before_restore else ""}
-     It prints the snapshot's path, and the term and index of the last Raft entry.
+     {BY_HAND}
+     The script prints the snapshot's path, and the term and index of the last Raft entry.
   3. Copy the snapshot to {shlex.quote(str(file))} on this machine. Delete the member's copy.""")
 
 

@@ -12,7 +12,7 @@ from imagegen.base.problems import raise_errors
 from imagegen.cli import parameters
 from imagegen.cli.access import choose_caller, reach_cluster
 from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.hints import REBUILD
+from imagegen.cli.hints import BY_HAND, REBUILD
 from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
 from imagegen.cli.rollout import open_rollout, print_rebuild
 from imagegen.day2 import upgrade as upgrading
@@ -123,7 +123,8 @@ Next:
   1. Save a snapshot:
        imagegen snapshot save SPEC FILE
   2. Copy each directory in {plan.directory} to its member. In that directory, run as root:
-       sh apply.sh{bundle}
+       sh apply.sh
+     {BY_HAND}{bundle}
      Upgrade one member at a time, in the order above: wait until the script prints "done".
      If the new version does not start, the script restores the old one. If the script is
      interrupted, run it again. To go back to the previous version, run `sh apply.sh back`.

@@ -18,6 +18,13 @@ exit 1
 #: How the result of a member begins if the repository is missing, and it has never seen one.
 #: Released programs report it only in these words, so they must stay.
 _NEVER_SEEN = "repository: it does not exist yet"
+#: How etcd refuses a user that is unknown, or lacks the role root.
+_DENIED = "etcdserver: permission denied"
+_GRANT_ROLE = (
+    "etcd's authentication is enabled, so the user of `backup.client` needs the role root. To"
+    " create that user, run `imagegen auth apply SPEC --ssh`. See `imagegen docs backups"
+    " with-authentication`"
+)
 
 
 def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
@@ -64,9 +71,11 @@ def _ask_member(rollout: Rollout, name: str, request: str) -> Problem | None:
     rollout.report(name, "connecting")
     try:
         rollout.hosts[name].connect(say)
+        status = rollout.hosts[name].run(_COMMAND.replace("REQUEST", request), say=say)
     except SshError as error:
         return error.problems[0]
-    if rollout.hosts[name].run(_COMMAND.replace("REQUEST", request), say=say):
-        return Problem(where=name, what=lines[-1], hint="Run `journalctl -u imagegen-backup` there")
+    if status:
+        hint = _GRANT_ROLE if _DENIED in lines[-1] else "Run `journalctl -u imagegen-backup` there"
+        return Problem(where=name, what=lines[-1], hint=hint)
     rollout.report(name, "done", Progress.DONE)
     return None

@@ -115,7 +115,10 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
     if section and not any(client.name == section.client and client.is_root for client in clients):
         name = section.client or "backup"
         message = "when `authentication` is enabled, backups need a client with the root role"
-        hint = f"set `client: {name}`, and add `{{name: {name}, access: root}}` to `clients`"
+        hint = (
+            f"set `client: {name}`, and add `{{name: {name}, access: root}}` to `clients`. If the"
+            " cluster is running, build, and then run `imagegen auth apply SPEC --ssh`"
+        )
         yield SettingProblem(("backup", "client"), message, hint)
 
 

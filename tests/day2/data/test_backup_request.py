@@ -70,3 +70,16 @@ def test_the_member_that_creates_the_repository_is_asked_first_even_as_the_leade
     rollout.probe().put_leader_last.return_value = ["b", "c", "a"]
     request_backup(rollout)
     assert [name for name, host in rollout.hosts.items() if host.run.called] == ["a"]
+
+
+def test_a_denied_snapshot_names_the_command_that_creates_the_user():
+    def run(_command, say):
+        say('etcd: {"level":"warn","error":"rpc error"} Error: etcdserver: permission denied')
+        return 1
+
+    rollout = Mock(hosts={"a": Mock(run=run)})
+    rollout.expected.cluster = make_cluster(WITH_BACKUP)
+    rollout.probe().put_leader_last.return_value = ["a"]
+    with pytest.raises(ProblemsError) as caught:
+        request_backup(rollout)
+    assert "`imagegen auth apply SPEC --ssh`" in caught.value.problems[0].hint
