@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import fields, is_dataclass
 from pathlib import Path
 
-from imagegen.base.paths import is_file
+from imagegen.base.paths import is_file, list_matching
 from imagegen.specification.model import Spec
 
 
@@ -18,7 +18,7 @@ def list_local_files(spec: Spec, folder: Path) -> list[str]:
     if backup := spec.backup:
         names += backup.password_file, backup.environment_file, backup.ca_file, backup.ssh_key_file
     if spec.templates:
-        paths = sorted(filter(is_file, (folder / spec.templates).glob("[!.]*")))
+        paths = filter(is_file, list_matching(folder / spec.templates, "[!.]*"))
         names += (f"{spec.templates}/{path.name}" for path in paths)
     return list(dict.fromkeys(filter(None, names)))
 

@@ -6,10 +6,9 @@ The files have the names of the store, in a directory for each cluster.
 from __future__ import annotations
 
 import stat
-from contextlib import suppress
 from pathlib import Path
 
-from imagegen.base.files import replace_file
+from imagegen.base.files import ignore_unsupported, replace_file
 from imagegen.base.paths import is_dir, is_file
 from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.cluster.cluster import Cluster
@@ -87,5 +86,5 @@ def _let_everyone_read(path: Path, mode: int) -> None:
     """Add the permissions of a mode that a path lacks, and keep all others."""
     present = stat.S_IMODE(path.stat().st_mode)
     if mode & ~present:
-        with suppress(PermissionError):  # another user owns it, or the file system has no modes
+        with ignore_unsupported():
             path.chmod(present | mode)
