@@ -11,6 +11,8 @@ runcmd:
   - ufw allow proto tcp from 10.240.1.0/24 to any port 2379
   # REPLACE: Prometheus. Without port 9100, it has no alerts for backups, certificates and disks.
   - ufw allow proto tcp from 10.240.0.5 to any port 2379,9100
+  # This closes all other ports. If the machines also run Patroni or another service, allow its
+  # ports first. Do not use ufw with Kubernetes or another firewall.
   - ufw --force enable
 
 write_files:

@@ -38,7 +38,7 @@ OPTIONS = {
     name for command in COMMANDS.values() for option in command.params for name in option.opts
 }
 #: Options in the text that belong to other programs.
-OTHER_OPTIONS = {"--etcd-servers", "--skip-tags", "--privsep"}
+OTHER_OPTIONS = {"--endpoints", "--etcd-servers", "--skip-tags", "--privsep"}
 OTHER_OPTIONS |= {
     option
     for path in ROOT.glob("examples/api/*.py")

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT, require_program
+from tests.docs.pages import list_blocks, read_section
 from tests.releases.files import COMMITS
 
 
@@ -15,9 +16,13 @@ def git(folder, *arguments: str) -> str:
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
+def read_gitignore() -> str:
+    return dict(list_blocks(read_section("store", "A team with git")))["gitignore"]
+
+
 def commit_and_clone(folder: Path, clone: Path) -> Path:
     """Follow "A team with git" in the manual, and return a colleague's checkout."""
-    (folder / ".gitignore").write_text("out/\n")
+    (folder / ".gitignore").write_text(read_gitignore())
     git(folder, "init")
     git(folder, "add", "--all")
     git(folder, "commit", "--message=Add the cluster")

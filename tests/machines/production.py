@@ -20,8 +20,10 @@ from tests.helpers.command import edit
 from tests.helpers.git import commit_and_clone
 from tests.helpers.s3_server import KEY_ID, SECRET
 
+from .by_hand import by_hand
 from .drill import require
 from .production_site import ADDRESSES, S3, STEPS, ProductionSite
+from .shared_machines import shared_machines
 from .workstation import Workstation
 
 ETCDCTL = "cd out/demo/client; set -a; . ./etcdctl.env; etcdctl"
@@ -78,6 +80,8 @@ def _replace_member(site: ProductionSite, person: Workstation) -> None:
 
 def _try_nightly_check(site: ProductionSite, person: Workstation) -> None:
     clone = commit_and_clone(person.folder, person.home / "night")
+    for secret in ("restic-password", "restic.env"):  # git does not have them
+        shutil.copy(person.folder / secret, clone)
     commands = list(list_shell_lines(read_section("maintenance", "A nightly check")))
 
     def check_failure(evidence: str) -> None:
@@ -123,10 +127,11 @@ def _take_over(site: ProductionSite, lost: Workstation, person: Workstation, fil
     edit(spec, lost.public_key, colleague.public_key)
     (person.folder / "new.pub").write_text(f"{colleague.public_key}\n")
     *change_keys, reboot = list_shell_lines(ssh_key)
-    for owner in (person, lost):  # the first attempt is a mistake
-        (person.folder / "old.pub").write_text(f"{owner.public_key}\n")
+    mistakes = (person.public_key, f'- "{person.public_key}"')
+    for line in (*mistakes, lost.public_key):
+        (person.folder / "old.pub").write_text(f"{line}\n")
         output = person.type(*change_keys)
-        require(("FAILED" in output) == (owner is person), output)
+        require(("FAILED" in output) == (line in mistakes), output)
     person.type(reboot)  # ssh has used up the answers of the first terminal
     colleague.type(*(f"ssh debian@{address} sudo true" for address in ADDRESSES.values()))
     person.type(*list_shell_lines(keys))
@@ -227,4 +232,9 @@ def priorities(testbed: Testbed) -> str:
     return f"etcd's priorities for the CPU, the disk and the OOM killer: {found}"
 
 
-PRODUCTION = {"production": production, "priorities": priorities}
+PRODUCTION = {
+    "production": production,
+    "priorities": priorities,
+    "shared-machines": shared_machines,
+    "by-hand": by_hand,
+}

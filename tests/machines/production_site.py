@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import quote
@@ -56,11 +57,17 @@ class ProductionSite:
 
     def boot_prometheus(self, *people: Workstation) -> None:
         """Start a machine with Debian's package, which does not know the cluster yet."""
-        (seed := self.testbed.work / "prometheus").mkdir()
-        config = {"packages": ["prometheus"], "ssh_authorized_keys": [p.public_key for p in people]}
-        nics = {INTERFACE: {"addresses": [f"{PROMETHEUS}/24"]}}
+        self.boot_plain("prometheus", PROMETHEUS, people, packages=["prometheus"])
+
+    def boot_plain(
+        self, name: str, address: str, people: Iterable[Workstation], **config: object
+    ) -> None:
+        """Start a machine that imagegen has not set up. ``config`` extends its cloud-config."""
+        (seed := self.testbed.work / name).mkdir()
+        config["ssh_authorized_keys"] = [person.public_key for person in people]
+        nics = {INTERFACE: {"addresses": [f"{address}/24"]}}
         (seed / "user-data").write_text(f"#cloud-config\n{json.dumps(config)}")
-        (seed / "meta-data").write_text("instance-id: one\nlocal-hostname: prometheus\n")
+        (seed / "meta-data").write_text(f"instance-id: one\nlocal-hostname: {name}\n")
         (seed / "network-config").write_text(json.dumps({"version": 2, "ethernets": nics}))
         self.boot(seed)
 

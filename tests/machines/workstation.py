@@ -26,8 +26,11 @@ class Workstation:
             "scp": f"/usr/bin/scp -F {self._programs}/ssh-config",
             "restic": require_program("restic-0.18"),
         }.items():
-            (self._programs / program).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-            (self._programs / program).chmod(0o755)
+            self.install(program, command)
+
+    def install(self, program: str, command: str) -> None:
+        (self._programs / program).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+        (self._programs / program).chmod(0o755)
 
     @property
     def output(self) -> Path:

@@ -115,7 +115,9 @@ def test_a_prefix_comes_back(minor, is_from_timer, authentication, releases, tmp
         (tmp_path / "put-back.py").write_text(dict(list_blocks(recipe))["python"])
         with cluster.written_to():
             for backup in (too_late, needed):
-                typist.type(*list_shell_lines(recipe.replace("--id ID", f"--id {backup}")))
+                lines = list_shell_lines(recipe.replace("--id ID", f"--id {backup}"))
+                # This machine reaches port 2379. tests/machines uses the tunnel.
+                typist.type(*(line for line in lines if not line.startswith("ssh ")))
         assert len([*tmp_path.glob("prefix.*/present.json")]) == 2
         returned = (b"/app/a b\n'c'", b"/app/changed", b"/app/empty", b"/app/binary")
         assert read_keys(cluster) == after | {key: before[key] for key in returned}
