@@ -65,7 +65,8 @@ class ProductionSite:
         """Start a machine that imagegen has not set up. ``config`` extends its cloud-config."""
         (seed := self.testbed.work / name).mkdir()
         config["ssh_authorized_keys"] = [person.public_key for person in people]
-        nics = {INTERFACE: {"addresses": [f"{address}/24"]}}
+        routes = [{"to": f"{OUTSIDER}/32", "via": HOST}]
+        nics = {INTERFACE: {"addresses": [f"{address}/24"], "routes": routes}}
         (seed / "user-data").write_text(f"#cloud-config\n{json.dumps(config)}")
         (seed / "meta-data").write_text(f"instance-id: one\nlocal-hostname: {name}\n")
         (seed / "network-config").write_text(json.dumps({"version": 2, "ethernets": nics}))

@@ -50,7 +50,7 @@ def _install_cluster(site: ProductionSite, person: Workstation, release: dict) -
         site.boot_plain(name, address, [person])
     for machine in site.machines.values():
         machine.wait_for_success("test -e /run/cloud-init/result.json")
-        machine.sh("sed -i 's/ myhostname//; s/ resolve [^ ]*//' /etc/nsswitch.conf")
+        machine.sh("hostname renamed; sed -i 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf")
         for port in (DATABASE_PORT, UNLISTED_PORT):
             machine.sh(f"systemd-run python3 -m http.server --directory /srv {port}")
     warning = person.type("ssh debian@10.240.0.11 sudo true")
