@@ -122,6 +122,7 @@ def ignore_modes(monkeypatch: pytest.MonkeyPatch) -> None:
         ("certs renew cluster.yaml --new-keys --output share", f"share/c: {WITHOUT_MODES}"),
         ("store backup share.tgz", f"share.tgz: {WITHOUT_MODES}"),
         ("store restore b.tgz --pki share", "share/c: other users can read"),
+        ("certs renew --new-keys --directory share", f"share: {WITHOUT_MODES}"),
         ("packer seed share", f"share/id_ed25519: {WITHOUT_MODES}"),
     ],
 )

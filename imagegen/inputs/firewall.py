@@ -5,11 +5,12 @@ The image may have further rules, so each finding is only a doubt.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 from imagegen.base.problems import Problem, create_doubt
 from imagegen.cluster.cluster import Cluster, Member
-from imagegen.documents.site_config import list_file_paths, list_texts
+from imagegen.documents.site_config import list_commands, list_file_paths, list_texts
 from imagegen.inputs.source_addresses import predict_sources
 from imagegen.inputs.ufw import (
     Effect,
@@ -23,6 +24,11 @@ from imagegen.specification.model import Spec
 from imagegen.specification.setting_types import Address
 
 _BY_HAND = "On members that have booted, also run that ufw command by hand"
+#: A program that the image or a download provides, and not the distribution.
+_OWN_PROGRAM = re.compile(
+    r"(?m)(?:^|[;&|]|\b(?:sudo|sh|bash))[ \t]*((?:/usr/local|/opt|/root|/srv|/home|\.)/[\w./-]+)"
+    r"|\|[ \t]*(?:sudo )?(?:ba)?sh\b|\bansible-(?:pull|playbook)\b"
+)
 
 
 def check_firewall(cluster: Cluster) -> Iterator[Problem]:
@@ -38,11 +44,18 @@ def check_firewall(cluster: Cluster) -> Iterator[Problem]:
             message = f"ufw will reject this rule, because {command.fault}"
             yield create_doubt(where, message, f"{command.hint}. {_BY_HAND}")
     has_other_rules = Effect.UNKNOWN in places or any(map(mentions_firewall, list_file_paths(spec)))
-    if Effect.ENABLES not in places or has_other_rules or spec.has_unread_files:
+    if Effect.ENABLES not in places or has_other_rules or _runs_unknown_programs(spec):
         return
     openings = [command for command in places if isinstance(command, Opening)]
     for opening, message, hint in (*_check_peers(cluster, openings), *_check_ssh(spec, openings)):
         yield create_doubt(places[opening], message, f"{hint}. {_BY_HAND}")
+
+
+def _runs_unknown_programs(spec: Spec) -> bool:
+    """Tell whether first boot runs code that imagegen has not read, and that may add rules."""
+    commands = "\n".join((*list_commands(spec, "bootcmd"), *list_commands(spec)))
+    programs = {*_OWN_PROGRAM.findall(commands)}
+    return spec.has_unread_files or bool(programs - {*list_file_paths(spec)})
 
 
 def _check_peers(

@@ -17,8 +17,9 @@ _IGNORED = ("mnt", "media")
 #: The option that replaces this list, under its present and its former name.
 _OPTION = re.compile(r"collector\.filesystem\.(?:mount-points-exclude|ignored-mount-points)(.*)")
 _HINT = (
-    f"on each member, add --collector.filesystem.mount-points-exclude=^/(dev|proc|run|sys)($|/) to"
-    f" ARGS in {_SETTINGS_FILE}, and run `sudo systemctl restart {_PACKAGE}`. For machines that"
+    "on each member, add --collector.filesystem.mount-points-exclude="
+    "^/(dev|proc|run|sys|var/lib/docker/.+|var/lib/containers/storage/.+)($|/)"
+    f" to ARGS in {_SETTINGS_FILE}, and run `sudo systemctl restart {_PACKAGE}`. For machines that"
     " boot from seeds, write that file in `extra_user_data`: see `imagegen docs monitoring"
     " disks-below-mnt-and-media`"
 )

@@ -225,10 +225,10 @@ def _explain_other_file_system(directory: Path) -> Iterator[None]:
 
 
 def warn_of_exposed_output(directory: Path) -> Iterator[Problem]:
-    """Yield a warning if the file system of a cluster's directory ignores the keys' modes."""
+    """Yield a warning if the file system of an output directory ignores the keys' modes."""
     if files.is_exposed(directory):
         message = f"{files.WITHOUT_MODES}: other users may be able to read keys"
-        hint = "use --output to build on another file system, and copy only the seeds that you need"
+        hint = "write to another file system instead, and copy only the files that you need"
         yield create_warning(str(directory), message, hint)
 
 

@@ -66,7 +66,8 @@ def test_the_settings_for_a_running_cluster_build(spec, settings, left_out):
 
 def test_git_gets_the_store_but_not_the_secrets_for_backups(spec, tmp_path_factory):
     spec.write_text(read_example(spec))
-    assert Run("build", cwd=spec.parent).status == 0
+    [backup] = re.findall(r"imagegen (store backup .*)", Run("build", cwd=spec.parent).out)
+    assert Run(*backup.split(), cwd=spec.parent).status == 0
     (spec.parent / "restic-password.until-2027-01-01-120000").touch()
     clone = commit_and_clone(spec.parent, tmp_path_factory.mktemp("clone"))
     tracked = {path.partition("/")[0] for path in git(clone, "ls-files").splitlines()}

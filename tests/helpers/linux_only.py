@@ -12,6 +12,7 @@ LINUX_ONLY = {
         "tests/day2/rollout/test_runner.py",
         "tests/day2/test_send_keys.py::test_only_a_complete_key_is_installed",
         "tests/day2/test_upgrade.py",
+        "tests/docs/test_by_hand.py",
         "tests/documents/test_bootcmd.py",
         "tests/documents/test_cloud_config.py",
         "tests/documents/test_contents.py",

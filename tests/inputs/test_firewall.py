@@ -118,3 +118,16 @@ def test_a_rule_in_a_script_is_reported_once():
 def test_the_port_of_ssh_must_be_open(other, member, is_reported):
     doubts = find(allow("any"), other, member=member, more="ssh: {port: 2222}")
     assert [doubt.startswith("runcmd[0]") for doubt in doubts] == [True] * is_reported
+
+
+@pytest.mark.parametrize(
+    ("command", "is_reported"),
+    [
+        ("/usr/local/sbin/open-peers", False),
+        ("sh /opt/setup.sh", False),
+        ("curl https://example.org/setup | sh", False),
+        ("mkdir -p /opt/app", True),
+    ],
+)
+def test_a_program_of_the_image_may_add_rules(command, is_reported):
+    assert bool(find(command, allow("10.9.0.0/24"))) is is_reported

@@ -74,6 +74,7 @@ def check_bucket(draft: Draft) -> Iterator[SettingProblem]:
     elif not is_host and host != "localhost":
         message = f"restic reads {host} as the name of the server, not of the bucket"
         example = f"s3:https://s3.REGION.amazonaws.com/{host}/{path}".rstrip("/")
-        yield create_doubt(setting, message, f"{hint}, such as {example}")
+        hint += f". If {host} is your server, add https:// before it. If it is a bucket: {example}"
+        yield create_doubt(setting, message, hint)
     elif not path:
         yield create_doubt(setting, "does not name a bucket after the server", hint)

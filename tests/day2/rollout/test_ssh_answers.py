@@ -104,7 +104,7 @@ def test_files_are_copied_and_a_failure_has_its_reason(tmp_path):
     [
         (answer("echo 9; printf secret"), "arrived incomplete: 6 of 9 bytes"),
         (answer("echo 9; printf secret; kill -9 $$"), "arrived incomplete: 6 of 9 bytes"),
-        (answer("echo 6; printf 'sec(hi)ret'"), "4 more bytes"),
+        (answer("echo 6; printf 'sec(hi)ret'"), "printed 4 bytes"),
         (answer("echo 9; printf secret; echo cat: I/O error >&2; false"), "cannot read .*I/O"),
         ("echo secret; echo 'sudo: a password is required' >&2; false", "password is required"),
     ],
