@@ -24,7 +24,7 @@ def _run_everywhere(cluster: ContainerCluster, change: str, arguments: str = "")
         output = cluster.sh(
             _format_call(f"{change}/{member['name']}", arguments, member["address"])
         )
-        require(output.rstrip().endswith("done"), output)
+        require(f"{member['name']}: done" in output, output)
     _check_no_copies(cluster)
 
 
@@ -63,7 +63,7 @@ def by_hand(testbed: Testbed) -> str:
         for folder, arguments, status in (
             ("apply/demo-2", "", 1),
             ("apply/demo-1", "misspelt", 2),
-            ("missing/demo-1", "", 1),
+            ("missing/demo-1", "", 2),  # from tar
         ):
             done = cluster.try_sh(_format_call(folder, arguments))
             require(done.returncode == status, f"{folder}: {done}")
