@@ -230,7 +230,7 @@ TARGETS = (
         limit=SizeLimit(
             bytes=32_000, counted_data="metadata and extendedMetadata, including SSH keys"
         ),
-        instructions="Oracle's images reject every port except SSH. First open ports 2379 and 2380"
+        instructions="Oracle's images reject every port except 22. First open ports {{ ports }}"
         ' in the spec, as under "Firewalls in the image" in imagegen docs network, and in the'
         " subnet's security list. Set COMPARTMENT, DOMAIN, SHAPE, IMAGE and SUBNET, and run:"
         ' `oci compute instance launch --display-name NAME --compartment-id "$COMPARTMENT"'
@@ -300,7 +300,7 @@ TARGETS = (
         instructions="with the v3 API, pass members/NAME/nutanix/cloud_init.json as the VM's"
         " guest_customization.cloud_init. With v4, pass guest_customization_v4.json (in the same"
         " directory) as guestCustomization. Give the NIC the member's address in a managed"
-        " subnet{% if data_disk %}, and add a blank data disk{% endif %}."
+        " subnet{% if data_disk %}, and add a blank data disk at SCSI index 1{% endif %}."
         " Alternatively, use target config-drive and"
         " attach its ISO as a CD. That target has no size limit and delivers the network settings",
         source="https://www.nutanix.dev/api_references/prism-central-v3/",

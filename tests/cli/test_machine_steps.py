@@ -67,7 +67,7 @@ def test_multipass_gets_the_address_on_a_second_nic(tmp_path):
         ("incus", "incus config unset c-2 cloud-init.user-data"),
         ("kubevirt", "Do not delete the Kubernetes Secrets"),
         ("libvirt", "c.c-2.seed.iso"),
-        ("oci", "open ports 2379 and 2380"),
+        ("oci", "open ports 22, 2379 and 2380"),
         ("xcp-ng", "xe vm-cd-add vm=c-2 cd-name=c.c-2.seed.iso"),
     ],
 )

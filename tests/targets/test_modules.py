@@ -5,7 +5,7 @@ import pkgutil
 from imagegen import targets
 from imagegen.targets.target import MODULES
 
-COMMON = {"capabilities", "limits", "logins", "needs", "rendering", "target"}
+COMMON = {"capabilities", "limits", "logins", "needs", "ports", "rendering", "target"}
 
 
 def test_every_module_with_targets_is_listed():
