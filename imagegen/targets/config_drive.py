@@ -32,7 +32,7 @@ from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.iso_writer import build_image
 from imagegen.specification.model import MemberSpec, NetworkSpec, Nic
 from imagegen.specification.nics import list_nics, name_nics, name_vlans
-from imagegen.targets.target import Payload, PayloadOptions, Proof, Target
+from imagegen.targets.target import DATA_DISK_FIRST, Payload, PayloadOptions, Proof, Target
 
 
 def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # noqa: ARG001
@@ -150,9 +150,9 @@ TARGETS = (
         name="config-drive",
         output="members/NAME/config-drive/config-drive.iso, a disk image labelled config-2",
         encoding="ISO 9660",
-        instructions="attach members/NAME/config-drive/config-drive.iso to that member's machine"
-        " as a CD or a read-only disk. If you upload it, name it CLUSTER.NAME.config-drive.iso"
-        "{% if data_disk %}. Also attach a blank data disk{% endif %}",
+        instructions=DATA_DISK_FIRST
+        + "attach members/NAME/config-drive/config-drive.iso to that member's machine"
+        " as a CD or a read-only disk. If you upload it, name it CLUSTER.NAME.config-drive.iso",
         source="https://docs.cloud-init.io/en/latest/reference/datasources/configdrive.html",
         package=package,
         proof=Proof.BOOTED,
