@@ -144,7 +144,8 @@ TARGETS = (
         limit=LIMIT,
         readers=Exposure.GUEST,
         instructions="export IMAGE_ID, INSTANCE_TYPE, SUBNET_ID and SECURITY_GROUP_ID, and"
-        " S3_BUCKET if the script asks for it. Then run:"
+        " S3_BUCKET if the script asks for it. The security group must allow ports {{ ports }}."
+        " Then run:"
         " `{% if data_disk %}DISKS='DeviceName=/dev/sdg,Ebs={VolumeSize={{ size.disk_gib }},"
         "VolumeType=gp3}' {% endif %}"
         "members/NAME/ec2/run-instance`. EC2 assigns its own instance-id"
