@@ -100,8 +100,19 @@ def _installs_ssh_server(spec: Spec) -> bool:
     return "openssh-server" in packages
 
 
+def _list_release_commands(client: str, name: str) -> tuple[str, ...]:
+    """Return the commands that let a new instance take the place of a stopped one."""
+    return (
+        f"{client} config set {name} boot.autostart=false",
+        f"for nic in $({client} config device list {name} | grep ^eth); do"
+        f' {client} config device unset {name} "$nic" hwaddr; done',
+        f'{client} rename {name} "{name}-old-$(date +%s)"',
+    )
+
+
 def _render_launch_script(documents: NodeDocuments) -> bytes:
     spec = documents.cluster.spec
+    release = _list_release_commands("@CLIENT@", documents.member.name)
     macs = list_mac_addresses(documents.cluster, documents.member)
     return render_script(
         "incus/launch.sh.j2",
@@ -111,6 +122,7 @@ def _render_launch_script(documents: NodeDocuments) -> bytes:
         nics={f"eth{index}": mac for index, mac in enumerate(macs)},
         network_by_mac=_render_network_by_mac(documents),
         data_device=spec.data_disk and _name_device(spec.data_disk),
+        release="\n".join(f"  {command}" for command in release),
         has_keys_disk=documents.secrets == Secrets.SPLIT,
         embeds_keys=documents.secrets == Secrets.EMBED,
     )
@@ -172,11 +184,8 @@ TARGETS = (
         " only with containers)",
         provides=Need.SIZE | Need.START_WITH_HOST,
         retirement="skip the next commands if you have already launched the new instance."
-        " Otherwise, stop the old instance, and release its MAC addresses and its name:"
-        " `incus config set NAME boot.autostart=false`"
-        " `for nic in $(incus config device list NAME | grep ^eth); do"
-        ' incus config device unset NAME "$nic" hwaddr; done`'
-        ' `incus rename NAME "NAME-old-$(date +%s)"`',
+        " Otherwise, stop the old instance, and release its MAC addresses and its name: "
+        + " ".join(f"`{command}`" for command in _list_release_commands("incus", "NAME")),
         package=package,
         data_disk_device=_DATA_DISK,
         keys_disk=KeysDisk.BY_SCRIPT,
