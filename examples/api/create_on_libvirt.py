@@ -6,6 +6,7 @@ Needs libvirt-python. libvirt itself checks the hosts of qemu+tls:// and qemu+ss
 import argparse
 import io
 import os
+import shlex
 import sys
 from datetime import UTC, datetime
 from html import escape
@@ -21,6 +22,8 @@ parser.add_argument("--pool", default="default", help="a storage pool for files"
 parser.add_argument("--image", required=True, help="a volume with a cloud image, in that pool")
 parser.add_argument("--networks", nargs="+", default=["default"], help="one for each NIC")
 site = parser.parse_args()
+#: The commands that delete this run's uploads. They are printed after an error.
+removals: list[str] = []
 
 VOLUME = """<volume><name>{name}</name><capacity>{size}</capacity><allocation>0</allocation>
   <target><format type="{format}"/><permissions><mode>0600</mode></permissions></target></volume>"""
@@ -64,6 +67,8 @@ def upload_iso(pool: libvirt.virStoragePool, name: str, content: bytes) -> str:
     if name in pool.listVolumes():
         pool.storageVolLookupByName(name).delete()
     volume = pool.createXML(VOLUME.format(name=name, size=len(content), format="raw"))
+    uri = pool.connect().getURI()
+    removals.append(shlex.join(("virsh", "-c", uri, "vol-delete", "--pool", site.pool, name)))
     stream = pool.connect().newStream()
     volume.upload(stream, 0, len(content))
     stream.sendAll(lambda _, count, file: file.read(count), io.BytesIO(content))
@@ -97,10 +102,25 @@ def create_vm(host: libvirt.virConnect, member: MemberSeed) -> None:
             vm.undefine()
 
 
+def check_vm(vm: libvirt.virDomain, member: MemberSeed) -> None:
+    """Warn if an existing VM may not be this member. It is kept, because it may have data."""
+    if member.instance_id not in vm.XMLDesc():
+        problem = f"was not created for the instance-id {member.instance_id}"
+    elif not vm.isActive():
+        problem = "is not running, and does not get this build's seed"
+    else:
+        return
+    print(
+        f"warning: {member.name} {problem}. For a new VM, shut this one down, disable its"
+        " autostart, rename it, and run this program again",
+        file=sys.stderr,
+    )
+
+
 def main() -> None:
     """Build the seeds, and create a VM for each member that lacks one."""
     hosts = [libvirt.open(uri) for uri in site.uris]
-    existing = {vm.name() for host in hosts for vm in host.listAllDomains()}
+    existing = {vm.name(): vm for host in hosts for vm in host.listAllDomains()}
     options = Options(now=datetime.now(UTC), passphrase=os.environb.get(b"IMAGEGEN_CA_PASSPHRASE"))
     seeds = build_seeds(site.spec, options, target="libvirt", existing_vms=existing)
     for warning in seeds.warnings:
@@ -108,6 +128,7 @@ def main() -> None:
     for number, member in enumerate(seeds.members):
         if member.name in existing:
             print(f"{member.name}: exists")
+            check_vm(existing[member.name], member)
             continue
         if len(site.networks) < len(member.macs):
             sys.exit(f"error: {member.name} has {len(member.macs)} NICs; pass as many --networks")
@@ -119,7 +140,12 @@ def main() -> None:
 
 try:
     main()
+    removals.clear()
 except ImagegenError as error:
     sys.exit(str(error))
 except libvirt.libvirtError:
     sys.exit(1)  # libvirt has printed the error
+finally:
+    if removals:
+        advice = "These uploads may contain private keys. Unless a VM uses them, delete them:"
+        print(advice, *removals, sep="\n", file=sys.stderr)

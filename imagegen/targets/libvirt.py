@@ -46,18 +46,27 @@ def package(documents: NodeDocuments, options: PayloadOptions) -> Payload:  # no
     macs, serial = assign_mac_addresses(cluster, documents.member), get_data_disk_serial(cluster)
     size = size_machine(cluster.spec)
     prefix = f"{cluster.name}.{name}"
+    keys, is_split = f"{prefix}.keys.iso", documents.secrets == Secrets.SPLIT
     volumes = {  # a volume that the member does not need has no name
         "root": f"{prefix}.qcow2",
         "data": "" if serial is None else f"{prefix}.data.qcow2",
         "seed": f"{prefix}.seed.iso",
-        "keys": f"{prefix}.keys.iso" if documents.secrets == Secrets.SPLIT else "",
+        "keys": keys if is_split else "",
     }
+    private = volumes["seed"] if documents.secrets == Secrets.EMBED else volumes["keys"]
     files = {
-        "upload.sh": render_script("libvirt/upload.sh.j2", size=size, **volumes),
+        "upload.sh": render_script(
+            "libvirt/upload.sh.j2",
+            size=size,
+            **volumes,
+            private=private,
+            unused_keys="" if is_split else keys,
+        ),
         "virt-install.sh": render_script(
             "libvirt/virt-install.sh.j2",
             size=size,
             **volumes,
+            private=private,
             name=name,
             serial=serial or "",
             macs=macs,
