@@ -34,6 +34,8 @@ parser.add_argument(
     help="one for each NIC, such as vmbr0,tag=20 for a VLAN",
 )
 site = parser.parse_args()
+#: The commands that delete this run's uploads. They are printed after an error.
+removals: list[str] = []
 
 
 class ProxmoxTls(HTTPAdapter):
@@ -93,27 +95,68 @@ def check_image(api: ProxmoxAPI, node: str) -> None:
         )
 
 
-def create_vm(api: ProxmoxAPI, node: str, member: MemberSeed, name: str) -> tuple[str, int]:
-    """Upload a member's ISOs and create its VM. Return the node and the ID."""
-    check_image(api, node)
-    devices = {"virtio0": f"{site.storage}:0,import-from={site.image}"}
+def prepare_settings(api: ProxmoxAPI, node: str, member: MemberSeed) -> dict[str, Any]:
+    """Upload a member's ISOs, and return the VM's settings that follow from the spec."""
+    settings: dict[str, Any] = {"cores": member.cores, "memory": member.memory_mib}
     if member.has_data_disk:
         serial = member.data_disk_serial or "data"
-        devices["virtio1"] = f"{site.storage}:{member.disk_gib},serial={serial}"
+        settings["virtio1"] = f"{site.storage}:{member.disk_gib},serial={serial}"
     for index, mac in enumerate(member.macs):
-        devices[f"net{index}"] = f"virtio={mac},bridge={site.bridges[index]}"
+        settings[f"net{index}"] = f"virtio={mac},bridge={site.bridges[index]}"
     for index, (file_name, content) in enumerate(member.isos.items(), start=1):
-        file = io.BytesIO(content)
+        file, volume = io.BytesIO(content), f"{site.iso_storage}:iso/{file_name}"
         file.name = file_name
-        storage = api.nodes(node).storage(site.iso_storage)
-        wait(api, storage.upload.post(content="iso", filename=file))
-        devices[f"scsi{index}"] = f"{site.iso_storage}:iso/{file_name},media=cdrom"
-    size = {"cores": member.cores, "memory": member.memory_mib, "cpu": "host"}
-    system = {"ostype": "l26", "scsihw": "virtio-scsi-pci", "serial0": "socket"}
+        task = api.nodes(node).storage(site.iso_storage).upload.post(content="iso", filename=file)
+        removals.append(f"pvesm free {volume}  # on {node}")
+        wait(api, task)
+        settings[f"scsi{index}"] = f"{volume},media=cdrom"
+    return settings
+
+
+def create_vm(api: ProxmoxAPI, node: str, member: MemberSeed, name: str) -> int:
+    """Create a member's VM, and return its ID."""
+    check_image(api, node)
+    settings = prepare_settings(api, node, member)
+    root = {"virtio0": f"{site.storage}:0,import-from={site.image}", "boot": "order=virtio0"}
+    system = {"cpu": "host", "ostype": "l26", "scsihw": "virtio-scsi-pci", "serial0": "socket"}
+    labels = {"name": name, "description": f"instance-id: {member.instance_id}"}
     vmid = int(api.cluster.nextid.get())
-    settings = {"name": name, "boot": "order=virtio0", **size, **system, **devices}
-    wait(api, api.nodes(node).qemu.post(vmid=vmid, **settings))
-    return node, vmid
+    wait(api, api.nodes(node).qemu.post(vmid=vmid, **labels, **system, **root, **settings))
+    return vmid
+
+
+def update_vm(api: ProxmoxAPI, node: str, vmid: int, member: MemberSeed) -> None:
+    """Give an unfinished VM this build's ISOs and settings. Its disks may have data, and stay."""
+    vm = api.nodes(node).qemu(vmid)
+    if vm.status.current.get()["status"] == "running":
+        print(f"warning: VM {vmid} has already started, and keeps its seed", file=sys.stderr)
+        return
+    print(f"warning: using VM {vmid} of an earlier run, with its disks", file=sys.stderr)
+    old, settings = vm.config.get(), prepare_settings(api, node, member)
+    if "virtio1" in old and "virtio1" in settings:
+        disk = re.sub(r",serial=[^,]*", "", old["virtio1"])
+        settings["virtio1"] = f"{disk},serial={member.data_disk_serial or 'data'}"
+    isos = [key for key, value in old.items() if f":iso/{member.upload_name('')}" in str(value)]
+    if unused := [key for key in isos if key not in settings]:
+        settings["delete"] = ",".join(unused)
+    vm.config.put(**settings)
+
+
+def check_vms(api: ProxmoxAPI, vms: dict[str, tuple[str, int]], member: MemberSeed) -> None:
+    """Warn of VMs for an earlier member with this name. They stay, because they may have data."""
+    pattern = rf"{re.escape(member.name)}-[0-9a-f]{{16}}-g\w+"
+    for name, (node, vmid) in vms.items():
+        if name == member.name:
+            description = api.nodes(node).qemu(vmid).config.get().get("description", "")
+            earlier = re.search(f"instance-id: ({pattern})", description)
+            advice = "For a new VM, shut this one down, disable its autostart, rename it,"
+            advice += " and run this program again"
+        else:
+            earlier = re.fullmatch(rf"({pattern})\.unfinished", name or "")
+            advice = "Keep it stopped, because it has the same ISOs as the member's new VM"
+        if earlier and earlier[1] != member.instance_id:
+            problem = f"was not created for the instance-id {member.instance_id}"
+            print(f"warning: {name} (VM {vmid}) {problem}. {advice}", file=sys.stderr)
 
 
 def finish_vm(api: ProxmoxAPI, node: str, vmid: int, member: MemberSeed) -> None:
@@ -136,6 +179,7 @@ def main() -> None:
     for warning in seeds.warnings:
         print(warning, file=sys.stderr)
     for number, member in enumerate(seeds.members):
+        check_vms(api, vms, member)
         if member.name in vms:
             print(f"{member.name}: exists")
             continue
@@ -144,8 +188,10 @@ def main() -> None:
         # By this name, the next run finds a VM whose creation was interrupted.
         draft, node = f"{member.instance_id}.unfinished", site.nodes[number % len(site.nodes)]
         if draft in vms:
-            print(f"warning: {draft} keeps its settings; delete it for new ones", file=sys.stderr)
-        node, vmid = vms.get(draft) or create_vm(api, node, member, draft)
+            node, vmid = vms[draft]
+            update_vm(api, node, vmid, member)
+        else:
+            vmid = create_vm(api, node, member, draft)
         finish_vm(api, node, vmid, member)
         print(f"{member.name}: started as VM {vmid} on {node}", flush=True)
         for step in member.waits_for:
@@ -154,5 +200,10 @@ def main() -> None:
 
 try:
     main()
+    removals.clear()
 except (ImagegenError, ResourceException, OSError) as error:
     sys.exit(str(error))
+finally:
+    if removals:
+        advice = "These uploads may contain private keys. Unless a VM uses them, delete them:"
+        print(advice, *removals, sep="\n", file=sys.stderr)

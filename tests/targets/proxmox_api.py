@@ -25,6 +25,8 @@ TEMPLATE_DISK = "ceph:base-9000-disk-0"
 #: Settings of a VM, with their formats and privileges.
 SETTINGS = {
     "name": (r"[a-z0-9][a-z0-9.-]*", "VM.Config.Options"),
+    "description": (".*", "VM.Config.Options"),
+    "delete": (r"scsi\d(,scsi\d)*", "VM.Config.CDROM"),
     "onboot|ostype": ("[01]|l26", "VM.Config.Options"),
     "cores|cpu": (r"\d+|host", "VM.Config.CPU"),
     "memory": (r"\d+", "VM.Config.Memory"),
@@ -32,7 +34,10 @@ SETTINGS = {
     "boot": (r"order=\w+", "VM.Config.Disk"),
     r"net\d": (r"virtio=[0-9a-f:]{17},bridge=\w+(,tag=\d+)?", "VM.Config.Network SDN.Use"),
     r"scsi\d": (r"local:iso/[\w.-]+,media=cdrom", "Datastore.AllocateSpace"),
-    r"virtio\d": (r"local-lvm:(0,import-from=.+|\d+(,serial=.{1,20})?)", "Datastore.AllocateSpace"),
+    r"virtio\d": (
+        r"local-lvm:(0,import-from=.+|(\d+|vm-\d+-disk-\d)(,serial=.{1,20})?)",
+        "Datastore.AllocateSpace",
+    ),
 }
 
 
@@ -124,7 +129,7 @@ class Cluster:
 
     def answer_for_vm(self, vm: dict, request: tuple[str, ...], values: dict):
         match request:
-            case "GET", "status", "current":
+            case ("GET", "status", "current") | ("GET", "config"):
                 self.check("VM.Audit")
                 return vm
             case "PUT", "resize":
@@ -138,6 +143,8 @@ class Cluster:
                 return self.start_task(vm["node"], "qmstart", lambda: vm.update(status="running"))
             case "PUT", "config":
                 self.check_settings(values)
+                for key in filter(None, values.pop("delete", "").split(",")):
+                    del vm[key]
                 return vm.update(values)
         raise ApiError(501, "not implemented")
 

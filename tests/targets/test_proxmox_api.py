@@ -12,6 +12,7 @@ import yaml
 from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.docs.pages import list_blocks
 from tests.helpers.command import spec_of, tree
+from tests.targets.hypervisors import BACKUP, DATA_DISK, SPLIT, find_commands, write_spec
 from tests.targets.isolation import interrupt_after_first_line, run_isolated
 from tests.targets.proxmox_api import NODES, TEMPLATE_DISK, TOKEN
 
@@ -71,6 +72,47 @@ def test_an_unfinished_vm_is_completed(run):
     errors, _ = run(EXAMPLE, without="VM.PowerMgmt", status=1)
     assert "VM.PowerMgmt" in errors
     assert [vm["status"] for vm in run(EXAMPLE)[1]] == ["running"] * 3
+
+
+def test_an_unfinished_vm_gets_the_changed_spec(run, tmp_path):
+    write_spec(tmp_path, SPLIT)
+    errors, [first] = run(EXAMPLE, without="VM.PowerMgmt", status=1)
+    named = re.findall(r"iso/(\S+)", find_commands(errors, "pvesm"))
+    assert set(named) == {path.name for path in tmp_path.glob("*.iso")}
+    assert len(named) == 2
+
+    write_spec(tmp_path, SPLIT + BACKUP + DATA_DISK)
+    errors, [vm, *_] = run(f"{EXAMPLE} --bridges vmbr1", "imagegen build cluster.yaml")
+    assert "pvesm" not in errors
+    assert (vm["vmid"], vm["virtio0"], vm["status"]) == (first["vmid"], first["virtio0"], "running")
+    assert vm["net0"].endswith("bridge=vmbr1")
+    assert vm["virtio1"].endswith("serial=data")
+    for name in ("seed.iso", "keys.iso"):
+        built = tmp_path / "out/c/members/c-1" / name
+        assert (tmp_path / f"c.c-1.{name}").read_bytes() == built.read_bytes()
+
+
+def test_an_unfinished_vm_keeps_its_data_disk_and_loses_unused_keys(run, tmp_path):
+    write_spec(tmp_path, SPLIT + DATA_DISK)
+    _, [first] = run(EXAMPLE, without="VM.PowerMgmt", status=1)
+    first["virtio1"] = "local-lvm:vm-100-disk-1,serial=data"
+    (tmp_path / "vms.json").write_text(json.dumps({"100": first}))
+    write_spec(tmp_path, spec_of("c") + "secrets: embed\n" + DATA_DISK.replace("-data", "-fast"))
+    _, [vm, *_] = run(EXAMPLE)
+    assert vm["virtio1"] == "local-lvm:vm-100-disk-1,serial=fast"
+    assert ("scsi2" in first, "scsi2" in vm) == (True, False)
+
+
+def test_the_vms_of_an_earlier_cluster_are_kept_and_reported(run, tmp_path):
+    write_spec(tmp_path, SPLIT)
+    run(interrupt_after_first_line(EXAMPLE))
+    errors, earlier = run(EXAMPLE, without="VM.PowerMgmt", status=1)
+    assert "instance-id" not in errors
+    write_spec(tmp_path, SPLIT.replace("10.0.0.", "10.0.1."))
+    errors, vms = run("imagegen build cluster.yaml --new-cluster --offline --force", EXAMPLE)
+    assert vms[:2] == earlier
+    assert re.findall(r"\(VM (\d+)\).*instance-id", errors) == ["100", "101"]
+    assert [vm["name"] for vm in vms[2:]] == ["c-2", "c-3"]
 
 
 @pytest.mark.parametrize(
