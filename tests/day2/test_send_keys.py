@@ -136,6 +136,9 @@ def test_nothing_is_sent_if_the_seed_needs_a_program_of_another_version(rollout)
     config = json.loads(machine.files[guest.CONFIG])
     config["programs"] = [{"path": guest.PROGRAM, "sha256": "of another version"}]
     machine.files[guest.CONFIG] = json.dumps(config)
-    with pytest.raises(ImagegenError, match="cannot recreate that file"):
+    with pytest.raises(ImagegenError, match="cannot recreate that file") as raised:
         send_keys(rollout, wait=0)
     assert not machine.received
+    # A build replaces the files, so the hint offers it last.
+    [problem] = raised.value.problems
+    assert problem.hint.index("members/c-1/keys/") < problem.hint.index("imagegen build")
