@@ -56,6 +56,8 @@ class MachineSources:
     is_compact: bool = False
     #: Whether the programs are compressed with zopfli, which is slow.
     uses_zopfli: bool = False
+    #: Whether user-data has the programs as text, so that its own gzip finds the code they share.
+    has_text_programs: bool = False
     has_seed_script: bool = True
     #: Whether the files are for install.sh, on a machine that may run other services.
     is_existing: bool = False

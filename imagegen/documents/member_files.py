@@ -98,7 +98,7 @@ class MemberFile:
 
     @property
     def is_program(self) -> bool:
-        """Tell whether this is one of imagegen's programs, which travel compressed."""
+        """Tell whether this is one of imagegen's programs, which usually travel compressed."""
         return self.encoding == "gz+b64"
 
     def is_in_user_data(self, sources: Sources) -> bool:
@@ -127,18 +127,23 @@ class RenderedFile:
 
     @property
     def encoded(self) -> str:
-        """Return the content as it is encoded in user-data or in a script."""
+        """Return the content as it is encoded in a script, and usually in user-data."""
         if self.file.is_program:
             return _compress(self.data, self.uses_zopfli)
         return (base64.b64encode(self.data) if self.file.encoding else self.data).decode()
 
-    def to_write_files_entry(self, *, is_plain: bool) -> dict[str, Any]:
+    def to_write_files_entry(
+        self, *, is_plain: bool, has_text_programs: bool = False
+    ) -> dict[str, Any]:
         """Return the entry of cloud-init's ``write_files`` that creates this file."""
         file = self.file
         entry: dict[str, Any] = {"path": file.path, "owner": file.owner, "permissions": file.mode}
-        entry["content"] = self.encoded
-        if file.encoding:
-            entry["encoding"] = file.encoding
+        if file.is_program and has_text_programs:
+            entry["content"] = self.data.decode()
+        else:
+            entry["content"] = self.encoded
+            if file.encoding:
+                entry["encoding"] = file.encoding
         if file.owner == ETCD:
             # User etcd exists only after the installation. Either cloud-init writes the file that
             # late, or first boot changes its owner.

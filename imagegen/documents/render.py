@@ -98,7 +98,12 @@ def _render_user_data(sources: Sources, files: Iterable[RenderedFile]) -> str:
     """Render the cloud-config that writes ``files`` and starts etcd, with ``extra_user_data``."""
     cluster, member = sources.cluster, sources.member
     files = sorted(files, key=lambda item: item.file.is_program)  # readable files come first
-    entries = [item.to_write_files_entry(is_plain=cluster.spec.is_plain) for item in files]
+    entries = [
+        item.to_write_files_entry(
+            is_plain=cluster.spec.is_plain, has_text_programs=sources.has_text_programs
+        )
+        for item in files
+    ]
     steps: dict[str, list[str]] = {}
     if cluster.spec.is_plain:
         template = "user-data-plain.yaml.j2"

@@ -28,6 +28,7 @@ from tests.harness.virtual.testbed import Testbed, example
 
 from . import drill
 from .attempts import ATTEMPTS
+from .backup import text_programs
 from .borrowed import BORROWED
 from .causes import CAUSES
 from .detached_seeds import DETACHED_SEEDS
@@ -66,6 +67,7 @@ WITH_OWN_GUEST = (
     | DETACHED_SEEDS
     | WITHDRAWN_SEEDS
     | DISK_ORDERS
+    | {"text-programs": text_programs}
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 

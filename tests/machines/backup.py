@@ -1,9 +1,13 @@
-"""Let a member back itself up, destroy it, and start a new cluster from the repository."""
+"""Let members back themselves up from their seeds, and use the repository."""
 
+import gzip
 import shutil
+import subprocess
 from pathlib import Path
 
+from imagegen.documents import guest
 from tests.harness.virtual.cluster import LATER_BOOT, VirtualCluster
+from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.network import end
 from tests.harness.virtual.testbed import Testbed, example
 from tests.helpers.quotations import not_prose
@@ -13,25 +17,24 @@ from .drill import require
 from .install import pin_files
 
 KEYS = 20
+_BACKUP = {"repository": "rest:http://10.240.0.1:8000/", "password_file": "password"}
 
 
 def backed_up(testbed: Testbed) -> str:
     """Wait for a proven backup by the timer, then start a new cluster from it on a new machine."""
-    server, restic = shutil.which("rest-server"), shutil.which("restic-0.18")
-    require(server and restic, "rest-server and restic-0.18 are not installed (.ci/tools)")
+    restic = shutil.which("restic-0.18")
+    require(restic, "restic-0.18 is not installed (.ci/tools)")
     programs = Path(str(restic)).resolve().parents[3] / testbed.image.release.codename
     packages = (*testbed.image.packages.rglob("*.deb"), *programs.glob("packages/restic_*.deb"))
     folder = testbed.work / "backed-up"
     folder.mkdir()
     (folder / "password").write_text("correct horse\n")
     (folder / "restic").symlink_to(str(restic))
-    backup = {"repository": "rest:http://10.240.0.1:8000/", "password_file": "password"}
     # The password travels on the disk with the keys, and restic on the seed.
     spec = example(
-        1, install=pin_files(*sorted(packages)), secrets="split", backup=backup | {"every": "1m"}
+        1, install=pin_files(*sorted(packages)), secrets="split", backup=_BACKUP | {"every": "1m"}
     )
-    options = ("--no-auth", "--append-only", "--listen=10.240.0.1:8000", f"--path={folder}/rest")
-    process = testbed.network.spawn(str(server), *options, log=folder / "server.log")
+    process = _serve_repository(testbed, folder)
     try:
         with testbed.cluster(testbed.build("backed-up", spec)) as cluster:
             (member,) = cluster.members
@@ -56,6 +59,42 @@ def backed_up(testbed: Testbed) -> str:
     finally:
         end(process)
     return f"{listing.count('icc-etcd-1')} backups by the timer; the new cluster has all keys"
+
+
+def text_programs(testbed: Testbed) -> str:
+    """Boot a container from compressed user-data with its programs as text. Pass --cloud-image."""
+    with ContainerCluster(testbed, 1, backup=_BACKUP) as cluster:
+        (cluster.folder / "password").write_text("correct horse\n")
+        cluster.imagegen(
+            "build --target generic --encoding gzip --limit 22500"
+            " --secrets embed --allow-secrets-over-network"
+        )
+        cluster.sh(
+            "cp -r out/demo/members/demo-1 seed; cp seed/generic/user-data.gz seed/user-data"
+        )
+        seed = cluster.folder / "seed"
+        user_data = gzip.decompress((seed / "user-data").read_bytes())
+        require(b"gz+b64" not in user_data, "the programs are compressed: lower the limit")
+        server = _serve_repository(testbed, cluster.folder)
+        try:
+            machine = cluster.boot(seed)
+            cluster.wait_until_healthy()
+            machine.sh(f"test -s {guest.SEED_SCRIPT}")
+            cluster.imagegen("backup now --ssh")
+            backups = list(cluster.folder.glob("rest/snapshots/*"))
+            require(backups, "the repository does not have a backup")
+            cluster.imagegen("diff --ssh --exit-code")
+        finally:
+            end(server)
+    return "the repository has a backup, and the member does not differ from the spec"
+
+
+def _serve_repository(testbed: Testbed, folder: Path) -> subprocess.Popen[bytes]:
+    """Start restic's server on the LAN, with its repository in ``folder``/rest."""
+    server = shutil.which("rest-server")
+    require(server, "rest-server is not installed (.ci/tools)")
+    options = ("--no-auth", "--append-only", "--listen=10.240.0.1:8000", f"--path={folder}/rest")
+    return testbed.network.spawn(str(server), *options, log=folder / "server.log")
 
 
 def _is_proven(cluster: VirtualCluster) -> bool:

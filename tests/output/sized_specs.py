@@ -6,6 +6,7 @@ import base64
 import os
 import random
 import secrets
+import struct
 from collections import defaultdict
 from functools import partialmethod
 from pathlib import Path
@@ -18,9 +19,24 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from imagegen.pki.pem import KEY_MAKERS
 from tests.helpers.command import Run
 
+EMBED = ("--secrets", "embed", "--allow-secrets-over-network")
+
 
 def make_noise(size: int) -> str:
     return base64.b64encode(random.Random(1).randbytes(size)).decode()
+
+
+def pad(size: int) -> str:
+    """Return a setting that adds about this many bytes to compressed user-data."""
+    return f"extra_user_data: {{write_files: [{{path: /a, content: {make_noise(size)}}}]}}\n"
+
+
+def make_rsa_ssh_key(bits: int, seed: int = 1) -> str:
+    """Return a line with the format and the size of a public key."""
+    modulus = b"\0\xff" + random.Random(seed).randbytes(bits // 8 - 2) + b"\1"
+    fields = (b"ssh-rsa", b"\1\0\1", modulus)
+    key = b"".join(struct.pack("!I", len(field)) + field for field in fields)
+    return f"ssh-rsa {base64.b64encode(key).decode()}"
 
 
 def make_spec(members: int, ssh_key: str) -> str:
