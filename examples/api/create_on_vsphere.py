@@ -4,7 +4,9 @@ Needs `pip install pyvmomi requests`, and the account in VSPHERE_USER and VSPHER
 """
 
 import argparse
+import base64
 import os
+import shlex
 import ssl
 import sys
 import time
@@ -30,6 +32,8 @@ parser.add_argument("--hosts", required=True, nargs="+", help="one for each memb
 site = parser.parse_args()
 FOLDER = f"[{site.datastore}] imagegen"
 Device, Change = vim.vm.device, vim.vm.device.VirtualDeviceSpec
+#: The commands that delete this run's uploads. They are printed after an error.
+removals: list[str] = []
 
 
 def list_objects(api: vim.ServiceInstance, parent: Any, kind: type) -> dict[str, Any]:
@@ -45,6 +49,8 @@ def find(api: vim.ServiceInstance, parent: Any, kind: type, name: str) -> Any:
 
 def upload_iso(api: vim.ServiceInstance, name: str, content: bytes) -> None:
     """Upload an ISO to the folder in which remove-keys.sh looks for it."""
+    place = ("-dc", site.datacenter, "-ds", site.datastore, f"imagegen/{name}")
+    removals.append(shlex.join(("govc", "datastore.rm", "-f", *place)))
     requests.put(
         f"https://{site.vcenter}/folder/imagegen/{name}",
         params={"dcPath": site.datacenter, "dsName": site.datastore},
@@ -109,6 +115,25 @@ def create_vm(api: vim.ServiceInstance, datacenter: Any, host: Any, member: Memb
         raise task.info.error
 
 
+def check_vm(vm: vim.VirtualMachine, member: MemberSeed) -> None:
+    """Warn if an existing VM may not be this member. It is kept, because it may have data."""
+    settings = {item.key: item.value for item in vm.config.extraConfig} if vm.config else {}
+    metadata = settings.get("guestinfo.metadata", "")
+    with suppress(ValueError):  # another tool may have used another encoding
+        metadata = base64.b64decode(metadata).decode()
+    if member.instance_id not in metadata:
+        problem = f"was not created for the instance-id {member.instance_id}"
+    elif vm.runtime.powerState != "poweredOn":
+        problem = "is not running, and does not get this build's seed"
+    else:
+        return
+    print(
+        f"warning: {member.name} {problem}. For a new VM, shut this one down, disable its"
+        " autostart, rename it, and run this program again",
+        file=sys.stderr,
+    )
+
+
 def main() -> None:
     """Build the seeds, and create a VM for each member that lacks one."""
     user, password = os.environ.get("VSPHERE_USER", ""), os.environ.get("VSPHERE_PASSWORD", "")
@@ -124,6 +149,7 @@ def main() -> None:
     for number, member in enumerate(seeds.members):
         if member.name in existing:
             print(f"{member.name}: exists")
+            check_vm(existing[member.name], member)
             continue
         create_vm(api, datacenter, hosts[number % len(hosts)], member)
         print(f"{member.name}: started", flush=True)
@@ -133,7 +159,12 @@ def main() -> None:
 
 try:
     main()
+    removals.clear()
 except (ImagegenError, OSError) as error:
     sys.exit(str(error))
 except vmodl.MethodFault as fault:
     sys.exit(f"error: {fault.msg or type(fault).__name__}")
+finally:
+    if removals:
+        advice = "These uploads may contain private keys. Unless a VM uses them, delete them:"
+        print(advice, *removals, sep="\n", file=sys.stderr)
