@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -20,7 +21,9 @@ def project(tmp_path: Path) -> Project:
 
 
 def test_metadata_everywhere_changes_nothing(project):
-    reports = ("store history cluster.yaml", "certs list cluster.yaml", "check out")
+    # The days until an expiry would otherwise change between the two runs.
+    now = f"--now {datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    reports = ("store history cluster.yaml", f"certs list cluster.yaml {now}", f"check out {now}")
     before = [project.succeed(command) for command in reports]
     strays = leave_strays(project.directory, METADATA)
     for command, old in zip(reports, before, strict=True):
