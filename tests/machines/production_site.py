@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import tempfile
 from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
@@ -30,7 +31,7 @@ class ProductionSite:
 
     def __init__(self, testbed: Testbed, resources: ExitStack) -> None:
         self.testbed, self._resources = testbed, resources
-        self.storage = testbed.work / "s3"
+        self.storage = Path(tempfile.mkdtemp(prefix="s3-", dir=testbed.work))
         self.machines: dict[str, Container] = {}
         self._power: dict[str, ExitStack] = {}
         testbed.network.lan.run_ip_commands([f"address replace {OUTSIDER}/32 dev {BRIDGE}"])
