@@ -37,6 +37,12 @@ fetch_conda() { # NAME PACKAGE: install a package from conda-forge in DIR/conda/
   touch "$prefix/.done"
 }
 
+fetch_provider() { # NAME VERSION: install a provider for Terraform, and link it in DIR/bin
+  local name=terraform-provider-$1
+  fetch_conda "$name-$2" "$name=$2"
+  ln -sfn "$dir/conda/$name-$2"/plugins/*/*/*/*/linux_*/"$name"_v* "$dir/bin/$name"
+}
+
 command_for() { # NAME COMMAND...: create DIR/bin/NAME, which runs COMMAND with its arguments
   local name=$1
   shift

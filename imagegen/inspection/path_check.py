@@ -17,6 +17,7 @@ from imagegen.base.problems import (
     ImagegenError,
     Problem,
     Severity,
+    is_doubt,
     judge_for_check,
     judge_for_seeds,
     select_warnings,
@@ -29,7 +30,7 @@ from imagegen.inputs.load import (
     load_spec,
     suggest_production_settings,
 )
-from imagegen.inputs.options import Options
+from imagegen.inputs.options import Options, resolve_targets
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.output_directory import check_output, is_output_directory
 from imagegen.inspection.seed.inspect import inspect_source
@@ -52,6 +53,7 @@ from imagegen.output.stale_seeds import DEADLINE_PASSED, check_draft
 from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
 from imagegen.specification.checks.nic_names import lacks_nic_name
+from imagegen.targets.target import load_target
 
 
 def check_path(path: Path, *, now: datetime, jobs: int = 1) -> list[Problem]:
@@ -94,6 +96,7 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
         *_check_secrets(session),
         *find_oversized_seeds(session),
         *_check_nic_names(session),
+        *_list_target_doubts(session),
         *_warn_of_replaced_machines(session),
         *_check_next_boot(session),
     ]
@@ -114,6 +117,15 @@ def _check_nic_names(session: Session) -> Iterator[Problem]:
             package_members(prepare_with_store(session, session.options, session.existing), session)
         except ImagegenError as error:
             yield from (problem for problem in error.problems if problem.kind == UNNAMED_NIC)
+
+
+def _list_target_doubts(session: Session) -> Iterator[Problem]:
+    """Yield the doubts of the targets that a build would use. Only it reports their warnings."""
+    spec = session.spec
+    with suppress(ImagegenError):  # the commands that need the store report why they cannot use it
+        options = (session.choose_options(member.name) for member in spec.members)
+        for name in dict.fromkeys(name for own in options for name in resolve_targets(spec, own)):
+            yield from filter(is_doubt, load_target(name).check(spec))
 
 
 def _check_next_boot(session: Session) -> Iterator[Problem]:

@@ -64,7 +64,7 @@ resource "terraform_data" "instance_id" {
 lifecycle {
   # List every argument that you set from the module, and the machine's image, size and host.
   # hcloud_server: [user_data, image, server_type, location, placement_group_id, ssh_keys]
-  # openstack_compute_instance_v2: [user_data, image_id, flavor_id, scheduler_hints]
+  # openstack_compute_instance_v2: [user_data, image_id, flavor_id, scheduler_hints, network]
   # proxmox_virtual_environment_vm: [initialization, node_name, cpu, memory, disk]
   #   Also set reboot_after_update = false in that resource.
   # libvirt_domain, libvirt_volume: all

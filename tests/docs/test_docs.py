@@ -39,6 +39,7 @@ OPTIONS = {
 }
 #: Options in the text that belong to other programs.
 OTHER_OPTIONS = {"--endpoints", "--etcd-servers", "--skip-tags", "--privsep"}
+OTHER_OPTIONS |= {"--boot-from-volume", "--policy", "--server-group"}  # of OpenStack's client
 OTHER_OPTIONS |= {
     option
     for path in ROOT.glob("examples/api/*.py")

@@ -22,7 +22,7 @@ variable "network" {
 }
 
 variable "security_group" {
-  description = "ID of a security group that allows ports 22, 2379 and 2380."
+  description = "ID of a security group that allows SSH, and the ports of etcd and its monitoring."
   type        = string
 }
 

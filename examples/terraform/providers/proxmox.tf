@@ -9,7 +9,7 @@ terraform {
   required_providers {
     proxmox = {
       source  = "bpg/proxmox"
-      version = "< 1.0" # that version is to rename the resource types
+      version = ">= 0.73, < 1.0" # 0.73 adds reboot_after_update, and 1.0 is to rename the resources
     }
   }
 }

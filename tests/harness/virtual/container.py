@@ -30,13 +30,15 @@ _BOOT = f"""
         echo >>boots
         ip link delete vb-$name 2>/dev/null || true
         set --
-        if [ -e data-disk ]; then
+        descriptor=7
+        while read -r file paths; do
             # The kernel frees the device once it is closed. A container lacks udev for its names.
-            device=$(losetup --find --show data-disk)
-            exec 7<"$device"
+            device=$(losetup --find --show "$file")
+            eval "exec $descriptor<$device"
+            descriptor=$((descriptor + 1))
             losetup --detach "$device"
-            set -- "--bind=$device:{DATA_DISK}" "--bind=$device:/dev/disk/by-label/etcd-data"
-        fi
+            for path in $paths; do set -- "$@" "--bind=$device:$path"; done
+        done <disks
         systemd-nspawn --boot --directory=root --machine=$name --register=no --keep-unit "$@" \\
             --console=read-only --resolv-conf=off --network-bridge={BRIDGE} && exit
         [ $? = 133 ]
@@ -44,6 +46,7 @@ _BOOT = f"""
 """
 #: Where cloud-init finds a container's seed.
 SEED = "/var/lib/cloud/seed/nocloud"
+_CONFIG_DRIVE = "/var/lib/cloud/seed/config_drive"
 _PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
 #: The name of a container's network interface.
 INTERFACE = "host0"
@@ -52,7 +55,8 @@ INTERFACE = "host0"
 class Container:
     """A new machine with the seed in a member's folder. It has the name of that folder.
 
-    Its disk is the image with additional ``files``, or a copy of the ``original``'s.
+    The folder may instead have the files of a config drive. The machine's disk is the image with
+    additional ``files``, or a copy of the ``original``'s.
     """
 
     def __init__(
@@ -73,14 +77,23 @@ class Container:
         for name in ("lower", "work", "root", "upper/etc"):
             (self._folder / name).mkdir(exist_ok=True)
         (self._folder / "upper/etc/fstab").touch()  # a container does not have a root disk
+        self._disks: dict[Path, tuple[str, ...]] = {}
+        (self._folder / "disks").touch()
         if has_data_disk:
             self.attach_blank_disk()
 
-    def attach_blank_disk(self) -> None:
+    def attach_blank_disk(self, path: str = DATA_DISK) -> None:
         """Give the machine a new data disk from its next boot on."""
         disk = self._folder / "data-disk"
         disk.unlink(missing_ok=True)
         run("truncate", "--size=8G", str(disk))
+        self.attach_disk(disk, path, "/dev/disk/by-label/etcd-data")
+
+    def attach_disk(self, file: Path, *paths: str) -> None:
+        """Make a file a disk with these paths, from the machine's next boot on."""
+        self._disks[file] = paths
+        lines = (f"{disk} {' '.join(names)}\n" for disk, names in self._disks.items())
+        (self._folder / "disks").write_text("".join(lines))
 
     def __enter__(self) -> Self:
         lan = ("nsenter", f"--target={self._testbed.network.lan.process}", "--net")
@@ -162,6 +175,9 @@ class Container:
 
 
 def _copy_seed(seed: Path, root: Path) -> None:
+    if (seed / "openstack/latest").is_dir():
+        shutil.copytree(seed, root / _CONFIG_DRIVE.lstrip("/"))
+        return
     folder = root / SEED.lstrip("/")
     folder.mkdir(parents=True, exist_ok=True)
     for name in ("user-data", "meta-data", "network-config"):
