@@ -91,7 +91,7 @@ def _move_member(operator: Operator, hypervisor: Hypervisor) -> None:
     operator.type_on("demo-1", "sudo systemctl stop etcd")
     operator.spec["members"][0]["address"] = "10.240.0.41"
     [replace] = list_shell_lines(read_section("recovery", "Move one member"))
-    operator.sh(f"({replace} --yes && echo 0 >status || echo 1 >status) >steps 2>&1 &")
+    operator.sh(f"({replace} && echo 0 >status || echo 1 >status) >steps 2>&1 &")
     steps = operator.folder / "steps"
     status = operator.folder / "status"
 
@@ -121,7 +121,7 @@ def _replace_without_host(operator: Operator, hypervisor: Hypervisor) -> None:
     host = cloud.ask(f"server show {server}", user="admin")["OS-EXT-SRV-ATTR:host"]
     cloud.post(f"/fail/{host}")
     hypervisor.stop("demo-2")
-    steps = operator.imagegen("member replace cluster.yaml demo-2 --yes")
+    steps = operator.imagegen("member replace cluster.yaml demo-2")
     _, _, create = list_commands(steps)
     operator.sh("ssh-keygen -f known-hosts -R 10.240.0.12")
     operator.type(*list_shell_lines(read_section("platforms", "OpenStack")))
@@ -129,7 +129,7 @@ def _replace_without_host(operator: Operator, hypervisor: Hypervisor) -> None:
     require(not_prose("No valid host") in cleanup, cleanup)
     operator.type(create.replace(" --server-group demo", ""))
     _boot(operator, hypervisor, "demo-2")
-    operator.imagegen("member replace cluster.yaml demo-2 --yes --wait 10m")
+    operator.imagegen("member replace cluster.yaml demo-2 --wait 10m")
 
 
 def run_cluster(cloud: Cloud) -> str:

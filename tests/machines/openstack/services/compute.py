@@ -46,7 +46,7 @@ class Hypervisor(fake.PredictableNodeUUIDDriver):
 
     def init_host(self, host):
         super().init_host(host)
-        self.resources.memory_mb = HOSTS[host]
+        self.memory_mb = self.resources.memory_mb = HOSTS[host]
 
     def spawn(self, context, instance, *arguments, network_info=None, **options):
         super().spawn(context, instance, *arguments, network_info=network_info, **options)
