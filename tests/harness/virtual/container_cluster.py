@@ -5,7 +5,8 @@ import shlex
 import subprocess
 import sys
 import tempfile
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any, Self
 
@@ -14,6 +15,9 @@ from tests.harness.virtual.container import INTERFACE, Container
 from tests.harness.virtual.host import BootError
 from tests.harness.virtual.testbed import Testbed
 from tests.machines.logins import prepare_ssh
+
+#: The guests print a line from this file at each login.
+_LOGIN_FILE = "/etc/bash.bashrc"
 
 
 class ContainerCluster:
@@ -110,7 +114,18 @@ class ContainerCluster:
         prepare = 'cd "$0"; PATH=$0:$PATH; imagegen() { "$PYTHON" -m imagegen "$@"; }'
         variables = (f"PYTHON={sys.executable}", f"PYTHONPATH={self.source}")
         shell = ("sh", "-ec", f"{prepare}\n{script}", str(self.folder))
-        return self.testbed.network.client("env", *variables, *shell, timeout=1200)
+        # Released versions take a login's output for data, so their users had silent logins.
+        is_old_login = self.source != ROOT and "--ssh" in script
+        with self._silence_logins() if is_old_login else nullcontext():
+            return self.testbed.network.client("env", *variables, *shell, timeout=1200)
+
+    @contextmanager
+    def _silence_logins(self) -> Iterator[None]:
+        with ExitStack() as after:
+            for machine in self.machines:
+                machine.sh(f"mount --bind /dev/null {_LOGIN_FILE}")
+                after.callback(machine.sh, f"umount {_LOGIN_FILE}")
+            yield
 
     def sh(self, script: str) -> str:
         """Run commands that must succeed, and return their output."""
