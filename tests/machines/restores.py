@@ -45,7 +45,7 @@ def other_wal_by_hand(testbed: Testbed) -> str:
             _run_restore_script(cluster, machine.name)
         check_repaired(cluster)
         cluster.imagegen("diff --ssh --exit-code")
-    return refusal.splitlines()[0]
+    return "the script refused before it stopped etcd, and the hint finished the restore"
 
 
 def other_disk_in_outage(testbed: Testbed) -> str:
