@@ -43,6 +43,7 @@ NEEDS = {
         "hetzner": r"--type spread.*--placement-group c ",
         "kubevirt": r"podAntiAffinity",
         "libvirt": r"URI_3-} \S+c-3/libvirt/virt-install.sh",
+        "openstack": r"--policy anti-affinity c\n.*c-3/openstack/create-server --server-group c ",
         "proxmox": r"c-3 \S+NODE_3",
         "vsphere": r"HOST_3\" [^\n]+c-3\n.*-anti-affinity c-1 c-2 c-3",
     },

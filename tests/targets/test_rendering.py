@@ -18,8 +18,11 @@ TEXTS = ("name", "cluster", "prefix", "serial", "root", "data", "seed", "keys", 
 FLAGS = ("split", "prefers_ovf", "has_keys_disk", "embeds_keys", "through_s3")
 VALUES = {
     **dict.fromkeys((*TEXTS, "instance_id", "network_by_mac"), NAME),
+    **dict.fromkeys(("private", "unused_keys", "release"), NAME),
     **dict.fromkeys(FLAGS, True),
     "size": MachineSize(),
+    "disk_gib": 20,
+    "ports": "22 and 2379",
     "image": "debian",
     "keys_label": "keys-1",
     "macs": [NAME],
@@ -30,8 +33,15 @@ VALUES = {
 }
 
 
+def list_scripts() -> list[str]:
+    """Return the templates of whole scripts. The others are tested as parts of these."""
+    texts = {str(path.relative_to(SCRIPTS)): path.read_text() for path in SCRIPTS.glob("*/*")}
+    parts = re.findall(r'{% include "(.*)" %}', "".join(texts.values()))
+    return sorted(texts.keys() - parts)
+
+
 @pytest.mark.programs
-@pytest.mark.parametrize("path", sorted(str(p.relative_to(SCRIPTS)) for p in SCRIPTS.glob("*/*")))
+@pytest.mark.parametrize("path", list_scripts())
 def test_a_name_with_quotes_and_blanks_is_quoted_in_every_command(path):
     script = render_script(path, **VALUES).decode()
     code = re.sub(r"(?m)^#.*", "", script)
