@@ -115,7 +115,16 @@ def create_vm(api: vim.ServiceInstance, datacenter: Any, host: Any, member: Memb
         raise task.info.error
 
 
-def check_vm(vm: vim.VirtualMachine, member: MemberSeed) -> None:
+def is_running(api: vim.ServiceInstance, vm: vim.VirtualMachine) -> bool:
+    """Tell whether a VM is powered on. Ask only for that, not for all of its runtime state."""
+    query = vmodl.query.PropertyCollector
+    state = query.PropertySpec(type=vim.VirtualMachine, pathSet=["runtime.powerState"])
+    selection = query.FilterSpec(objectSet=[query.ObjectSpec(obj=vm)], propSet=[state])
+    [answer] = api.content.propertyCollector.RetrieveContents([selection])
+    return answer.propSet[0].val == "poweredOn"
+
+
+def check_vm(api: vim.ServiceInstance, vm: vim.VirtualMachine, member: MemberSeed) -> None:
     """Warn if an existing VM may not be this member. It is kept, because it may have data."""
     settings = {item.key: item.value for item in vm.config.extraConfig} if vm.config else {}
     metadata = settings.get("guestinfo.metadata", "")
@@ -123,7 +132,7 @@ def check_vm(vm: vim.VirtualMachine, member: MemberSeed) -> None:
         metadata = base64.b64decode(metadata).decode()
     if member.instance_id not in metadata:
         problem = f"was not created for the instance-id {member.instance_id}"
-    elif vm.runtime.powerState != "poweredOn":
+    elif not is_running(api, vm):
         problem = "is not running, and does not get this build's seed"
     else:
         return
@@ -149,7 +158,7 @@ def main() -> None:
     for number, member in enumerate(seeds.members):
         if member.name in existing:
             print(f"{member.name}: exists")
-            check_vm(existing[member.name], member)
+            check_vm(api, existing[member.name], member)
             continue
         create_vm(api, datacenter, hosts[number % len(hosts)], member)
         print(f"{member.name}: started", flush=True)

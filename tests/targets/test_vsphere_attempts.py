@@ -37,7 +37,14 @@ def run(tmp_path):
 def fail(command: str, at: str = "") -> str:
     """Return a line that expects a command to fail, and saves the commands that it advises."""
     variables = f"FAILING={at} PATH=$PWD/failing:$PATH"
-    return f"if {variables} {command} 2>errors; then exit 1; fi; grep ^govc errors >advice"
+    return f"if {variables} {command} 2>errors; then exit 1; fi; grep '^govc ' errors >advice"
+
+
+def change_folder(call: str) -> str:
+    """Return a command that calls a method of the folder of VMs. The tests' govc cannot do that."""
+    login = 'SmartConnect("https", "127.0.0.1", user="u", pwd="p", disableSslCertValidation=True)'
+    folder = f"{login}.content.rootFolder.childEntity[0].vmFolder"
+    return f"python -c 'from pyVim.connect import SmartConnect; {folder}.{call}'"
 
 
 def record(name: str) -> str:
@@ -90,7 +97,8 @@ def test_a_failure_names_the_uploaded_keys(run, tmp_path):
 
 def test_keys_that_the_build_no_longer_uses_are_ejected_and_named(run, tmp_path):
     run(
-        BUILD, CLONE, SET, "sed -i s/split/embed/ cluster.yaml", BUILD,
+        BUILD, CLONE, SET, "sed -i s/split/embed/ cluster.yaml",
+        f"{BUILD} --allow-secrets-over-network",
         f"{SET} 2>errors", "grep ^govc errors | bash -e", record("second"),
     )  # fmt: skip
     assert (list_inserted(tmp_path, "second"), count_keys(tmp_path, "second")) == ([], 0)
@@ -118,10 +126,11 @@ def test_the_keys_in_all_drives_are_deleted(run, tmp_path):
 
 
 def test_the_example_program_names_its_isos_and_replaces_them(run, tmp_path):
-    """The clone fails, because its folder on the datastore is a file."""
+    """The clone fails, because a folder has the machine's name."""
     pytest.importorskip("pyVmomi")
     run(
-        "govc datastore.upload cluster.yaml c-1", fail(PROGRAM), "govc datastore.rm c-1",
+        change_folder('CreateFolder("c-1")'), fail(PROGRAM),
+        change_folder("childEntity[-1].Destroy()"),
         "cp backup.yaml cluster.yaml", f"{PROGRAM} 2>errors", BUILD,
         "govc datastore.download imagegen/c.c-1.keys.iso uploaded.iso",
         f"cmp uploaded.iso {MEMBER}/keys.iso",
