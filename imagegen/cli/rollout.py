@@ -10,7 +10,7 @@ import typer
 from rich.live import Live
 from rich.text import Text
 
-from imagegen.cli.access import keep_proof, open_access
+from imagegen.cli.access import add_override, keep_proof, open_access
 from imagegen.cli.display.output import print_message
 from imagegen.cli.display.screen import SCREEN
 from imagegen.cli.display.terminal import escape_controls
@@ -144,12 +144,11 @@ def open_rollout(
     """Open connections to the cluster, over SSH where its ports are unreachable from here."""
     session, display = Session(loaded, options), Display(yes=yes, as_json=as_json)
     check_not_renamed(loaded.spec, session.store)
-    force = os.environ.get("IMAGEGEN_FORCE")
     with (
         keep_proof(loaded.spec, options.pki, who) as who,
         open_hosts(session.cluster, options) as hosts,
     ):
-        yield Rollout(session, hosts, who, display, [f"IMAGEGEN_FORCE={force}"] if force else [])
+        yield Rollout(session, hosts, add_override(who), display)
 
 
 @contextmanager

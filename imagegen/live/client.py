@@ -141,6 +141,8 @@ class Caller:
     run_on_members: MemberRunner | None = field(default=None, repr=False)
     #: Receives the cluster ID of each member that answers a probe.
     note_cluster: Callable[[int], object] = field(default=do_nothing, repr=False)
+    #: Whether a member may pause or leave although broken links or crashes then stop all writes.
+    accepts_outage: bool = False
 
     def create_tls_context(self) -> ssl.SSLContext:
         """Create a context that trusts only this CA and presents the client certificate."""

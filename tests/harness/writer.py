@@ -5,9 +5,11 @@
 Each write has its own key. If a member does not acknowledge it, the writer tries every other one,
 after a pause for an election, because the second member may restart next. A write that no member
 acknowledges counts as failed and is not repeated. The log has a line for each write: its number and
-the number of attempts, or 0 if it failed.
+the number of attempts, or 0 if it failed. Writers that run at the same time need numbers of their
+own, which begin at the variable FIRST_NUMBER.
 """
 
+import os
 import sys
 import time
 from collections.abc import Sequence
@@ -35,7 +37,7 @@ def main(client: Path, log: Path, urls: Sequence[str]) -> None:
         client / "ca.pem", client / "client.pem", client / "client-key.pem", timeout=TIMEOUT
     )
     with log.open("a", buffering=1) as lines:
-        for number in count():
+        for number in count(int(os.environ.get("FIRST_NUMBER", 0))):
             began = time.monotonic()
             lines.write(f"{number} {_try_members(caller, urls, number)}\n")
             time.sleep(max(0.0, PACE - (time.monotonic() - began)))

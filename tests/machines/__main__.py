@@ -35,6 +35,7 @@ from .detached_seeds import DETACHED_SEEDS
 from .disk_order import DISK_ORDERS
 from .drill import DRILLS as INCIDENTS
 from .events import EVENT_SCENARIOS
+from .half_broken.scenarios import HALF_BROKEN
 from .kept_programs import KEPT_PROGRAMS
 from .later_seeds import LATER_SEEDS
 from .life import LIFE, restored
@@ -62,6 +63,7 @@ WITH_OWN_GUEST = (
     | OWN_TEMPLATES
     | CAUSES
     | PRODUCTION
+    | HALF_BROKEN
     | REUSES
     | RESTORES
     | DETACHED_SEEDS

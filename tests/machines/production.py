@@ -16,8 +16,9 @@ from tests.harness.virtual.host import wait_for
 from tests.harness.virtual.network import end
 from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
 from tests.harness.writer import PREFIX, Writer
-from tests.helpers.command import edit
+from tests.helpers.command import append, edit
 from tests.helpers.git import commit_and_clone
+from tests.helpers.kinds import list_kinds
 from tests.helpers.s3_server import KEY_ID, SECRET
 
 from .by_hand import by_hand
@@ -221,6 +222,33 @@ def production(testbed: Testbed) -> str:
     return writes
 
 
+def no_false_alarm(testbed: Testbed) -> str:
+    """Rotate the peers' CA and reboot, with authentication. Neither may look like a fault."""
+    person, second = Workstation(testbed, "rotating"), Workstation(testbed, "watching")
+    with ExitStack() as resources:
+        site = ProductionSite(testbed, resources)
+        site.start_s3(SECRET)
+        site.boot_prometheus(person)
+        _prepare(site, person, second)
+        spec = person.folder / "cluster.yaml"
+        edit(spec, "\nbackup:\n", "\nbackup:\n  client: backup\n")
+        append(spec, "  - {name: backup, access: root}\nauthentication: true\n")
+        person.type("imagegen build cluster.yaml --force")
+        _go_into_production(site, person)
+        person.type("imagegen auth apply cluster.yaml --ssh")
+        site.check_monitoring()
+        for change in ("certs rotate-ca cluster.yaml --peer", "reboot cluster.yaml"):
+            person.type(f"imagegen {change} --ssh --yes")
+            output = person.type("imagegen status cluster.yaml --ssh --verbose")
+            require(
+                not {"crashes", "rejected-client", "stalled-disk"} & {*list_kinds(output)}, output
+            )
+        site.check_monitoring()
+        fired = site.query('count_over_time(ALERTS{alertstate="firing"}[1d])')
+        require(not fired, f"{fired}")
+    return "no finding and no alert"
+
+
 def priorities(testbed: Testbed) -> str:
     """Boot a virtual machine with the example's base file: a container may not raise priorities."""
     base = yaml.safe_load((EXAMPLE.parent / "production/base.yaml").read_text())
@@ -234,6 +262,7 @@ def priorities(testbed: Testbed) -> str:
 
 PRODUCTION = {
     "production": production,
+    "no-false-alarm": no_false_alarm,
     "priorities": priorities,
     "shared-machines": shared_machines,
     "by-hand": by_hand,

@@ -284,9 +284,14 @@ def test_each_metric_of_an_alert_has_an_alert_for_its_absence(monitoring):
         "imagegen_built_round_trip_limit_seconds",
         "imagegen_crl_number",
         "imagegen_renewal_failed",
-        # A single member has no round trips, and node exporter may have other labels.
+        # A rule records this from the metrics of the process.
+        "imagegen_recent_restarts",
+        # A single member has no peers, and node exporter may have other labels.
+        "etcd_network_active_peers",
         "imagegen_peer_round_trip_median_seconds",
         "node_filesystem_avail_bytes",
+        "node_filesystem_files",
+        "node_filesystem_files_free",
         "node_filesystem_size_bytes",
     }
 

@@ -27,6 +27,7 @@ SHORTER = {
     r"\[(15|5)m\]": "[40s]",
     r"\[2m\]": "[20s]",
     "offset 2m": "offset 5s",
+    "offset 1m": "offset 15s",
     "btrfs": "tmpfs",  # the small file system of the test
 }
 

@@ -29,6 +29,7 @@ from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
 from tests.helpers.dashboard import read_colours, read_panels
 from tests.pki.signing import sign_again
+from tests.real_etcd.large_packets import lose_large_packets, try_large_write
 from tests.real_etcd.published import fetch, publish, serve
 
 from .prometheus import SHORTER, Prometheus, export_metrics
@@ -78,10 +79,11 @@ def report_backup(member: Member, age: timedelta, status: int) -> None:
 def test_prometheus_fires_each_alert(cluster, etcd, tmp_path):
     """Stay silent without a cause, show data in every graph, and report each cause."""
     require_program("strace")
+    small = "size=1M,nr_inodes=50"
     publish(cluster)
     with serve(cluster, tmp_path):
         for member in cluster.members:
-            assert member.run("mount", "-t", "tmpfs", "-o", "size=1M", "s", "/srv").returncode == 0
+            assert member.run("mount", "-t", "tmpfs", "-o", small, "s", "/srv").returncode == 0
             eventually(lambda member=member: not fetch(member), "the web server answers")
             report_backup(member, timedelta(), 0)
     with ExitStack() as stack, ExitStack() as first_exporter:
@@ -101,6 +103,8 @@ def test_prometheus_fires_each_alert(cluster, etcd, tmp_path):
         server.wait_for("EtcdNodeExporterDown", "EtcdMetricMissing")
         cut_off_a_member(cluster, server)
         slow_down_a_member(cluster, server)
+        block_the_writes(cluster, server)
+        crash_a_member(cluster, server)
         fill_the_database(cluster, server)
         for member in cluster.members[1:]:
             member.kill()
@@ -174,12 +178,15 @@ def cause_faults_of_timers(cluster: NamespaceCluster, server: Prometheus, folder
         program = (require_program("faketime"), offset, guest.RENEWAL_PROGRAM)
         assert member.run("env", "STATE_DIRECTORY=/tmp", *program).returncode == 0
     second.run("sh", "-c", "head -c 2M /dev/zero >/srv/full")
+    third.run("sh", "-c", "cd /srv && touch $(seq 50)")
     server.wait_for(
         *("EtcdRenewalFails", "EtcdCertificateExpires", "EtcdClientCertificateExpires"),
         *("EtcdBackupOld", "EtcdBackupUnproven", "EtcdBackupFails", "EtcdDataDiffers"),
         *("EtcdClockWrong", "EtcdRenewalStopped", "EtcdDiskNearlyFull"),
         "EtcdRevocationMissing",
     )
+    full_disks = 'ALERTS{alertname="EtcdDiskNearlyFull", alertstate="firing"}'
+    eventually(lambda: len(server.query(full_disks)) == 2, "the alerts for space and for inodes")
 
 
 def report_client_file(machine: Member, certificate: Path) -> None:
@@ -227,6 +234,31 @@ def slow_down_a_member(cluster: NamespaceCluster, server: Prometheus) -> None:
     with cluster.operator.while_running(*attach, "--trace=fdatasync,write", *delays):
         server.wait_for("EtcdSlowDisk", "EtcdSlowNetwork", meanwhile=write)
     cluster.wait_until_healthy()
+
+
+def block_the_writes(cluster: NamespaceCluster, server: Prometheus) -> None:
+    assert "EtcdWritesStuck" not in server.list_fired()  # neither when cut off, nor when slow
+    with lose_large_packets(cluster):
+        server.wait_for("EtcdWritesStuck", meanwhile=lambda: try_large_write(cluster))
+    cluster.wait_until_healthy()
+
+
+def crash_a_member(cluster: NamespaceCluster, server: Prometheus) -> None:
+    """Kill a member again and again. After each start, it cannot reach another follower."""
+    leader = cluster.find_leader()
+    member, other = (member for member in cluster.members if member is not leader)
+
+    def crash() -> None:
+        member.kill()
+        member.start()
+        cluster.wait_until_healthy()
+        time.sleep(3)  # longer than the interval of the scrapes
+
+    assert "EtcdMemberRestarts" not in server.list_fired()
+    member.ip(f"route add blackhole {other.addresses[0]}")
+    server.wait_for("EtcdMemberRestarts", meanwhile=crash)
+    server.wait_for("EtcdLinkDown")
+    member.ip(f"route delete blackhole {other.addresses[0]}")
 
 
 def fill_the_database(cluster: NamespaceCluster, server: Prometheus) -> None:

@@ -20,6 +20,7 @@ from tests.harness.namespaces.cluster import NamespaceCluster, formed
 from tests.harness.namespaces.machine import Machine
 from tests.harness.versions import MAIN_VERSIONS
 from tests.harness.waiting import eventually
+from tests.real_etcd.large_packets import lose_large_packets, try_large_write
 
 pytestmark = pytest.mark.etcd
 
@@ -165,3 +166,16 @@ def test_two_followers_do_not_reach_each_other(etcd: str, tmp_path: Path) -> Non
             return [problem["where"] for problem in problems if problem["kind"] == "link"]
 
         eventually(lambda: f"{first.name}, {second.name}" in list_links(), "the link", seconds=300)
+
+
+def test_writes_that_do_not_commit(etcd, tmp_path):
+    """The check reads /debug/vars, and would be silent if a version of etcd changed that page."""
+    with formed(SMALLEST, etcd, tmp_path) as cluster:
+        assert try_large_write(cluster)
+        assert status(cluster.operator, tmp_path)[0] == 0
+        with lose_large_packets(cluster):
+            assert not try_large_write(cluster)
+            code, facts = status(cluster.operator, tmp_path)
+        assert code == 1
+        assert "writes-stuck" in kinds(facts)
+        eventually(lambda: status(cluster.operator, tmp_path)[0] == 0, "a healthy cluster")

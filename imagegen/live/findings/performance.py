@@ -72,7 +72,9 @@ def _check_disk(probe: MemberProbe) -> Iterator[Finding]:
     ):
         if seconds is not None and seconds > recommended:
             create, limit = warning if seconds > critical else note, format_duration(recommended)
-            message = f"{operation} takes {format_duration(seconds)} (99th percentile)"
+            message = (
+                f"{operation} takes {format_duration(seconds)} (99th percentile since etcd's start)"
+            )
             hint = (
                 f"Use a faster disk, or a dedicated one. etcd needs a latency of {limit} or less."
             )

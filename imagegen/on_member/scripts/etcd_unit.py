@@ -19,6 +19,7 @@ from imagegen.on_member.common.system import get_last_line, run_program, run_sys
 from imagegen.on_member.scripts.journal import explain_exit
 from imagegen.on_member.scripts.restart_safety import find_unsafe_alarm, read_versions
 from imagegen.on_member.scripts.script import is_plain_member, say
+from imagegen.on_member.scripts.slow_start import RestartTimeoutError
 
 HEALTH_TIMEOUT = 300  # seconds; reading a large database takes etcd minutes
 ENDED = ("failed", "inactive")
@@ -122,9 +123,9 @@ class Etcd:
 
         Raises:
             EndedError: etcd has exited, or the start check refused it.
-            FailedError: etcd is not healthy in time.
+            RestartTimeoutError: etcd is not healthy in time.
         """
-        end, trouble = time.monotonic() + seconds, "waiting for other members"
+        end, trouble = time.monotonic() + seconds, ""
         while time.monotonic() < end:
             state = self.get_state()
             if state["InvocationID"] != previous:
@@ -136,9 +137,7 @@ class Etcd:
                     except NotYetError as problem:
                         trouble = str(problem)
             time.sleep(0.5)
-        raise FailedError(
-            f"etcd is not healthy after {seconds} s: {trouble}", "run: imagegen status SPEC"
-        )
+        raise RestartTimeoutError(seconds, trouble)
 
     def get_state(self) -> dict[str, str]:
         """Return the state of etcd's unit."""

@@ -54,8 +54,15 @@ def report_state(config: ReportConfig, _folder: Path, _option: bool) -> ScriptRe
         "ids": read_ids(config),
         "database_size": measure_database(data),
         "free_space": shutil.disk_usage(data).free if exists(data) else None,
+        "free_inodes": count_free_inodes(data) if exists(data) else None,
     }
     return {"state": "done", "report": report}
+
+
+def count_free_inodes(folder: Path) -> int | None:
+    """Return the free inodes; None if the file system has no fixed number of them, as Btrfs."""
+    system = os.statvfs(folder)
+    return system.f_ffree if system.f_files else None
 
 
 def describe_file(path: Path, *, is_public: bool) -> FileReport:

@@ -11,7 +11,7 @@ matter. Steps:
   fetch    install the release next to the running one; if etcd came in a package, copy it to a
            release directory, so that the member can return to it
   prepare  make the WAL readable for the new release
-  switch   change the links or the package, and restart etcd; revert if the new one fails
+  switch   change the links or the package, and restart etcd; revert if the new one exits
 
 If the new release could not read the WAL (see the module `wal`), the running release is restarted
 once with a setting that makes it take a snapshot. The setting is in /run, so that it cannot
@@ -35,6 +35,7 @@ from imagegen.on_member.scripts.next_start import check_next_start
 from imagegen.on_member.scripts.questions import check_membership
 from imagegen.on_member.scripts.script import run_script, say
 from imagegen.on_member.scripts.settings import read_variables
+from imagegen.on_member.scripts.slow_start import RestartTimeoutError
 from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
 from imagegen.on_member.scripts.upgrade_checks import PATIENCE, check_conditions
 from imagegen.on_member.scripts.upgrade_files import (
@@ -77,6 +78,7 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
     # The package can have the same version as the release that replaces it, and the reverse.
     leaves_package = packages is None and not back and not exists(etcd.unit)
     leaves_release = packages is not None and etcd.read_link() is not None
+    may_restart = True
     try:
         if release == running and not (packages or leaves_package or leaves_release):
             say(f"etcd {running} is already running", kind="unchanged")
@@ -90,8 +92,11 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
                 copy_packaged_etcd(etcd, running)
             prepare_wal(etcd, running, release)
             switch(etcd, running, release, packages)
+    except RestartTimeoutError:
+        may_restart = False
+        raise
     finally:
-        if etcd.has_snapshot_setting():
+        if may_restart and etcd.has_snapshot_setting():
             restore_snapshot_interval(etcd)
     check_membership(config["tls"], config["peer_url"], len(config["others"]))
     if not back:
@@ -148,7 +153,7 @@ def start_again(etcd: Etcd) -> str:
 
 
 def switch(etcd: Etcd, running: str, release: str, packages: list[str] | None) -> None:
-    """Start the new release or package; if it fails, return to the release that was running."""
+    """Start the new release or package; if it exits, return to the release that was running."""
     previous = etcd.read_link("previous")
     if packages is None:
         etcd.select_release(release, before=running)
@@ -159,6 +164,8 @@ def switch(etcd: Etcd, running: str, release: str, packages: list[str] | None) -
     say(f"restarting etcd: {release} replaces {running}", kind="restarting")
     try:
         etcd.restart(release)
+    except RestartTimeoutError:
+        raise
     except FailedError as trouble:
         say(f"etcd {release} did not start: {trouble}")
         revert(etcd, running, previous)

@@ -123,7 +123,12 @@ class SimulatedCaller(Caller):
         self._shake_hands(server, url)
         if server.is_waiting or server.is_stuck:
             _time_out(url, self.timeout)
-        text = self._metrics(server) if path == "/metrics" else self._version()
+        if path == "/metrics":
+            text = self._metrics(server)
+        elif path == "/debug/vars":
+            text = self._raft_status(server)
+        else:
+            text = self._version()
         return HttpResponse(
             url=url, body=text, cluster_id=0, server_time=server.clock, certificate=b""
         )
@@ -150,6 +155,13 @@ class SimulatedCaller(Caller):
         if cause:
             raise UnreachableError("TLS failed", where=url, cause=cause, certificate=data)
         return data
+
+    def _raft_status(self, server: Server) -> bytes:
+        """Return the commit index, and on the leader the end of its log."""
+        commit, progress = self.cluster.state.index, {}
+        if server.member_id == self.cluster.leader:
+            progress[f"{server.member_id:x}"] = {"match": commit + self.cluster.backlog}
+        return json.dumps({"raft.status": {"commit": commit, "progress": progress}}).encode()
 
     def _version(self) -> bytes:
         """Return the cluster version."""

@@ -59,7 +59,7 @@ class Connection:
             raise ConnectionRefusedError(111, "Connection refused")
         if (
             not server
-            or server.member_id in self._own.blocked
+            or server.member_id in self._own.blocked | self._own.dropped
             or (server.is_waiting and not self._role)
         ):
             self._etcd.pass_time(self._timeout)

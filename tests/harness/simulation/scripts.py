@@ -28,7 +28,7 @@ import pytest
 
 from imagegen.on_member.scripts import apply, preflight, report, restore, script, upgrade
 from tests.harness.simulation.etcd import Killed, Server
-from tests.harness.simulation.machine import SimulatedMachine
+from tests.harness.simulation.machine import EndlessWait, SimulatedMachine
 from tests.harness.simulation.member_network import Connection, TlsContext
 from tests.harness.simulation.openssl import run_openssl
 
@@ -166,6 +166,7 @@ class _Process:
                 os,
                 environ=self._environment,
                 uname=lambda: SimpleNamespace(nodename=server.name),
+                statvfs=lambda _: SimpleNamespace(f_files=1 << 20, f_ffree=server.free_inodes),
                 rename=partial(self._take_step, os.rename),
                 **dict.fromkeys(("chown", "fchown", "fsync", "sync", "umask"), _ignore),
             ),
@@ -200,13 +201,17 @@ class _Process:
         return result
 
     def _run_program(
-        self, command: Sequence[str], input: bytes = b"", **_: object
+        self, command: Sequence[str], input: bytes = b"", timeout: float = 0, **_: object
     ) -> subprocess.CompletedProcess[Any]:
         if command[0] == "openssl":
             return subprocess.CompletedProcess(command, *run_openssl(input, *command[1:]))
         is_step = "systemctl" in " ".join(command) and "show" not in command
         run = partial(self._take_step, self._machine.run) if is_step else self._machine.run
-        return subprocess.CompletedProcess(command, *run(*command))
+        try:
+            return subprocess.CompletedProcess(command, *run(*command))
+        except EndlessWait:
+            assert timeout, f"waits without end: {command}"
+            raise subprocess.TimeoutExpired(command, timeout) from None
 
 
 def _ignore(*_arguments: object, **_options: object) -> None:

@@ -22,6 +22,7 @@ PACKAGES = (
     "gnupg",  # signs the guests' package source
     "iproute2",
     "mmdebstrap",
+    "nftables",  # faults of the LAN
     "qemu-utils",  # qemu-img
     "systemd-container",  # systemd-nspawn, for many first boots in a row
 )

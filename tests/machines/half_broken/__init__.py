@@ -1,0 +1,1 @@
+"""Change clusters in containers whose network, disks or processes half work."""

@@ -1,0 +1,134 @@
+"""Run each command that pauses or removes a member during a fault, and again after its repair."""
+
+from contextlib import suppress
+
+from tests.harness.virtual.host import BootError
+from tests.harness.virtual.testbed import Testbed
+
+from ..drill import require
+from ..hints import list_findings
+from . import faults
+from .cluster import BusyCluster, start_busy_cluster
+
+SSH = "cluster.yaml --ssh --yes"
+RESTART, REBOOT, UPGRADE = f"apply {SSH} --restart", f"reboot {SSH}", f"upgrade {SSH}"
+RECLAIM, NEW_KEYS = f"reclaim {SSH}", f"certs renew {SSH} --new-keys"
+ALL_MEMBERS = "demo-1, demo-2, demo-3"
+
+
+def _list_pauses(number: int) -> list[str]:
+    return [f"{command} --member demo-{number}" for command in (RESTART, REBOOT, NEW_KEYS)]
+
+
+def _remove(number: int) -> str:
+    return f"member remove cluster.yaml demo-{number}"
+
+
+def _repeat_after_repair(cluster: BusyCluster, number: int) -> str:
+    """Check that no fault is reported any longer, and that all commands pass for this member."""
+    cluster.imagegen("status --ssh --wait 5m")
+    kinds = {finding["kind"] for finding in list_findings(cluster)}
+    require(not kinds & {"crashes", "stalled-disk", "rejected-client"}, f"{kinds}")
+    cluster.finish(*_list_pauses(number), RECLAIM, UPGRADE, _remove(number))
+    return f"{len(cluster.list_acknowledged())} acknowledged writes, none lost"
+
+
+def broken_link(testbed: Testbed) -> str:
+    """Cut the link between the followers, so that both need the leader."""
+    with start_busy_cluster(testbed) as cluster:
+        cluster.make_leader(3)
+        term = cluster.read_status(3)["raftTerm"]
+        with faults.cut_link(cluster, 1, 2):
+            cluster.refuse(_remove(3), spared=3)
+            cluster.require_finding("link", "demo-1, demo-2")
+            cluster.finish(f"apply {SSH}", f"certs renew {SSH}")
+            cluster.refuse(RESTART, spared=1)
+            cluster.finish(f"{RESTART} --member demo-1")
+            cluster.refuse(RECLAIM, UPGRADE, *_list_pauses(3), spared=3)
+            require(cluster.read_status(3)["raftTerm"] == term, "the leader has changed")
+        return _repeat_after_repair(cluster, 3)
+
+
+def wrong_mtu(testbed: Testbed) -> str:
+    """Give the members an MTU of 9000 on a network of 1500: at first boot, and again later."""
+    with BusyCluster(testbed, 3, network={"prefix": 24, "mtu": 9000}) as cluster:
+        cluster.build_and_boot()
+        for machine in cluster.machines:
+            machine.wait_for_success("ss --listening --tcp --numeric | grep :2380")
+        cluster.require_finding("mtu", ALL_MEMBERS)
+        faults.set_switch_mtu(cluster, 9000)
+        with cluster.writing():
+            cluster.make_leader(3)
+            faults.set_switch_mtu(cluster, 1500)
+            cluster.require_finding("mtu", ALL_MEMBERS)
+            cluster.refuse(RECLAIM, UPGRADE, _remove(1), *_list_pauses(1), spared=1)
+            with suppress(BootError):
+                cluster.ask(3, f"put large {'x' * 4000}")
+            cluster.require_finding("writes-stuck", "demo")
+            faults.lower_mtu(cluster)
+            return _repeat_after_repair(cluster, 1)
+
+
+def crashes(testbed: Testbed) -> str:
+    """Let one member crash. Only commands that may repair it take another member away."""
+    with start_busy_cluster(testbed) as cluster:
+        faults.crash_three_times(cluster, 2)
+        cluster.require_finding("crashes", "demo-2")
+        cluster.finish(RECLAIM, UPGRADE)
+        cluster.refuse(_remove(3), *_list_pauses(3), spared=3)
+        cluster.finish(RESTART)
+        return _repeat_after_repair(cluster, 3)
+
+
+def duplicate_address(testbed: Testbed) -> str:
+    """Let another machine take the address of a member that still serves."""
+    with start_busy_cluster(testbed) as cluster:
+        with faults.take_address(cluster, 1):
+            cluster.finish(RECLAIM, UPGRADE, f"{_remove(1)} --dry-run")
+            cluster.refuse(*_list_pauses(1), spared=1, kind="duplicate-address")
+            forced = f"export IMAGEGEN_FORCE=1; imagegen {RESTART} --member demo-1"
+            cluster.fail(forced, "restart-timeout")
+            cluster.wait_for_commit()
+        return _repeat_after_repair(cluster, 1)
+
+
+def _refuse_beside_stalled_disk(cluster: BusyCluster) -> None:
+    cluster.wait_for_commit()
+    cluster.require_finding("stalled-disk", "demo-1")
+    cluster.refuse(RECLAIM, UPGRADE, _remove(2), *_list_pauses(2), spared=2)
+    cluster.finish(f"{_remove(1)} --dry-run")
+
+
+def stalled_disks(testbed: Testbed) -> str:
+    """Freeze the data disk of a member while it leads, and again while it follows."""
+    with start_busy_cluster(testbed) as cluster:
+        cluster.make_leader(1)
+        with faults.freeze_disk(cluster, 1):
+            _refuse_beside_stalled_disk(cluster)
+        cluster.wait_until_healthy()
+        cluster.make_leader(3)
+        with faults.freeze_disk(cluster, 1):
+            _refuse_beside_stalled_disk(cluster)
+            cluster.fail(f"imagegen {RESTART} --member demo-1", "restart-timeout")
+            cluster.wait_for_commit()
+        return _repeat_after_repair(cluster, 2)
+
+
+def five_members(testbed: Testbed) -> str:
+    """Cut one of ten links, at the leader. Each member can still pause."""
+    with start_busy_cluster(testbed, 5) as cluster:
+        cluster.make_leader(1)
+        with faults.cut_link(cluster, 1, 2):
+            cluster.finish(RESTART, RECLAIM)
+        cluster.wait_until_healthy()
+        return f"{len(cluster.list_acknowledged())} acknowledged writes, none lost"
+
+
+HALF_BROKEN = {
+    "broken-link": broken_link,
+    "wrong-mtu": wrong_mtu,
+    "crashes": crashes,
+    "duplicate-address": duplicate_address,
+    "stalled-disks": stalled_disks,
+    "five-members": five_members,
+}
