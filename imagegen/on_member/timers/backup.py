@@ -15,6 +15,7 @@ import json
 import os
 import shutil
 import signal
+import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -23,7 +24,6 @@ from pathlib import Path
 from imagegen.on_member.common.contract import BackupConfig
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import exists, open_path, write_file
-from imagegen.on_member.common.system import run_program, show_unit
 from imagegen.on_member.timers.backup_repository import Repository
 from imagegen.on_member.timers.backup_run import WEEK, BackupRun
 from imagegen.on_member.timers.backup_tools import FAILURES, BackupError
@@ -102,21 +102,27 @@ def read_gauges(state: Path) -> dict[str, float]:
         return {}
 
 
+def ask_systemd(*command: str) -> subprocess.CompletedProcess[str]:
+    """Run systemctl or journalctl, and capture its output."""
+    return subprocess.run(command, capture_output=True, errors="replace", check=False)
+
+
 def request_run(request: str) -> int:
     """Run the unit for the operator, print its messages, and return its success."""
     if os.geteuid():
         sys.exit("this command must run as root")
-    while show_unit(SERVICE, "ActiveState")["ActiveState"] in ("activating", "deactivating"):
+    # This also matches "deactivating".
+    while "activating" in ask_systemd("systemctl", "is-active", SERVICE).stdout:
         time.sleep(1)  # a run that has already begun would not see the request
-    run_program("systemctl", "reset-failed", SERVICE)  # systemd limits frequent starts
+    ask_systemd("systemctl", "reset-failed", SERVICE)  # systemd limits frequent starts
     since = f"--since=@{time.time():.6f}"
     write_file(REQUEST, request)
     try:
-        status, _ = run_program("systemctl", "start", SERVICE)
+        status = ask_systemd("systemctl", "start", SERVICE).returncode
     finally:
         REQUEST.unlink()
-    run_program("journalctl", "--sync")
-    _, log = run_program("journalctl", "--quiet", "--output=cat", since, "--identifier=backup")
+    ask_systemd("journalctl", "--sync")
+    log = ask_systemd("journalctl", "--quiet", "--output=cat", since, "--identifier=backup").stdout
     # The separate etcd that tests a backup logs in JSON.
     print(*(line for line in log.splitlines() if not line.startswith("{")), sep="\n")
     return int(bool(status))

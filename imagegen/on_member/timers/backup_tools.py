@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 from imagegen.on_member.common.restic_messages import hide_secrets
-from imagegen.on_member.common.system import get_last_line
 
 #: The reasons in the metrics. They have the exit statuses from 10 on, so add new ones at the end.
 FAILURES = ("repository", "etcd", "disk", "backup", "proof", "gone", "damaged", "data", "retention")
@@ -34,8 +33,8 @@ def run_tool(failure: str, *command: str, **options: Any) -> str:
     except FileNotFoundError as problem:
         raise BackupError(failure, problem) from None
     except subprocess.TimeoutExpired as problem:
-        complaints = (problem.stderr or b"").decode(errors="replace")
-        message = f"timed out: {get_last_line(complaints)}"
+        complaints = (problem.stderr or b"no output").decode(errors="replace")
+        message = "timed out: " + complaints.strip().rpartition("\n")[2]
     # On one line, because `backup now` reports the last line, and restic's first has the cause.
     message = " ".join(hide_secrets(message, os.environ).split())
     raise BackupError(failure, f"{command[0]}: {message}")
