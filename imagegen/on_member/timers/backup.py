@@ -21,13 +21,13 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from imagegen.on_member.common.contract import BackupConfig
+from imagegen.on_member.common.contract import BackupConfig, Sample
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import exists, open_path, write_file
 from imagegen.on_member.timers.backup_repository import Repository
 from imagegen.on_member.timers.backup_run import WEEK, BackupRun
 from imagegen.on_member.timers.backup_tools import FAILURES, BackupError
-from imagegen.on_member.timers.metrics import Sample, write_metrics
+from imagegen.on_member.timers.metrics import write_metrics
 
 BACKUP_CONFIG = Path("/etc/imagegen/backup.json")
 SERVICE = "imagegen-backup.service"

@@ -5,9 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import mmap
-from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -71,9 +69,12 @@ def check_majority(status: dict[str, Any]) -> None:
     """Check that there is no sign of other data, or that a majority has the data of this member."""
     voters = [m for m in ask_etcd("member", "list")["members"] if not m.get("isLearner")]
     has_alarm = "CORRUPT" in str(status.get("errors"))
-    compare: Callable[[str], bool | None] = has_same_hash
-    if not has_alarm:
-        compare = partial(has_same_data, may_hash=status["dbSize"] <= HASHED_SIZE)
+
+    def compare(url: str) -> bool | None:
+        if has_alarm:
+            return has_same_hash(url)
+        return has_same_data(url, may_hash=status["dbSize"] <= HASHED_SIZE)
+
     answers = {
         member["name"]: compare(member["clientURLs"][0])
         for member in voters

@@ -6,10 +6,8 @@ import json
 from collections.abc import Iterable
 from pathlib import Path
 
+from imagegen.on_member.common.contract import Sample
 from imagegen.on_member.common.files import write_file
-
-#: The name of a metric after `imagegen_`, its own labels, and its value.
-Sample = tuple[str, dict[str, str], float]
 
 
 def write_metrics(path: Path, labels: dict[str, str], samples: Iterable[Sample]) -> None:
