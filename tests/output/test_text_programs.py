@@ -204,7 +204,7 @@ def test_cloud_init_writes_the_same_bytes(version, has_own_program):
 
 @pytest.mark.slow
 def test_other_commands_read_and_repeat_this_form(tmp_path):
-    flags = ("--target", "generic", "--encoding", "gzip", "--limit", 23_000)
+    flags = ("--target", "generic", "--encoding", "gzip", "--limit", 22_500)
     assert build_repeatably(tmp_path, SMALL + BACKUP, *flags, *EMBED).status == 0
     path = tmp_path / "out/demo/members/demo-1/generic/user-data.gz"
     user_data = gzip.decompress(path.read_bytes()).decode()

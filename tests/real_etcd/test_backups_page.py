@@ -76,6 +76,12 @@ def test_the_page(tmp_path: Path) -> None:
         typist.follow(read_section("restore", "Get one key back").replace(*choice))
         assert cluster.etcdctl("get", "/app/setting", "--print-value-only") == "kept"
 
+        typist.type("imagegen backup now cluster.yaml --ssh")
+        unwanted = list_backup_ids(cluster)[-1]
+        full = sections.pop("A full storage").replace("forget ID", f"forget {unwanted}")
+        assert "saved a backup" in typist.follow(full)
+        assert unwanted not in list_backup_ids(cluster)
+
         damaged, lost = sections.pop("A damaged or lost repository").split("With the reason `gone`")
         max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size).unlink()
         assert "saved a backup" in typist.follow(damaged)

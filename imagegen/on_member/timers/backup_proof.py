@@ -20,6 +20,7 @@ START_TIMEOUT = 1800
 def count_restored_keys(file: Path, revisions: str) -> int:
     """Start etcd with a snapshot, check its revision, and return its number of keys."""
     tool, environment = "etcdutl" if shutil.which("etcdutl") else "etcdctl", get_etcd_environment()
+    shutil.rmtree("data", ignore_errors=True)  # a run that frees space can have two tests
     run_tool(
         "proof",
         tool,

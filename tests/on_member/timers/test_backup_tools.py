@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from imagegen.on_member.timers import backup_proof
-from imagegen.on_member.timers.backup_repository import Repository
+from imagegen.on_member.timers.backup import request_run
+from imagegen.on_member.timers.backup_repository import Repository, Saved
 from imagegen.on_member.timers.backup_tools import BackupError
 
 CONFIG = {"cluster": "made", "cluster_id": "c1", "sftp_command": "", "ca_file": ""}
@@ -161,3 +162,38 @@ def test_a_slow_server_gets_the_whole_time_and_is_never_missing(monkeypatch, mes
     time_out(monkeypatch, message, message)
     with pytest.raises(BackupError, match="timed out"):
         Repository(CONFIG).read_id()
+
+
+def test_a_download_does_not_use_the_cache(install, tmp_path):
+    install("restic", 'echo "$@"')
+    backup = Saved({"id": "1", "tags": [], "time": "2027-01-01T00:00:00.123456789Z"})
+    Repository(CONFIG).download(backup, tmp_path / "etcd.db")
+    assert "--no-cache" in (tmp_path / "etcd.db").read_text().split()
+
+
+def test_unused_files_are_deleted_even_without_room_to_rewrite_others(install, tmp_path):
+    install("restic", 'echo "$@" >last;' + fail_with("507 Insufficient Storage", "forget"))
+    with pytest.raises(BackupError, match="507"):
+        Repository(CONFIG).remove(["id"])
+    assert (tmp_path / "last").read_text().split() == ["prune", "--max-repack-size=0"]
+
+
+def test_one_run_can_have_two_tests(prove, install):
+    install("etcdutl", "mkdir data")  # the real one also refuses a directory that has data
+    assert [prove(10), prove(10)] == [7, 7]
+
+
+@pytest.mark.parametrize("status", [0, 1])
+def test_a_request_waits_for_the_present_run(install, tmp_path, monkeypatch, capsys, status):
+    (tmp_path / "states").write_text("activating\ndeactivating\ninactive\n")
+    install(
+        "systemctl",
+        "case $1 in is-active) head -n 1 states; sed -i 1d states; exit 3;;"
+        f" start) cat states request >log; exit {status};; esac",
+    )
+    install("journalctl", "echo '{}'; cat log")
+    monkeypatch.setattr("imagegen.on_member.timers.backup.REQUEST", tmp_path / "request")
+    monkeypatch.setattr("time.sleep", lambda _: None)
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    assert request_run("now") == status
+    assert capsys.readouterr().out == "now\n"
