@@ -25,6 +25,10 @@ from imagegen.on_member.common.restic_messages import MISSING_REPOSITORY
 CLOCK_TOLERANCE = timedelta(minutes=5)  # the same value as on the members
 #: Seconds that `imagegen status` waits for the repository.
 STATUS_TIMEOUT = 15
+_REPAIR = (
+    "If the repository is damaged, see `imagegen docs backups a-damaged-or-lost-repository`. To try"
+    " another backup, choose it from `imagegen backup list SPEC`, and pass it with --id ID"
+)
 
 
 @frozen
@@ -176,6 +180,6 @@ def restore_backup(
 ) -> Snapshot:
     """Write a backup to ``file``, which appears only once it is complete."""
     arguments = ("dump", backup.id, backup.path)
-    with run_restic(loaded, environment, *arguments, complain=complain) as output:
+    with run_restic(loaded, environment, *arguments, complain=complain, hint=_REPAIR) as output:
         pieces = iter(partial(output.read, 1 << 20), b"")
         return write_snapshot(pieces, file, source=f"backup {backup.id}")

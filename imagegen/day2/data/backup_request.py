@@ -18,6 +18,8 @@ exit 1
 #: How the result of a member begins if the repository is missing, and it has never seen one.
 #: Released programs report it only in these words, so they must stay.
 _NEVER_SEEN = "repository: it does not exist yet"
+#: How that result ends if it advises the command that has just failed.
+_THIS_COMMAND = "run: imagegen backup now SPEC --ssh"
 #: How etcd refuses a user that is unknown, or lacks the role root.
 _DENIED = "etcdserver: permission denied"
 _GRANT_ROLE = (
@@ -55,7 +57,8 @@ def request_backup(rollout: Rollout, *, start_over: bool = False) -> None:
     if any(problem.what.startswith("gone: ") for problem in problems):
         problems = [problem for problem in problems if not problem.what.startswith(_NEVER_SEEN)]
     if problems:
-        raise ProblemsError(problems)
+        causes = [problem for problem in problems if not problem.what.endswith(_THIS_COMMAND)]
+        raise ProblemsError(causes or problems)
 
 
 def _ask_member(rollout: Rollout, name: str, request: str) -> Problem | None:

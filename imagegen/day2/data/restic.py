@@ -43,8 +43,12 @@ def run_restic(
     *arguments: str,
     timeout: float | None = None,
     complain: Callable[[str], object] | None = None,
+    hint: str = "",
 ) -> Iterator[IO[bytes]]:
-    """Run restic, and yield its output. ``complain`` gets restic's warnings as they come."""
+    """Run restic, and yield its output.
+
+    ``complain`` gets restic's warnings as they come. ``hint`` is for the error if restic fails.
+    """
     section = loaded.spec.backup
     if section is None:
         raise ImagegenError("the spec has no `backup` section", where=str(loaded.path))
@@ -76,7 +80,7 @@ def run_restic(
         lines = reading.result()
         if process.wait() > 0:
             message = "restic failed: " + "\n".join(lines)
-            raise ImagegenError(message, where=section.repository) from None
+            raise ImagegenError(message, where=section.repository, hint=hint) from None
         if timeout and process.returncode == -signal.SIGKILL:
             message = f"restic did not respond within {timeout:.0f} s"
             if lines:

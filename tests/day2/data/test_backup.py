@@ -175,3 +175,10 @@ def test_a_newer_backup_of_a_later_cluster_is_named(known_ids, hours, warns):
     backups = [_make_backup("own", -2), _make_backup("other", hours, cluster_id="b")]
     warnings = warn_of_later_cluster(backups[0], backups, list(known_ids), NOW)
     assert [item.hint.rpartition("--id ")[2] for item in warnings] == (["other"] if warns else [])
+
+
+def test_a_failed_download_points_to_the_repair(tmp_path):
+    script = "echo invalid data returned >&2; exit 1"
+    with pytest.raises(ImagegenError) as caught:
+        restore_backup(*_install_restic(tmp_path, script), _make_backup("a", -1), tmp_path / "db")
+    assert "a-damaged-or-lost-repository" in caught.value.problems[0].hint

@@ -83,3 +83,19 @@ def test_a_denied_snapshot_names_the_command_that_creates_the_user():
     with pytest.raises(ProblemsError) as caught:
         request_backup(rollout)
     assert "`imagegen auth apply SPEC --ssh`" in caught.value.problems[0].hint
+
+
+@pytest.mark.parametrize("cause", ["repository: restic: MakeBucket: Access Denied", "disk: full"])
+def test_errors_do_not_advise_the_command_that_has_failed(cause):
+    answers = iter([cause, RELEASED_NEW, RELEASED_NEW])
+
+    def run(_command, say):
+        say(next(answers))
+        return 1
+
+    rollout = Mock(hosts=dict.fromkeys("abc", Mock(run=run)))
+    rollout.expected.cluster = make_cluster(WITH_BACKUP)
+    rollout.probe().put_leader_last.return_value = ["a", "b", "c"]
+    with pytest.raises(ProblemsError) as caught:
+        request_backup(rollout)
+    assert [problem.what for problem in caught.value.problems] == [cause]
