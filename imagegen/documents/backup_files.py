@@ -16,7 +16,7 @@ from imagegen.documents.contents import Sources
 from imagegen.documents.readback import parse_unit
 from imagegen.etcd.ids import format_id
 from imagegen.on_member.common.contract import BackupConfig
-from imagegen.specification.model import BackupSpec
+from imagegen.specification.model import BackupSpec, Retention
 
 #: The path of each secret file on the members, by its setting.
 SECRETS: Mapping[str, str] = {
@@ -32,6 +32,7 @@ GET_FILE_BACK = (
 SECRET_PATHS = (*SECRETS.values(), guest.BACKUP_KEY)
 #: File names of all secrets, on the member and on the disk with its private keys.
 SECRET_NAMES = frozenset(PurePosixPath(path).name for path in SECRET_PATHS)
+_HOUR = 3600
 
 
 def compose_sftp_command(backup: BackupSpec, key: str) -> str:
@@ -117,6 +118,18 @@ def note_missing_creator(cluster: Cluster) -> Iterator[Problem]:
         command = "restic init" if backup.directory else "imagegen backup now SPEC --ssh"
         message = "the members do not create this repository automatically"
         yield create_note("backup.repository", message, f"If it is new, create it: {command}")
+
+
+def note_frequent_backups(cluster: Cluster) -> Iterator[Problem]:
+    """Yield a note if the storage needs room for many more backups than `keep` suggests."""
+    backup = cluster.spec.backup
+    if backup and backup.keep != Retention() and backup.interval < _HOUR:
+        message = (
+            "all backups of the last 24 hours also stay: about"
+            f" {24 * _HOUR // backup.interval} with `every: {backup.every}`"
+        )
+        hint = "Check that the storage has room for them. Each takes at most the database's size"
+        yield create_note("backup.keep", message, hint)
 
 
 def render_service(sources: Sources) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from pathlib import Path
 
@@ -133,3 +134,19 @@ def test_a_new_cluster_is_told_to_create_its_password(tmp_path: Path) -> None:
     (tmp_path / "cluster.yaml").write_text(SPEC)
     run = Run("build", cwd=tmp_path)
     assert (run.status, "openssl rand" in run.err) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("settings", "counts"),
+    [
+        ("every: 15m, keep: {daily: 2}", ["96"]),
+        ("every: 1h, keep: {daily: 2}", []),
+        ("every: 15m", []),
+    ],
+)
+def test_apply_notes_how_many_frequent_backups_stay(tmp_path, settings, counts):
+    _load(tmp_path, SPEC.replace("client: saver", settings))
+    assert Run("build", "cluster.yaml", cwd=tmp_path).status == 0
+    run = Run("apply", "cluster.yaml", cwd=tmp_path)
+    assert run.status == 0, run.err
+    assert re.findall(r"note: backup.keep: .* about (\d+)", run.err) == counts
