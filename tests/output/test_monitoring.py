@@ -30,6 +30,11 @@ ELECTIONS = 'etcd_server_leader_changes_seen_total{job="etcd",cluster="small",in
 CRL = 'imagegen_crl_number{cluster="small",instance="%s",file="peer-crl.der"}'
 BUILT_CRL = 'imagegen_built_crl_number{cluster="small",file="peer-crl.der"}'
 DISK = 'node_filesystem_%s_bytes{cluster="small",instance="a",fstype="%s"}'
+PEER = 'etcd_network_active_peers{job="etcd",cluster="small",instance="a",Remote="%s"}'
+PROCESS = 'process_%s{job="etcd",cluster="small",instance="%s"}'
+STARTS = {PROCESS % ("start_time_seconds", name): "1x300" for name in "bc"}
+STARTS |= {PROCESS % ("cpu_seconds_total", name): "0+1x300" for name in "abc"}
+STARTS |= {PROCESS % ("start_time_seconds", "a"): "0+300x300"}
 
 #: For each case: the metrics with their values every 5 minutes, and the alerts after 24 hours.
 #: Member `a` is up unless the case says otherwise.
@@ -66,6 +71,13 @@ CASES: dict[str, tuple[dict[str, str], set[str]]] = {
         {UP % "b": "1x300", UP % "c": "0x300", UP % "d": "0x300"},
         {"EtcdMemberDown", "EtcdNoQuorum"},
     ),
+    "a broken link": ({UP % "b": "1x300", PEER % "b": "0x300"}, {"EtcdLinkDown"}),
+    "a removed peer": ({UP % "b": "1x300", PEER % "b": "1x300", PEER % "c": "0x300"}, set()),
+    "a crash every five minutes": (
+        STARTS | {PROCESS % ("cpu_seconds_total", "a"): "2 1 " * 150},
+        {"EtcdMemberRestarts"},
+    ),
+    "steps of the clock, which change the start time": (STARTS, set()),
     "node exporter is down": ({NODE % "a": "0x300"}, {"EtcdNodeExporterDown"}),
     "node exporter of another machine is down": ({NODE % "web": "0x300"}, set()),
     "a member without metrics": (
