@@ -12,14 +12,15 @@ from pathlib import Path
 STATE = Path("cloud.json")
 _OPTIONS = (
     "name status column network fixed-ip security-group device-id file port property format"
-    " image flavor user-data block-device disk-format container-format server-group"
+    " image flavor user-data block-device disk-format container-format server-group tag"
 )
 
 
 def select(items, options):
     """Return the IDs of the items that a command `list` shows."""
     wanted = {key: getattr(options, key) for key in ("status", "network", "fixed_ip", "device_id")}
-    wanted |= {"name": options.name.strip("^$"), "security_group": options.security_group}
+    wanted |= {"security_group": options.security_group, "tag": options.tag}
+    wanted["name"] = (options.name or "").strip("^$")
     return [
         key
         for key, item in items.items()
@@ -32,8 +33,9 @@ def create(cloud, kind, name, options):
     key, item = f"{kind}{cloud['count']}", {"name": name}
     if kind == "port":
         item |= {field: getattr(options, field) for field in ("network", "fixed_ip")}
-        item |= {"security_group": options.security_group, "device_id": ""}
+        item |= {"security_group": options.security_group, "device_id": "", "admin_state_up": True}
     elif kind == "image":
+        item["tag"] = options.tag
         item["content"] = Path(options.file).read_bytes().hex()
     else:
         cloud["port"][options.port]["device_id"] = key

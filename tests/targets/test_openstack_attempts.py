@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -65,10 +66,11 @@ def project(tmp_path: Path) -> Project:
     return Project(tmp_path)
 
 
-def test_a_second_attempt_uploads_the_current_keys(project):
+@pytest.mark.parametrize("other_label", ["", ", generation: 2"])
+def test_a_second_attempt_uploads_the_current_keys(project, other_label):
     error = project.run(CREATE, 1, FAILING="server create")
     assert "  openstack image delete image2\n" in error
-    project.build("--reissue")
+    project.build("--reissue", more=other_label)
     project.run(CREATE)
     cloud = project.read_cloud()
     [image] = cloud["image"].values()
@@ -111,6 +113,41 @@ def test_a_port_of_another_server_is_not_taken(project):
     assert project.refuse(CREATE)[0] == "openstack server remove port server3 port1"
 
 
+def test_an_image_that_cannot_be_deleted_is_named(project):
+    project.run(CREATE, 1, FAILING="server create")
+    assert "Image image2 has earlier private keys" in project.run(CREATE, FAILING="image delete")
+
+
+def test_a_disabled_port_is_refused(project):
+    project.run(CREATE, 1, FAILING="image create")
+    cloud = project.read_cloud()
+    cloud["port"]["port1"]["admin_state_up"] = False
+    project.write_cloud(cloud)
+    assert project.refuse(CREATE) == ["openstack port set --enable port1"]
+
+
+@pytest.mark.parametrize("properties", [{}, {"imagegen-instance-id": "a-0123456789abcdef-g1"}])
+def test_a_server_that_may_be_a_member_is_released_only_by_its_id(project, properties):
+    """It is from an earlier version of imagegen, or from another cluster."""
+    project.run(CREATE)
+    cloud = project.read_cloud()
+    cloud["server"]["server3"]["properties"] = str(properties)
+    project.write_cloud(cloud)
+    for command in (CREATE, RELEASE, f"{RELEASE} server4"):
+        assert project.refuse(command)[-1].endswith("release-server server3")
+
+
+def test_a_replaced_server_is_released_without_its_id(project, simulated):
+    scripts = shlex.quote(str(simulated.output / "members/c/openstack"))
+    simulated.imagegen("build", "cluster.yaml", "--target", "openstack", "--force")
+    project.run(f"{scripts}/create-server")
+    simulated.power_off("c")
+    simulated.imagegen("member", "replace", "cluster.yaml", "c")
+    project.run(f"{scripts}/release-server && {scripts}/create-server")
+    old, new = project.read_cloud()["server"].values()
+    assert (old["status"], new["status"]) == ("SHUTOFF", "ACTIVE")
+
+
 def test_one_of_several_ports_is_not_chosen(project):
     project.run("openstack port create a-0 && openstack port create a-0")
     assert project.refuse(CREATE) == []
@@ -141,7 +178,7 @@ def test_the_server_of_this_seed_is_not_released(project):
 def test_an_interrupted_release_continues_and_keeps_the_old_server(project, option, status):
     project.run(f"{CREATE} {option}")
     project.build(more=", generation: 2")
-    [release] = project.refuse(CREATE)
+    _, release = project.refuse(CREATE)
     project.run(release, 1, FAILING="server set")
     project.run(f"{release} && {release} && {CREATE}")
     cloud = project.read_cloud()

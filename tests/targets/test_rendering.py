@@ -18,7 +18,7 @@ TEXTS = ("name", "cluster", "prefix", "serial", "root", "data", "seed", "keys", 
 FLAGS = ("split", "prefers_ovf", "has_keys_disk", "embeds_keys", "through_s3")
 VALUES = {
     **dict.fromkeys((*TEXTS, "instance_id", "network_by_mac"), NAME),
-    **dict.fromkeys(("private", "unused_keys", "release"), NAME),
+    **dict.fromkeys(("private", "unused_keys", "release", "keys_tag"), NAME),
     **dict.fromkeys(FLAGS, True),
     "size": MachineSize(),
     "disk_gib": 20,
@@ -26,6 +26,7 @@ VALUES = {
     "image": "debian",
     "keys_label": "keys-1",
     "macs": [NAME],
+    "replaced_ids": [NAME],
     "segments": [NAME],
     "nics": {"eth0": NAME},
     "subnets": {"SUBNET_ID": "", "SUBNET_ID_1": ""},

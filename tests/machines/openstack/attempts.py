@@ -71,9 +71,10 @@ def use_foreign_network(cloud: Cloud) -> str:
     require(cloud.ask(f"port show {port['id']}")["device_id"] == server, "the port is not used")
 
     operator.imagegen("build --new-cluster --force")
-    operator.type(list_commands(operator.refuse(*steps, NETWORK="shared"))[0])
+    operator.type(*list_commands(operator.refuse(*steps, NETWORK="shared")))
     operator.type(*steps, NETWORK="shared")
     successor = cloud.ask("server show guest")["id"]
     require(cloud.ask(f"port show {port['id']}")["device_id"] == successor != server, "old server")
+    require(len(_list_key_images(cloud)) == 1, "the upload for the first cluster is left")
     _clean_up(cloud, f"{server} {successor}")
     return "two servers in turn have used the owner's port"
