@@ -107,7 +107,7 @@ def check_vm(vm: libvirt.virDomain, member: MemberSeed) -> None:
     if member.instance_id not in vm.XMLDesc():
         problem = f"was not created for the instance-id {member.instance_id}"
     elif not vm.isActive():
-        problem = "is not running, and does not get this build's seed"
+        problem = "is not running, and keeps its earlier seed. If it has been a member, start it"
     else:
         return
     print(

@@ -133,7 +133,7 @@ def check_vm(api: vim.ServiceInstance, vm: vim.VirtualMachine, member: MemberSee
     if member.instance_id not in metadata:
         problem = f"was not created for the instance-id {member.instance_id}"
     elif not is_running(api, vm):
-        problem = "is not running, and does not get this build's seed"
+        problem = "is not running, and keeps its earlier seed. If it has been a member, start it"
     else:
         return
     print(

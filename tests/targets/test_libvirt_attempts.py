@@ -106,6 +106,7 @@ def test_an_incomplete_root_disk_is_uploaded_again(failure, libvirt, scripts, wo
         20 << 30
     )
     assert read_pool(work) == read_isos(work / "c-1") | {root.name: root.read_bytes()}
+    assert "DISK_SIZE" in libvirt(work / "c-1/libvirt/upload.sh", IMAGE=image)
 
 
 @pytest.mark.parametrize(("secrets", "volume"), [("split", "keys"), ("embed", "seed")])

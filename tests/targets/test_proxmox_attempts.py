@@ -92,10 +92,30 @@ def test_the_printed_commands_complete_an_unfinished_machine(node, tmp_path):
         ["cloudinit", "update", "101"],
     ]
 
-    complete = {"net0": f"virtio={MAC}", "virtio0": "a,size=20G", "virtio1": "b"}
+    complete = {"net0": f"virtio={MAC}", "virtio0": "a,size=20G", "virtio1": "b,serial=data"}
     errors = node(folder / "proxmox/create.sh", status=1, machines={"101": UNFINISHED | complete})
     assert "--scsi2" in find_commands(errors, "qm")
     assert "\n" not in find_commands(errors, "qm")
+
+
+def test_the_printed_commands_correct_the_devices_of_an_earlier_attempt(node, tmp_path):
+    spec = SPLIT.replace("split", "embed").replace("10.0.0.1}", f"10.0.0.1, mac: '{MAC}'}}")
+    script = build(tmp_path, "proxmox", spec + DATA_DISK) / "proxmox/create.sh"
+    earlier = {
+        "net0": f"virtio={MAC},bridge=vmbr7",
+        "scsi2": "local:iso/c.c-1.keys.iso,media=cdrom",
+        "virtio0": "a,size=20G",
+        "virtio1": "b,serial=database,size=20G",
+    }
+    machines = {"101": UNFINISHED | earlier}
+    errors = node(script, status=1, machines=machines, NET_0="bridge=vmbr1", MEMORY="8192")
+    node("bash", "-ec", find_commands(errors, "qm"))
+    assert [json.loads(line)[2:] for line in (tmp_path / "told").read_text().splitlines()] == [
+        ["--delete", "scsi2"],
+        ["--memory", "8192"],
+        ["--net0", f"virtio={MAC},bridge=vmbr1"],
+        ["--virtio1", "b,size=20G,serial=data"],
+    ]
 
 
 def test_leftovers_that_the_new_machine_does_not_use_are_named(node, tmp_path):

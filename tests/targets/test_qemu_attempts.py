@@ -50,3 +50,11 @@ def test_a_second_start_has_complete_disks_and_the_current_isos(fault, work):
     for disk in disks.iterdir():
         info = json.loads(run("qemu-img", "info", "--output=json", disk).stdout)
         assert info["virtual-size"] == 20 << 30
+
+
+def test_a_kept_disk_is_named_if_an_image_is_given(work):
+    require_program("qemu-system-x86_64")
+    command = isolate_with_route(build(work, "qemu", SPLIT) / "qemu/run.sh")
+    variables = {"IMAGE": str(create_image(work)), "DISKS": str(work / "disks"), "NET_0": "typo"}
+    assert "DISK_SIZE" not in run(*command, env=variables).stderr
+    assert "DISK_SIZE" in run(*command, env=variables).stderr

@@ -87,6 +87,11 @@ def test_the_drive_gets_the_current_keys(datastore, folder, run, tmp_path):
     assert settings["guestinfo.userdata"] == (tmp_path / MEMBER / "vsphere/userdata").read_text()
 
 
+def test_keys_are_removed_from_a_folder_whose_name_json_escapes(run, tmp_path):
+    run(BUILD, CLONE, f"FOLDER='R&D' {SET}", record("inserted"), REMOVE, record("removed"))
+    assert (count_keys(tmp_path, "inserted"), count_keys(tmp_path, "removed")) == (1, 0)
+
+
 def test_a_failure_names_the_uploaded_keys(run, tmp_path):
     run(
         BUILD, CLONE, fail(f"CONTROLLER=typo FOLDER='a b' {SET}"),
