@@ -204,7 +204,7 @@ def test_two_members_free_a_full_storage_only_after_a_test_has_passed(storage):
         assert storage.list_ids() == before
 
         file.write_bytes(intact)
-        assert [storage.run("b"), storage.run("a")] == ["", ""]
+        assert [storage.run("b", "now"), storage.run("a")] == ["", ""]
         proven, _ = storage.repository.read_listing().find_proven()
     assert proven.id not in before
 
