@@ -47,11 +47,11 @@ ROLLOUTS = {
 
 def interrupt(cluster: SimulatedCluster, command: str, fault: str, *, finishes: bool) -> str:
     """Stop a command at its last member, which may finish by itself. Return the last hint."""
-    turn, run, turns = Journal.turn, SimulatedHost._run, []
+    begin_turn, run, turns = Journal.begin_turn, SimulatedHost._run, []
 
-    def count_turn(journal: Journal, name: str, mark: str):
+    def count_turn(journal: Journal, name: str, mark: str) -> None:
         turns.append(name)
-        return turn(journal, name, mark)
+        begin_turn(journal, name, mark)
 
     def run_or_fail(host: SimulatedHost, words, say) -> int:
         if len(turns) < 3 or not re.search(r'apply\.sh|"reboot"', " ".join(words)):
@@ -63,7 +63,7 @@ def interrupt(cluster: SimulatedCluster, command: str, fault: str, *, finishes: 
         return LOST
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Journal, "turn", count_turn)
+        patch.setattr(Journal, "begin_turn", count_turn)
         patch.setattr(SimulatedHost, "_run", run_or_fail)
         output = cluster.imagegen(*command.split(), *SSH, status=130 if fault == "ctrl-c" else 1)
     return re.findall("hint: (.*)", output)[-1]

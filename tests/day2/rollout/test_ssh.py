@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import subprocess
 from pathlib import Path
@@ -144,19 +145,12 @@ def test_a_script_survives_its_connection(ssh_server, ssh_config, tmp_path):
         assert not ssh_server.leftovers
 
 
-def test_the_wait_for_a_hanging_script_ends(ssh_config, monkeypatch):
+def test_the_wait_for_a_hanging_script_ends(ssh_server, ssh_config, monkeypatch):
     monkeypatch.setattr("imagegen.day2.rollout.ssh.SCRIPT_TIMEOUT", 1)
-    hang = "exec 8>>/run/imagegen-script.lock; flock 8; sleep 600 >/dev/null 2>&1 & echo $!"
-    processes = []
-    with open_hosts() as hosts:
-        hosts["a"].connect()
-        hosts["a"].run(hang, say=processes.append)
-    with open_access() as access:
-        try:
-            with open_hosts() as hosts, pytest.raises(SshError, match="has not ended within 1 s"):
-                hosts["a"].connect()
-        finally:
-            assert access.run_on_members(["a"], ("sudo", "kill", *processes))
+    with (ssh_server.folder / "run/imagegen-script.lock").open("a") as script_lock:
+        fcntl.flock(script_lock, fcntl.LOCK_EX)
+        with open_hosts() as hosts, pytest.raises(SshError, match="has not ended within 1 s"):
+            hosts["a"].connect()
 
 
 def test_a_wrong_host_key_is_rejected(ssh_server, ssh_config, tmp_path):
