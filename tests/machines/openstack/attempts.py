@@ -12,7 +12,8 @@ def _prepare(cloud: Cloud, name: str, address: str) -> tuple[Operator, list[str]
 
 
 def _list_key_images(cloud: Cloud) -> list[str]:
-    return [image["ID"] for image in cloud.ask("image list --private")]
+    images = cloud.ask("image list --private")
+    return [image["ID"] for image in images if not image["Name"].endswith("-shelved")]
 
 
 def _clean_up(cloud: Cloud, server: str) -> None:
