@@ -28,6 +28,7 @@ from imagegen.etcd.destructive_advice import REUSE_MACHINE
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
 from imagegen.output.build import BuiltCluster
+from imagegen.output.deleted_seeds import list_deleted_seeds
 from imagegen.output.key_files import find_key_files
 from imagegen.output.manifest import read_manifest
 from imagegen.output.session import Session
@@ -82,6 +83,12 @@ class Build:
         options = self.session.choose_options(self.members[0])
         targets = self.options.targets or resolve_targets(self.spec, options)
         return choose_secrets_by_target(targets, resolve_secrets(self.spec, options))
+
+    @cached_property
+    def lacks_seeds(self) -> bool:
+        """Tell whether the build has left deleted seeds deleted."""
+        directory = self.built.directory
+        return self.options.refresh and any(list_deleted_seeds(directory, read_manifest(directory)))
 
     @property
     def is_dead_end(self) -> bool:

@@ -163,6 +163,6 @@ def open_hosts(cluster: Cluster, options: Options) -> Iterator[SshHosts]:
 
 
 def print_rebuild() -> None:
-    """Print how to rebuild the seeds after the members have changed."""
-    print_message("Next: rebuild the seeds, so that new machines get the same changes:")
+    """Print how to update the build after the members have changed."""
+    print_message("Next: update the clients' files, and any seeds that you have kept:")
     print_message(f"  {REBUILD}")

@@ -200,7 +200,7 @@ def list_users(spec: Spec, pki: Pki) -> dict[str, EtcdUser]:
         user = users.get(client.user, EtcdUser(name=client.user))
         if client.has_password and client.user not in pki.passwords:
             message = "its password is not in the store yet"
-            hint = "run `imagegen build SPEC --force`, which creates and saves it"
+            hint = "run `imagegen build SPEC --refresh`, which creates and saves it"
             raise ImagegenError(message, where=f"client {client.name}", hint=hint)
         permissions = dict(user.permissions)
         for grant in client.all_grants:
@@ -423,7 +423,7 @@ def _warn_of_unknown_clients(
         "For each client that is still in use, add an entry to `clients`, such as"
         " `{{name: NAME, common_name: "
     )
-    add += "{}, access: root}}`. Then run `imagegen build SPEC --force`"
+    add += "{}, access: root}}`. Then run `imagegen build SPEC --refresh`"
     yield create_warning(
         "clients",
         "the CA may have signed certificates that are not in the store. etcd will deny access "
@@ -503,8 +503,8 @@ def rotate_password(
         raise ImagegenError(
             f"{name} is not a client with a password",
             where=spec.cluster,
-            hint="add `password: true` to the client in the spec, then run `imagegen build SPEC` "
-            "and `imagegen auth apply SPEC`",
+            hint="add `password: true` to the client in the spec, then run `imagegen build SPEC"
+            " --refresh` and `imagegen auth apply SPEC`",
         )
     check_store(loaded, options.pki, options.now, who)
     with open_session(loaded, options) as session, _connect(spec, options.pki, who) as etcd:

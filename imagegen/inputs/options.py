@@ -69,6 +69,8 @@ class Options:
     ca_signer: str | None = None
     #: The choices of the last build that no longer apply: values of the option --forget.
     forget: tuple[str, ...] = ()
+    #: Whether a build replaces files without ``force``, but does not write deleted seeds again.
+    refresh: bool = False
 
     def __post_init__(self) -> None:
         if self.now.tzinfo is None:
@@ -83,6 +85,8 @@ class Options:
                 raise TypeError(f"{name} must be a tuple of names, such as ({value!r},)")
         for name in self.forget:
             Remembered(name)  # raises ValueError for an unknown value
+        if self.refresh and (self.new_cluster or self.replace_machines):
+            raise ValueError("refresh cannot be combined with new_cluster or replace_machines")
 
 
 def resolve_targets(spec: Spec, options: Options) -> tuple[str, ...]:

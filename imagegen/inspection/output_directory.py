@@ -287,7 +287,7 @@ def _check_files(directory: Path, files: Mapping[str, Any]) -> Iterator[Problem]
         if hashlib.sha256(data).hexdigest() != expected["sha256"]:
             hint = (
                 "edit the spec or a template instead of this file, then run `imagegen build SPEC"
-                " --force`"
+                " --refresh`"
             )
             yield make_error(path, "was changed after the build", hint)
 

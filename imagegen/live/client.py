@@ -161,8 +161,8 @@ class Caller:
             raise ImagegenError(
                 f"cannot load these credentials: {error.strerror or error}",
                 where=f"{self.certificate}, {self.key}, {self.ca}",
-                hint="if a file is missing, run `imagegen build SPEC`; otherwise run `imagegen "
-                "check SPEC`",
+                hint="if a file is missing, run `imagegen build SPEC --refresh`; otherwise run"
+                " `imagegen check SPEC`",
             ) from None
         return context
 
@@ -242,6 +242,7 @@ def caller_as(user: str, password: bytes | None) -> CallerFactory:
         message = f"no client in the store has the common name {user}"
         hint = (
             "pass --password-file FILE, or add the client to the spec and run: imagegen build SPEC"
+            " --refresh"
         )
         raise ImagegenError(message, where=str(store / CLIENTS), hint=hint)
 

@@ -58,8 +58,8 @@ class ExpectedCluster:
         """Create the expected state from a store that was already read."""
         if stored.pki.client is None:
             hint = (
-                "run `imagegen build SPEC` to create the certificate, or pass another directory"
-                " with --pki DIR"
+                "run `imagegen build SPEC --refresh` to create the certificate, or pass another"
+                " directory with --pki DIR"
             )
             message = "has no client certificate for this cluster"
             raise ImagegenError(message, where=str(store), hint=hint)

@@ -26,6 +26,7 @@ from imagegen.output.artifacts import FileChanges, warn_of_exposed_output
 from imagegen.output.changes import Change, ChangeEffect
 from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
+from imagegen.output.deleted_seeds import omit_deleted_seeds
 from imagegen.output.existing_machines import check_existing_machines
 from imagegen.output.manifest import read_manifest
 from imagegen.output.new_seeds import NewSeed, list_seeds, note_running_members
@@ -135,7 +136,7 @@ def open_for_build(loaded: LoadedSpec, options: Options) -> AbstractContextManag
     """Open a session that may create the store."""
     if Store(options.pki, loaded.spec.cluster).is_empty:  # do not leave its directory behind
         raise_errors(check_exposed_keys(loaded.spec, options, Choices()))
-        if not options.existing_store:
+        if not (options.existing_store or options.refresh):
             raise_errors(loaded.missing_secrets)
     return open_session(loaded, options, may_create=True)
 
@@ -203,7 +204,7 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
         raise ImagegenError(
             "this build needs new keys, certificates or IDs, which --frozen-store does not allow",
             where=str(session.store.path),
-            hint="Run `imagegen build SPEC --force` where the store is saved afterwards",
+            hint="Run `imagegen build SPEC --refresh` where the store is saved afterwards",
             kind="frozen-store",
         )
     check_choices(session, [member.name for member in select_members(prepared.cluster, session)])
@@ -212,6 +213,8 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
     files, build = assemble_output(prepared, packaged, previous, session)
     # If an empty cluster may replace the old one, its files may also replace the old files.
     files = replace(files, force=options.force or (options.new_cluster and not options.start))
+    if options.refresh:
+        files = replace(omit_deleted_seeds(files, packaged.artifacts, previous), force=True)
     seeds = list_seeds(session, prepared, packaged, keeps_machines=keeps_machines)
     received = {seed.member_id: seed.received for seed in seeds}
     problems = (

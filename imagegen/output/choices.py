@@ -140,7 +140,7 @@ def choose_templates(loaded: LoadedSpec, options: Options, last: LastBuild) -> C
             str(directory),
             "is missing, so imagegen is using the store's copy of your templates",
             "Pass the new location of the templates with --templates DIR. To return to the"
-            " built-in templates, run: imagegen build SPEC --forget templates --force",
+            " built-in templates, run: imagegen build SPEC --forget templates --refresh",
         )
         templates = Templates.from_texts(last.templates.files)
         return ChosenTemplates(templates=templates, copy=last.templates, problems=(warning,))

@@ -20,7 +20,7 @@ from imagegen.pki.model import Credential, Pki
 from imagegen.pki.pem import describe_certificate
 from imagegen.specification.model import Spec
 
-HINT = "delete this file, then run `imagegen build SPEC --force`"
+HINT = "delete this file, then run `imagegen build SPEC --refresh`"
 
 
 def describe_member(

@@ -72,7 +72,7 @@ def check_store_may_be_created(store: Store, options: Options, loaded: LoadedSpe
         check_not_renamed(
             loaded.spec, store, partial(_is_separate, loaded.path, options.now), for_build=True
         )
-    if options.existing_store:
+    if options.existing_store or options.refresh:
         store.load_existing()
     if built and not options.new_cluster:
         message = f"was built earlier, but its store is missing from {store.path}"

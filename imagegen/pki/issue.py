@@ -41,7 +41,7 @@ from imagegen.specification.model import PkiSpec
 
 #: The kinds of errors that a build gets past by signing again, or only with new CAs.
 NEEDS_REISSUE, NEEDS_NEW_CAS = "needs-reissue", "needs-new-cas"
-SAVE_HINT = "run `imagegen build SPEC --force`, which creates and saves what is missing"
+SAVE_HINT = "run `imagegen build SPEC --refresh`, which creates and saves what is missing"
 
 
 @frozen

@@ -66,7 +66,7 @@ def catch_up(
 Next:
   1. Find the differences that remain, and repair them with the commands that this prints:
        imagegen diff SPEC --ssh
-  2. Rebuild the seeds:
+  2. Update the clients' files, and any seeds that you have kept:
        {REBUILD}
   3. Give this store to everyone who maintains the cluster, and back it up.""")
 

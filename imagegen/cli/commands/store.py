@@ -112,7 +112,7 @@ def use(
         undo = f"imagegen store use {result.previous_generation} SPEC"
         print_message(f"To undo this: {undo}")
     print_message("Check the cluster: imagegen status SPEC")
-    print_message(f"Then rebuild the seeds: {REBUILD}")
+    print_message(f"Then update the clients' files, and any seeds that you have kept: {REBUILD}")
 
 
 def backup(

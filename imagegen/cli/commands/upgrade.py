@@ -115,7 +115,7 @@ def _print_next_steps(plan: UpgradePlan) -> None:
     if plan.cluster.spec.install.mode == "bundle":
         bundle = (
             f"\n     Before you run the script, attach the member's new seed or {BUNDLE_DISC}."
-            f"\n     To build these files: {REBUILD}"
+            "\n     To build these files: imagegen build SPEC --force"
         )
     print_message(f"""wrote {plan.directory}
 
@@ -129,5 +129,5 @@ Next:
      If the new version does not start, the script restores the old one. If the script is
      interrupted, run it again. To go back to the previous version, run `sh apply.sh back`.
      This works within a minor version, or while at least one member runs the older one.
-  3. Rebuild the seeds, so that new machines get the same version:
+  3. Record the new version, also in any seeds that you have kept:
        {REBUILD}""")

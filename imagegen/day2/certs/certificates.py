@@ -138,7 +138,7 @@ def _read_built_serials(directory: Path) -> Mapping[tuple[str, str], set[int]]:
     """Return the serial numbers in the output of a build, by role and owner."""
     manifest = read_manifest(directory)
     if manifest is None:
-        hint = "Run `imagegen build SPEC`"
+        hint = "Run `imagegen build SPEC --refresh`"
         raise ImagegenError(
             "does not contain build output for this cluster", where=str(directory), hint=hint
         )
@@ -155,7 +155,7 @@ def _read_built_serials(directory: Path) -> Mapping[tuple[str, str], set[int]]:
         )
     except (KeyError, TypeError, ValueError, OSError) as error:
         message = f"cannot read the build output: {error}"
-        hint = "Run `imagegen build SPEC --force`"
+        hint = "Run `imagegen build SPEC --refresh`"
         raise ImagegenError(message, where=str(directory), hint=hint) from None
     serials = {certificate.serial_number for certificate in authorities}
     for name in (ONE_CA, CLIENT_CA):

@@ -310,7 +310,7 @@ def renew_authorities(
         expiry, hint = _get_signer(authority).not_valid_after_utc, ""
         if own := imported.get(authority.name):  # its file may already have been renewed
             expiry = _get_signer(own).not_valid_after_utc
-            hint = "Set a new CA in pki.imports, then run `imagegen build SPEC --reissue --force`"
+            hint = "Set a new CA in pki.imports, then run `imagegen build SPEC --reissue --refresh`"
         elif request.members or request.clients:
             hint = "Renew all certificates together: run `imagegen certs renew SPEC`"
         if hint and expiry < now:
@@ -375,7 +375,7 @@ def _choose_owners(
             problems.append(Problem(where=f"--{kind}", what=message, hint=hint))
         elif (kind, name) in imported_owners:
             message = f"cannot renew the certificate of {name}, because it comes from pki.imports"
-            hint = "Set the new certificate in pki.imports, then run `imagegen build SPEC --force`"
+            hint = "Set the new certificate in pki.imports, then run `imagegen build SPEC --refresh`"
             problems.append(Problem(where=f"--{kind}", what=message, hint=hint))
     raise_errors(problems)
     return list(dict.fromkeys(requested)) or owners

@@ -269,7 +269,7 @@ def _replace_own_certificate(
             " reissue it because it comes from pki.imports",
             where=f"client {DEFAULT_CLIENT}",
             hint="Point pki.imports.client at a new certificate and run `imagegen build SPEC"
-            " --force`. Then revoke the old one with --certificate FILE",
+            " --refresh`. Then revoke the old one with --certificate FILE",
         )
     leaf, key = plan_client_leaves(cluster)[0], KEY_MAKERS[cluster.spec.pki.algorithm]()
     now = options.now.replace(microsecond=0)

@@ -72,7 +72,7 @@ def list_expected_alerts(years: Years) -> list[str]:
 def follow_hints(years: Years, hints: str) -> None:
     if "certs renew SPEC" in hints:
         years.run_scripts("".join(name for name, member in years.members.items() if member.is_on))
-    if "imagegen build SPEC --force" in hints:
+    if "imagegen build SPEC --refresh" in hints:
         years.hand_out()
 
 
