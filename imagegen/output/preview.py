@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from imagegen.base.problems import Problem, create_note
@@ -11,20 +11,16 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity
 from imagegen.documents.contents import Sources
 from imagegen.documents.node_documents import NodeDocuments
+from imagegen.output.hidden_secrets import PEM_BLOCK, hide_unless_from_site, render_without_secrets
 from imagegen.output.kept_networks import keep_networks
 from imagegen.output.session import Session
-from imagegen.output.site_secrets import PLACEHOLDER, URL_LOGIN, hide_secrets, list_private_files
+from imagegen.output.site_secrets import list_private_files
 from imagegen.pki.issue import issue_pki
 from imagegen.specification.model import Spec
 
-#: Each pattern matches what precedes a secret, and then the secret.
-_PEM = r"(-----BEGIN [A-Z ]*{}-----\s*)[\w+/=\\][\w+/=\s\\:,-]*?(?=\s*-----END )"
-_PRIVATE_KEY = re.compile(_PEM.format("PRIVATE KEY"))
-#: These are hidden unless the site has written them.
-_OWN_TEXTS = (
-    re.compile(_PEM.format("(?:CERTIFICATE|PUBLIC KEY)")),
-    URL_LOGIN,
-)
+PLACEHOLDER = "PLACEHOLDER"
+#: These are not secret, but a preview has only temporary ones.
+_PUBLIC_BLOCK = re.compile(PEM_BLOCK.format("(?:CERTIFICATE|PUBLIC KEY)"))
 _KEY_WARNING = re.compile(r"^# Contains private keys.*\n", re.MULTILINE)
 _HEADER = "#cloud-config\n"
 _PREVIEW_HEADER = f"{_HEADER}# A preview with placeholders: it cannot be booted.\n"
@@ -33,18 +29,15 @@ _PREVIEW_HEADER = f"{_HEADER}# A preview with placeholders: it cannot be booted.
 def prepare_preview(session: Session, name: str) -> Sources:
     """Return the inputs of a first build, with placeholders and temporary keys."""
     spec, now = session.spec, session.options.now
-    site_config = hide_secrets(spec.extra_user_data)
     cluster = Cluster(
-        spec=replace(spec, extra_user_data=site_config),
+        spec=spec,
         identity=Identity(
             store_id=PLACEHOLDER,
             token=spec.token or PLACEHOLDER,
             created=now,
             stamps={name: (PLACEHOLDER,)},
         ),
-        backup_secrets=dict.fromkeys(
-            session.loaded.skip_missing_secrets().backup_secrets, f"{PLACEHOLDER}\n"
-        ),
+        backup_secrets=session.loaded.skip_missing_secrets().backup_secrets,
     )
     if session.existing:
         cluster = keep_networks(cluster, session.existing.record, session.last_build)
@@ -53,10 +46,12 @@ def prepare_preview(session: Session, name: str) -> Sources:
     return Sources(cluster=cluster, member=member, pki=pki, templates=session.templates)
 
 
-def format_preview(documents: NodeDocuments, name: str) -> bytes:
-    """Return one of the documents from those inputs, without its keys. It cannot be booted."""
-    text, site_config = documents.files()[name].decode(), documents.cluster.spec.extra_user_data
-    return _mark_as_preview(_hide_own_secrets(text, str(site_config))).encode()
+def render_preview(sources: Sources, render: Callable[[Sources], NodeDocuments]) -> NodeDocuments:
+    """Render the documents from those inputs, without their secrets. They cannot be booted."""
+    documents = render_without_secrets(sources, render, PLACEHOLDER)
+    site_text = str(documents.cluster.spec.extra_user_data)
+    user_data = hide_unless_from_site(_PUBLIC_BLOCK, documents.user_data, site_text, PLACEHOLDER)
+    return replace(documents, user_data=_mark_as_preview(user_data))
 
 
 def note_site_config(spec: Spec) -> Iterator[Problem]:
@@ -71,17 +66,6 @@ def note_site_config(spec: Spec) -> Iterator[Problem]:
             " is printed as written",
             "Check your commands, scripts and files for secrets before you share the preview",
         )
-
-
-def _hide_own_secrets(text: str, site_text: str) -> str:
-    def hide_unless_from_site(match: re.Match[str]) -> str:
-        if all(word in site_text for word in match[0].split()):
-            return match[0]
-        return match[1] + PLACEHOLDER
-
-    for pattern in _OWN_TEXTS:
-        text = pattern.sub(hide_unless_from_site, text)
-    return _PRIVATE_KEY.sub(rf"\1{PLACEHOLDER}", text)
 
 
 def _mark_as_preview(text: str) -> str:

@@ -9,7 +9,6 @@ from typing import Any
 
 from imagegen.specification.cloud_config.parts import SCRIPTS
 
-PLACEHOLDER = "PLACEHOLDER"
 #: cloud-init's fields for passwords and keys. Positions in lists are not part of these paths.
 _SECRET_FIELDS = (
     "chef.validation_cert",
@@ -46,38 +45,38 @@ _PARTLY_SECRET_FIELDS = {
 
 
 def list_private_files(config: Mapping[str, Any]) -> list[str]:
-    """Return the paths of the files whose content :func:`hide_secrets` hides."""
+    """Return the paths of the files whose content :func:`hide_site_secrets` hides."""
     files = config.get("write_files") or ()
     return list(dict.fromkeys(file["path"] for file in files if _is_private(file)))
 
 
-def hide_secrets(config: Mapping[str, Any]) -> dict[str, Any]:
+def hide_site_secrets(config: Mapping[str, Any], placeholder: str) -> dict[str, Any]:
     """Return a cloud-config with placeholders for the secrets."""
-    hidden: dict[str, Any] = _hide_fields(config, ())
+    hidden: dict[str, Any] = _hide_fields(config, (), placeholder)
     private = list_private_files(config)
     for file in hidden.get("write_files") or ():
         if file["path"] in private:  # also an entry that appends to such a file
-            file["content"] = PLACEHOLDER
+            file["content"] = placeholder
             file.pop("source", None)
     return hidden
 
 
-def _hide_fields(value: Any, path: tuple[str, ...]) -> Any:
+def _hide_fields(value: Any, path: tuple[str, ...], placeholder: str) -> Any:
     if isinstance(value, list | tuple):
-        return [_hide_fields(item, path) for item in value]
+        return [_hide_fields(item, path, placeholder) for item in value]
     if isinstance(value, Mapping):
-        return {key: _hide_fields(item, (*path, str(key))) for key, item in value.items()}
-    return _hide_value(value, ".".join(path))
+        return {key: _hide_fields(item, (*path, str(key)), placeholder) for key, item in value.items()}
+    return _hide_value(value, ".".join(path), placeholder)
 
 
-def _hide_value(value: object, field: str) -> object:
+def _hide_value(value: object, field: str, placeholder: str) -> object:
     if value is None or isinstance(value, bool):  # such as `lock_passwd`
         return value
     if any(fnmatchcase(field, pattern) for pattern in _SECRET_FIELDS):
-        return PLACEHOLDER
+        return placeholder
     for pattern, secret in _PARTLY_SECRET_FIELDS.items():
         if isinstance(value, str) and fnmatchcase(field, pattern):
-            return secret.sub(rf"\1{PLACEHOLDER}", value)
+            return secret.sub(rf"\1{placeholder}", value)
     return value
 
 
