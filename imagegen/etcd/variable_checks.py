@@ -158,7 +158,7 @@ def _check_gates(value: str, setting: VariableRule) -> Mismatch:
 def _check_listen_urls(value: str, setting: VariableRule) -> Mismatch:
     urls = [(scheme, is_loopback(host)) for scheme, host, _ in split_urls(value)]
     if setting.kind == "listen" and ("http", False) in urls:
-        return "https URLs (http is allowed only on loopback)", "use https, or 127.0.0.1"
+        return "https URLs (http is allowed only on loopback)", "use https"
     if any(is_local is None for _, is_local in urls):
         return (
             "URLs with IP addresses",

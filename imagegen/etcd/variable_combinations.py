@@ -293,6 +293,17 @@ def _warn_of_risks(settings: Variables, _version: Version) -> Iterator[Finding]:
         )
 
 
+def _warn_of_open_port(settings: Variables, _version: Version) -> Iterator[Finding]:
+    name = "ETCD_LISTEN_CLIENT_HTTP_URLS"
+    if any(scheme == "http" for scheme, _host, _port in split_urls(settings.get(name, ""))):
+        yield (
+            (name,),
+            "serves etcd's API without TLS, so every user and program on the member can use it"
+            " without a certificate",
+            "use https",
+        )
+
+
 def _warn_of_deprecation(settings: Variables, version: Version) -> Iterator[Finding]:
     for name in settings:
         setting = SETTINGS[name]
@@ -313,5 +324,5 @@ _COMBINATIONS: Mapping[Severity, tuple[Callable[[Variables, Version], Iterator[F
         _check_logs,
         _check_addresses,
     ),
-    Severity.WARNING: (_warn_of_risks, _warn_of_deprecation),
+    Severity.WARNING: (_warn_of_risks, _warn_of_open_port, _warn_of_deprecation),
 }

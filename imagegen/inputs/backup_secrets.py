@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import re
+import stat
 from collections.abc import Iterator
 from pathlib import Path
+from shlex import quote
 from typing import NamedTuple
 
 from imagegen.base.files import read_small_text
-from imagegen.base.problems import Problem, Severity
+from imagegen.base.problems import Problem, Severity, create_doubt
 from imagegen.specification.model import Spec
 
 #: How to create each file, by its setting.
 _HINTS = {
-    "password_file": "write a password to this file, such as the output of `openssl rand -hex 32`",
-    "environment_file": "write lines such as AWS_ACCESS_KEY_ID=...",
+    "password_file": "create a password: (umask 077; openssl rand -hex 32 >FILE)",
+    "environment_file": "create this file with mode 0600, and lines such as AWS_ACCESS_KEY_ID=...",
     "ca_file": "save the backup server's CA certificate in this file",
     "ssh_key_file": "create a key without a passphrase: ssh-keygen -t ed25519 -N '' -f FILE",
 }
+_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*(?:-----END CERTIFICATE-----)?")
 _NAME = r"[A-Za-z_][A-Za-z0-9_]*"
 #: What a shell accepts in such a file, and systemd would read in another way. The group stays.
 _SHELL_ONLY = (
@@ -52,6 +55,7 @@ def read_backup_secrets(spec: Spec, folder: Path) -> BackupSecrets:
         try:
             if text := read_small_text(folder / name).strip():
                 contents[setting] = f"{text}\n"
+                problems += _check_mode(setting, name, folder)
                 continue
         except (OSError, ValueError) as error:
             message = f"cannot read {name}: {getattr(error, 'strerror', 'it is not a text file')}"
@@ -59,12 +63,40 @@ def read_backup_secrets(spec: Spec, folder: Path) -> BackupSecrets:
     if text := contents.get("environment_file", ""):
         contents["environment_file"] = correct_environment(text)
         problems += check_environment(contents["environment_file"])
-    if (ca := contents.get("ca_file")) and "-----BEGIN CERTIFICATE-----" not in ca:
-        hint = "convert it: openssl x509 -inform DER -in FILE"
-        problems.append(
-            Problem(where="backup.ca_file", what="is not a certificate in PEM", hint=hint)
-        )
+    if text := contents.get("ca_file", ""):
+        contents["ca_file"] = _select_certificates(text)
+        problems += _check_ca_file(text)
     return BackupSecrets(contents, problems, missing)
+
+
+def _check_mode(setting: str, name: str, folder: Path) -> Iterator[Problem]:
+    mode = stat.S_IMODE((folder / name).stat().st_mode)
+    if mode & (stat.S_IRGRP | stat.S_IROTH) and setting != "ca_file":
+        message = f"other users can read {name} (mode {mode:04o})"
+        hint = f"run: chmod 600 {quote(str(folder / name))}"
+        yield create_doubt(f"backup.{setting}", message, hint, kind="readable-secret")
+
+
+def _select_certificates(text: str) -> str:
+    """Return a PEM file without its other parts. A file that has none stays as it is."""
+    if not _CERTIFICATE.sub("", text).strip():
+        return text
+    return "".join(f"{certificate}\n" for certificate in _CERTIFICATE.findall(text))
+
+
+def _check_ca_file(text: str) -> Iterator[Problem]:
+    if not _CERTIFICATE.search(text):
+        hint = "convert it: openssl x509 -inform DER -in FILE"
+        yield Problem(where="backup.ca_file", what="is not a certificate in PEM", hint=hint)
+    elif "PRIVATE KEY-----" in text:
+        yield create_doubt(
+            "backup.ca_file",
+            "contains a private key. Members get only the certificates, but backups of the store"
+            " have the whole file",
+            "name a file without the key. If imagegen 0.10.0 or earlier has used this file, its"
+            " seeds and members have the key, so replace it",
+            kind="key-in-ca-file",
+        )
 
 
 def correct_environment(text: str) -> str:

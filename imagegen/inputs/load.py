@@ -41,6 +41,7 @@ from imagegen.inputs.backup_secrets import read_backup_secrets
 from imagegen.inputs.firewall import check_firewall
 from imagegen.inputs.options import Options
 from imagegen.inputs.pinned_files import check_bundle
+from imagegen.inputs.proxy_passwords import check_proxy_passwords
 from imagegen.inputs.site_rules import check_site_rules
 from imagegen.inputs.source_addresses import check_source_addresses
 from imagegen.inputs.watched_disks import check_watched_disks
@@ -238,6 +239,7 @@ def _load_text(
         *check_firewall(cluster),
         *check_source_addresses(cluster, imported),
         *check_watched_disks(spec),
+        *check_proxy_passwords(spec),
         *_check_source_keys(spec, now),
     ):
         reader.add_named_problem(problem)

@@ -65,7 +65,9 @@ def _hide_fields(value: Any, path: tuple[str, ...], placeholder: str) -> Any:
     if isinstance(value, list | tuple):
         return [_hide_fields(item, path, placeholder) for item in value]
     if isinstance(value, Mapping):
-        return {key: _hide_fields(item, (*path, str(key)), placeholder) for key, item in value.items()}
+        return {
+            key: _hide_fields(item, (*path, str(key)), placeholder) for key, item in value.items()
+        }
     return _hide_value(value, ".".join(path), placeholder)
 
 

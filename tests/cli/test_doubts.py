@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 
 import pytest
@@ -16,6 +17,11 @@ from tests.helpers.examples import read_example
 from tests.inputs.doubts import POLICY_ROUTE, format_members, list_doubts
 
 MEMBER = "address: 10.0.0.N"
+REPOSITORY = "repository: 'rest:https://backups.example.org/', password_file: p"
+PROXY = "'http://user:hunter2@proxy.example.org'"
+RELEASE = f"version: 3.6.16, sha256: {{amd64: {'ab' * 32}}}"
+CERTIFICATE = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
+KEY = "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----\n"
 #: A word of each doubt, and a spec that raises it.
 DOUBTS = {
     "extra_addresses": format_members(POLICY_ROUTE, "install: {mode: preinstalled}"),
@@ -28,22 +34,56 @@ DOUBTS = {
         MEMBER, "extra_user_data: {runcmd: [ufw allow from 10.9.0.0/24, ufw enable]}"
     ),
     "HOST/BUCKET": format_members(MEMBER, "backup: {repository: 's3://b/e', password_file: p}"),
+    "chmod 600": format_members(MEMBER, f"backup: {{{REPOSITORY}, environment_file: public}}"),
+    "a private key": format_members(MEMBER, f"backup: {{{REPOSITORY}, ca_file: both}}"),
+    "install.apt.proxy": format_members(MEMBER, f"install: {{apt: {{proxy: {PROXY}}}}}"),
+    "extra_user_data.apt.https_proxy": format_members(
+        MEMBER, f"extra_user_data: {{apt: {{https_proxy: {PROXY}}}}}"
+    ),
+    "install.release.proxy": format_members(
+        MEMBER, f"install: {{mode: release, release: {{{RELEASE}, proxy: {PROXY}}}}}"
+    ),
 }
+
+
+def write_spec(folder, text):
+    (folder / "c.yaml").write_text(text)
+    for name, mode, content in (
+        ("p", 0o600, "correct horse"),
+        ("public", 0o644, "AWS_SECRET_ACCESS_KEY=hunter2"),
+        ("both", 0o600, CERTIFICATE + KEY + CERTIFICATE),
+    ):
+        (folder / name).write_text(content)
+        (folder / name).chmod(mode)
 
 
 @pytest.mark.parametrize("word", DOUBTS)
 def test_the_build_warns_and_a_strict_check_passes(word, tmp_path):
-    (tmp_path / "c.yaml").write_text(DOUBTS[word])
-    (tmp_path / "p").touch(0o600)
-    (tmp_path / "p").write_text("correct horse")
+    write_spec(tmp_path, DOUBTS[word])
     check = Run("check", "--strict", "c.yaml", cwd=tmp_path)
     assert (check.status, word in check.err) == (0, True), check.err
     [result] = json.loads(Run("check", "--json", "c.yaml", cwd=tmp_path).out)
     assert {item["severity"] for item in result["problems"] if word in str(item)} == {"note"}
     build = Run("build", "c.yaml", cwd=tmp_path)
     assert build.status == 0
-    assert "warning: c.yaml:" in build.err
+    assert re.search(r"warning(\[.*\])?: c.yaml:", build.err)
     assert word in build.err
+    assert "hunter2" not in build.err + check.err
+
+
+def test_members_get_only_the_certificates_of_the_storage(tmp_path):
+    write_spec(tmp_path, DOUBTS["a private key"])
+    assert load_spec(tmp_path / "c.yaml", now=NOW).backup_secrets["ca_file"] == 2 * CERTIFICATE
+
+
+@pytest.mark.parametrize(("scheme", "status"), [("http", 1), ("https", 0)])
+def test_a_client_port_without_tls_is_more_than_a_doubt(scheme, status, tmp_path):
+    setting = f"ETCD_LISTEN_CLIENT_HTTP_URLS: '{scheme}://127.0.0.1:2383'"
+    install = f"install: {{mode: release, release: {{{RELEASE}}}}}"
+    write_spec(tmp_path, format_members(MEMBER, f"etcd: {{settings: {{{setting}}}}}\n{install}"))
+    assert Run("check", "--strict", "c.yaml", cwd=tmp_path).status == status
+    build = Run("build", "c.yaml", cwd=tmp_path)
+    assert (build.status, "without TLS" in build.err) == (0, bool(status))
 
 
 @pytest.mark.parametrize(

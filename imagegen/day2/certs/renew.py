@@ -375,7 +375,9 @@ def _choose_owners(
             problems.append(Problem(where=f"--{kind}", what=message, hint=hint))
         elif (kind, name) in imported_owners:
             message = f"cannot renew the certificate of {name}, because it comes from pki.imports"
-            hint = "Set the new certificate in pki.imports, then run `imagegen build SPEC --refresh`"
+            hint = (
+                "Set the new certificate in pki.imports, then run `imagegen build SPEC --refresh`"
+            )
             problems.append(Problem(where=f"--{kind}", what=message, hint=hint))
     raise_errors(problems)
     return list(dict.fromkeys(requested)) or owners
