@@ -46,3 +46,16 @@ def find_kinds_in_code() -> set[str]:
                 assert returned.value
                 kinds |= set(expand_kinds(returned.value))
     return kinds
+
+
+def find_warning_kinds() -> set[str]:
+    """Return the kinds that are created as warnings, or with a severity that varies.
+
+    This misses the findings that are converted from other problems.
+    """
+    kinds = {runs.KIND}
+    for path in (ROOT / "imagegen/live").rglob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.Call) and ast.unparse(node.func) in ("warning", "create"):
+                kinds |= set(expand_kinds(node.args[0]))
+    return kinds
