@@ -152,9 +152,12 @@ def open_rollout(
 
 
 @contextmanager
-def open_hosts(cluster: Cluster, options: Options) -> Iterator[SshHosts]:
+def open_hosts(
+    cluster: Cluster, options: Options, *, only_reads: bool = False
+) -> Iterator[SshHosts]:
     """Yield the connections on which programs run as root. They log in when they are needed."""
-    owner = describe_owner(os.environ.get("USER", str(os.getuid())), options.now)
+    user = os.environ.get("USER", str(os.getuid()))
+    owner = describe_owner(user, options.now, only_reads=only_reads)
     with (
         open_access(cluster.spec, options.pki) as access,
         SshHosts(cluster, access, owner=owner) as hosts,

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from imagegen.day2.rollout.plan import ScriptFolder
-from imagegen.day2.rollout.ssh import LOST
+from imagegen.day2.rollout.ssh import LOST, describe_owner
 from imagegen.day2.rollout.sudo import SudoPassword
 from imagegen.live.access.ssh_errors import NotUpError, SshError
+from tests.conftest import NOW
 from tests.harness.namespaces.ssh_server import ADDRESS, PASSWORD, Typist, open_access, open_hosts
 from tests.harness.namespaces.sshd import create_key
 from tests.helpers.quotations import not_prose
@@ -118,6 +119,14 @@ def test_only_one_run_at_a_time(ssh_config):
             second["a"].connect()
     with open_hosts() as third:
         third["a"].connect()
+
+
+def test_a_comparison_is_awaited(ssh_config):
+    reader = describe_owner("night", NOW, only_reads=True)
+    with open_hosts(owner=reader) as first, open_hosts() as second:
+        first["a"].connect()
+        second["a"].connect(lambda _: first["a"].close())
+        assert second["a"].run("true") == 0
 
 
 def test_a_script_survives_its_connection(ssh_server, ssh_config, tmp_path):
