@@ -172,7 +172,7 @@ def follow_recipe(operator, page: str, heading: str) -> list[int]:
     for program, *arguments in map(shlex.split, list_shell_lines(section)):
         if program == "git":
             git(operator.folder, *arguments)
-        elif program == "imagegen" and "|" not in arguments:  # boot-production runs the others
+        elif program == "imagegen":
             statuses.append(operator.try_imagegen(*arguments, typed="y\n").returncode)
     return statuses
 
@@ -201,6 +201,6 @@ def test_the_recipes_for_a_team_and_for_a_nightly_check(simulated, tmp_path):
     git(bob.folder, "pull", "--ff-only")
     edit(bob.path, "4GiB", "5GiB")
     assert follow_recipe(bob, "store", "A team with git") == [0]
-    assert check() == [0, 0, 0]
+    assert check() == [0, 0, 0, 0]
     edit(simulated["b"].server.locate("/etc/default/etcd"), str(5 << 30), str(1 << 30))
-    assert check() == [0, 2, 0]
+    assert check() == [0, 2, 0, 0]

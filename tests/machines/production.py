@@ -10,56 +10,35 @@ import yaml
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from tests.docs.pages import list_blocks, list_shell_lines, read, read_section, split_sections
-from tests.harness.virtual.container import INTERFACE
+from tests.docs.pages import list_shell_lines, read, split_sections
 from tests.harness.virtual.host import wait_for
 from tests.harness.virtual.network import end
 from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
 from tests.harness.writer import PREFIX, Writer
-from tests.helpers.command import append, edit
+from tests.helpers.command import edit
 from tests.helpers.git import commit_and_clone
 from tests.helpers.kinds import list_kinds
-from tests.helpers.s3_server import KEY_ID, SECRET
+from tests.helpers.s3_server import SECRET
 
 from .by_hand import by_hand
 from .drill import require
-from .production_site import ADDRESSES, S3, STEPS, ProductionSite
+from .production_site import ADDRESSES, ProductionSite
+from .production_steps import (
+    NIGHTLY_CHECK,
+    add_authentication,
+    go_into_production,
+    prepare,
+    replace_storage,
+    require_no_member_keys,
+)
 from .shared_machines import shared_machines
+from .stolen_member import stolen_member
 from .workstation import Workstation
 
 ETCDCTL = "cd out/demo/client; set -a; . ./etcdctl.env; etcdctl"
 READ_PRIORITIES = (
     "pid=$(pidof etcd); ps -o nice= $pid; ionice -p $pid; cat /proc/$pid/oom_score_adj"
 )
-NEW_SECRET = "another+secret"
-
-
-def _prepare(site: ProductionSite, first: Workstation, second: Workstation) -> None:
-    section = read_section("production", "Prepare for production")
-    commands = list(list_shell_lines(section))
-    first.type(*commands[:3])
-    credentials = dict(list_blocks(section))["ini"].replace("YOUR_ID", KEY_ID)
-    (first.folder / "restic.env").write_text(credentials.replace("YOUR_SECRET", SECRET))
-    shutil.copy(site.storage / "server.pem", first.folder / "s3-ca.pem")
-    marked = {
-        "FIRST_SSH_KEY": first.public_key,
-        "SECOND_SSH_KEY": second.public_key,
-        "s3.example.org": S3,
-        "# ca_file": "ca_file",
-        **{address: f"{address}, interface: {INTERFACE}" for address in ADDRESSES.values()},
-    }
-    for placeholder, value in marked.items():
-        edit(first.folder / "cluster.yaml", placeholder, value)
-    first.type(*commands[3:])
-    shutil.copy(first.home / "demo-store.tgz", second.home)
-
-
-def _go_into_production(site: ProductionSite, person: Workstation) -> None:
-    for name in ADDRESSES:
-        site.boot(person.output / "members" / name)
-    output = person.type(*list(list_shell_lines(STEPS))[:-3])
-    require("test restore of backup" in output, output)
-    site.install_monitoring(person)
 
 
 def _check_site(site: ProductionSite, person: Workstation) -> None:
@@ -83,13 +62,12 @@ def _try_nightly_check(site: ProductionSite, person: Workstation) -> None:
     clone = commit_and_clone(person.folder, person.home / "night")
     for secret in ("restic-password", "restic.env"):  # git does not have them
         shutil.copy(person.folder / secret, clone)
-    commands = list(list_shell_lines(read_section("maintenance", "A nightly check")))
 
     def check_failure(evidence: str) -> None:
-        done = person.try_typing(f"cd {clone}", *commands)
+        done = person.try_typing(f"cd {clone}", *NIGHTLY_CHECK)
         require(bool(done.returncode) and evidence in done.stdout[-1500:], done.stdout)
 
-    person.type(f"cd {clone}", *commands)
+    person.type(f"cd {clone}", *NIGHTLY_CHECK)
 
     machine = site.machines["demo-3"]
     machine.sh("""
@@ -136,14 +114,16 @@ def _take_over(site: ProductionSite, lost: Workstation, person: Workstation, fil
     person.type(reboot)  # ssh has used up the answers of the first terminal
     colleague.type(*(f"ssh debian@{address} sudo true" for address in ADDRESSES.values()))
     person.type(*list_shell_lines(keys))
+    require_no_member_keys(person)
     for step in re.split(r"(?m)^\d\. ", authorities)[1:]:
         person.type(*list_shell_lines(step))
+        require_no_member_keys(person)
         _hand_out(person, files)
         site.install_monitoring(person)
-    site.start_s3(NEW_SECRET)
-    edit(person.folder / "restic.env", SECRET, NEW_SECRET)
-    edit(spec, "/etcd-backups", "/etcd-backups-2")
-    person.type(*list_shell_lines(backups + last))
+    replace_storage(site, person)
+    for command in list_shell_lines(backups + last):
+        person.type(command)
+        require_no_member_keys(person)
 
 
 def _list_access(lost: Workstation) -> list[bool]:
@@ -211,8 +191,9 @@ def production(testbed: Testbed) -> str:
         site = ProductionSite(testbed, resources)
         site.start_s3(SECRET)
         site.boot_prometheus(first, second)
-        _prepare(site, first, second)
-        _go_into_production(site, first)
+        prepare(site, first, second)
+        go_into_production(site, first)
+        site.install_monitoring(first)
         _check_site(site, first)
         _replace_member(site, first)
         _check_site(site, first)
@@ -229,12 +210,10 @@ def no_false_alarm(testbed: Testbed) -> str:
         site = ProductionSite(testbed, resources)
         site.start_s3(SECRET)
         site.boot_prometheus(person)
-        _prepare(site, person, second)
-        spec = person.folder / "cluster.yaml"
-        edit(spec, "\nbackup:\n", "\nbackup:\n  client: backup\n")
-        append(spec, "  - {name: backup, access: root}\nauthentication: true\n")
-        person.type("imagegen build cluster.yaml --force")
-        _go_into_production(site, person)
+        prepare(site, person, second)
+        add_authentication(person)
+        go_into_production(site, person)
+        site.install_monitoring(person)
         person.type("imagegen auth apply cluster.yaml --ssh")
         site.check_monitoring()
         for change in ("certs rotate-ca cluster.yaml --peer", "reboot cluster.yaml"):
@@ -263,6 +242,7 @@ def priorities(testbed: Testbed) -> str:
 PRODUCTION = {
     "production": production,
     "no-false-alarm": no_false_alarm,
+    "stolen-member": stolen_member,
     "priorities": priorities,
     "shared-machines": shared_machines,
     "by-hand": by_hand,

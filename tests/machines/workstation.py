@@ -27,6 +27,9 @@ class Workstation:
             "restic": require_program("restic-0.18"),
         }.items():
             self.install(program, command)
+        # Like ssh, ssh-keygen would take root's list of known hosts instead of the one in $HOME.
+        choose_list = f'[ "$1" != -R ] || set -- "$@" -f {self._programs}/known-hosts'
+        self.install("ssh-keygen", f"sh -c '{choose_list}; exec /usr/bin/ssh-keygen \"$@\"' sh")
 
     def install(self, program: str, command: str) -> None:
         (self._programs / program).write_text(f'#!/bin/sh\nexec {command} "$@"\n')

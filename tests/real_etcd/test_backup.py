@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from tests.conftest import require_program
-from tests.docs.pages import list_shell_lines, read, split_sections
+from tests.docs.pages import read_section
 from tests.harness.namespaces.sshd import Ssh, create_key
 from tests.harness.waiting import eventually
 from tests.helpers.command import edit
@@ -241,8 +241,9 @@ def test_running_members_get_and_lose_backups(tmp_path: Path) -> None:
 
 
 def test_no_secret_of_a_stolen_seed_works_after_the_steps_of_the_page(tmp_path: Path) -> None:
-    section = split_sections(read(Path("docs/certificates.md")))["A stolen machine or seed"]
-    keys, backups = section.replace("NAME", "small-1").split("### The secrets for backups")
+    keys = read_section("certificates", "2. Replace and revoke the member's keys")
+    client = read_section("certificates", "3. Replace the secrets for backups")
+    backups = read_section("lost-workstation", "6. Replace the backups' secrets")
     backup = BACKUP.replace("REPOSITORY", SERVER)
     with running(f"clients: [{{name: backup}}]\n{backup}  client: backup\n", tmp_path) as cluster:
         Ssh(cluster, tmp_path / "ssh")
@@ -265,11 +266,10 @@ def test_no_secret_of_a_stolen_seed_works_after_the_steps_of_the_page(tmp_path: 
             return [not done.returncode for done in (*results, cluster.operator.run(*reading))]
 
         assert list_successes(SERVER) == [True, False, True, True]
-        renew, revoke, build = list_shell_lines(keys)
-        warnings = typist.type(f"{renew} --ssh", f"{revoke} --ssh", build)
+        warnings = typist.follow(keys.replace("demo-1", "small-1"))
         assert "backup.client" in warnings
         assert "warning: backup: " in warnings
         edit(tmp_path / "cluster.yaml", SERVER, f"{SERVER}new/")
-        assert "saved a backup" in typist.follow(backups)
+        assert "saved a backup" in typist.follow(client + backups)
         assert list_successes(f"{SERVER}new/") == [False] * 4
         assert "small-" in typist.type("imagegen backup list cluster.yaml")

@@ -344,8 +344,8 @@ def _list_shared_secrets(spec: Spec) -> Iterator[Problem]:
         )
     if spec.backup and (client := spec.backup.client):
         remedy = (
-            f"run `imagegen certs revoke SPEC --client {client}`, then rebuild and apply the"
-            " change to the members"
+            f"run `imagegen certs revoke SPEC --client {client}`, then build with --refresh, and"
+            " apply the change to the members"
         )
         yield warn(
             "backup.client", f"the key of client {client}, which gives write access to etcd", remedy

@@ -73,9 +73,10 @@ def follow_steps(testbed: Testbed) -> str:
 
 
 def _replace_keys(cluster: ContainerCluster, delivery: list[str]) -> None:
-    renew, revoke, *_ = list_shell_lines(read_section("certificates", "A stolen machine or seed"))
+    steps = read_section("certificates", "2. Replace and revoke the member's keys")
+    renew, revoke, _ = list_shell_lines(steps)
     for command, folder in ((renew, "/renew/"), (revoke, "/revoke/")):
-        cluster.sh(command.replace("NAME", "demo-1"))
+        cluster.sh(command.removesuffix(" --ssh"))
         cluster.sh("\n".join(delivery).replace("/apply/", folder))
     cluster.wait_until_healthy()
 

@@ -1,0 +1,65 @@
+"""The steps of docs/production.md that lead to a running cluster, and the nightly check."""
+
+import shutil
+
+from imagegen.output.key_files import find_key_files
+from tests.docs.pages import list_blocks, list_shell_lines, read_section
+from tests.harness.virtual.container import INTERFACE
+from tests.helpers.command import append, edit, tree
+from tests.helpers.s3_server import KEY_ID, SECRET
+
+from .drill import require
+from .production_site import ADDRESSES, S3, STEPS, ProductionSite
+from .workstation import Workstation
+
+NIGHTLY_CHECK = tuple(list_shell_lines(read_section("maintenance", "A nightly check")))
+NEW_SECRET = "another+secret"
+
+
+def prepare(site: ProductionSite, first: Workstation, second: Workstation) -> None:
+    section = read_section("production", "Prepare for production")
+    commands = list(list_shell_lines(section))
+    first.type(*commands[:3])
+    credentials = dict(list_blocks(section))["ini"].replace("YOUR_ID", KEY_ID)
+    (first.folder / "restic.env").write_text(credentials.replace("YOUR_SECRET", SECRET))
+    shutil.copy(site.storage / "server.pem", first.folder / "s3-ca.pem")
+    marked = {
+        "FIRST_SSH_KEY": first.public_key,
+        "SECOND_SSH_KEY": second.public_key,
+        "s3.example.org": S3,
+        "# ca_file": "ca_file",
+        **{address: f"{address}, interface: {INTERFACE}" for address in ADDRESSES.values()},
+    }
+    for placeholder, value in marked.items():
+        edit(first.folder / "cluster.yaml", placeholder, value)
+    first.type(*commands[3:])
+    shutil.copy(first.home / "demo-store.tgz", second.home)
+
+
+def go_into_production(site: ProductionSite, person: Workstation) -> None:
+    for name in ADDRESSES:
+        site.boot(person.output / "members" / name)
+    output = person.type(*list(list_shell_lines(STEPS))[:-3])
+    require("test restore of backup" in output, output)
+
+
+def add_authentication(person: Workstation) -> None:
+    """Change the spec before the first boot, and build."""
+    spec = person.folder / "cluster.yaml"
+    edit(spec, "\nbackup:\n", "\nbackup:\n  client: backup\n")
+    append(spec, "  - {name: backup, access: root}\nauthentication: true\n")
+    person.type("imagegen build cluster.yaml --force")
+
+
+def replace_storage(site: ProductionSite, person: Workstation) -> None:
+    """Take the steps for the backups' secrets that are not commands."""
+    site.start_s3(NEW_SECRET)
+    edit(person.folder / "restic.env", SECRET, NEW_SECRET)
+    edit(person.folder / "cluster.yaml", "/etcd-backups", "/etcd-backups-2")
+
+
+def require_no_member_keys(person: Workstation) -> None:
+    """Check that only the folders for clients have private keys."""
+    names = find_key_files(person.output, tree(person.output))
+    others = [name for name in names if not name.startswith(("client/", "monitoring/"))]
+    require(not others, f"private keys are back in the output: {others}")
