@@ -12,9 +12,9 @@ import difflib
 import json
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, replace
+from dataclasses import replace
 from enum import StrEnum
-from typing import Any
+from typing import Any, NamedTuple
 
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
@@ -62,6 +62,25 @@ class ChangeEffect(StrEnum):
     )
 
 
+class SeedPart(StrEnum):
+    """A mapping in a seed. Each value begins the label of a change."""
+
+    META_DATA = "meta-data"
+    USER_DATA = "user-data"
+    FIRST_BOOT = "first boot's"
+
+
+class SeedKey(NamedTuple):
+    """A key of such a mapping."""
+
+    part: SeedPart
+    name: str
+
+
+BOOTCMD, RUNCMD = SeedKey(SeedPart.USER_DATA, "bootcmd"), SeedKey(SeedPart.USER_DATA, "runcmd")
+INSTALL = SeedKey(SeedPart.FIRST_BOOT, "install")
+
+
 @frozen
 class Change:
     """A difference, without secrets. If one side does not exist, its text is empty."""
@@ -71,10 +90,18 @@ class Change:
     before: str
     after: str
     effect: ChangeEffect
+    #: None if ``what`` is the name of a file, a document or a setting.
+    _key: SeedKey | None = None
 
     def to_json(self) -> dict[str, str]:
         """Return the change as ``diff --json`` prints it."""
-        return asdict(self) | {"effect": self.effect.name.lower().replace("_", "-")}
+        texts = {name: getattr(self, name) for name in ("member", "what", "before", "after")}
+        return texts | {"effect": self.effect.name.lower().replace("_", "-")}
+
+
+def get_subject(change: Change) -> SeedKey | str:
+    """Return what has changed: a key, or the name of a file, a document or a setting."""
+    return change._key or change.what
 
 
 #: Settings that etcd reads only if its data directory is empty.
@@ -89,7 +116,7 @@ SETTING_EFFECTS = {
 #: What changes with the source of etcd.
 _INSTALLATION = (
     *(guest.INSTALL_SCRIPT, guest.ETCD_UNIT, guest.ETCD_DROPIN, guest.PURGE_GUARD),
-    *("first boot's install", "user-data bootcmd"),
+    *(INSTALL, BOOTCMD),
 )
 
 
@@ -116,15 +143,19 @@ def _identify_release(seed: SeedSummary) -> tuple[bool, str | None]:
 
 
 def _assign_to_upgrade(change: Change) -> Change:
-    return replace(change, effect=ChangeEffect.UPGRADE) if change.what in _INSTALLATION else change
+    if get_subject(change) in _INSTALLATION:
+        return replace(change, effect=ChangeEffect.UPGRADE)
+    return change
 
 
 def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iterator[Change]:
     ignored, key_effects = ChangeEffect.IGNORED, {"instance-id": ChangeEffect.FIRST_BOOT}
-    yield from _compare_values("meta-data ", old.meta_data, new.meta_data, ignored, key_effects)
+    yield from _compare_values(
+        SeedPart.META_DATA, old.meta_data, new.meta_data, ignored, key_effects
+    )
     if load_trusted_yaml(old.network_config) != load_trusted_yaml(new.network_config):
         yield from _compare_texts("network-config", old.network_config, new.network_config, ignored)
-    yield from _compare_values("user-data ", old.user_data, new.user_data, ignored)
+    yield from _compare_values(SeedPart.USER_DATA, old.user_data, new.user_data, ignored)
     # These two files only follow from the other changes.
     for path in sorted((old.files.keys() | new.files.keys()) - {guest.STAMP, guest.SEED_SCRIPT}):
         before, after = old.files.get(path, ""), new.files.get(path, "")
@@ -141,7 +172,7 @@ def _get_attributes(seed: SeedSummary, path: str) -> str:
 
 def compare_settings(name: str, old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[Change]:
     """Compare two versions of a member's settings."""
-    changes = _compare_values("", old, new, ChangeEffect.RESTART, SETTING_EFFECTS)
+    changes = _compare_values(None, old, new, ChangeEffect.RESTART, SETTING_EFFECTS)
     return (replace(change, member=name) for change in changes)
 
 
@@ -161,17 +192,20 @@ def _create_change(what: str, before: str, after: str, effect: ChangeEffect) -> 
 
 
 def _compare_values(
-    prefix: str,
+    part: SeedPart | None,
     old: Mapping[str, Any],
     new: Mapping[str, Any],
     effect: ChangeEffect,
     key_effects: Mapping[str, ChangeEffect] = {},
 ) -> Iterator[Change]:
-    """Compare two mappings. ``key_effects`` overrides ``effect`` for some keys."""
+    """Compare a seed's part, or settings. ``key_effects`` overrides ``effect`` for some keys."""
     for key in sorted(old.keys() | new.keys()):
         if old.get(key) != new.get(key):
             before, after = (_format_value(values.get(key, "")) for values in (old, new))
-            yield _create_change(f"{prefix}{key}", before, after, key_effects.get(key, effect))
+            change = _create_change(key, before, after, key_effects.get(key, effect))
+            if part:
+                change = replace(change, what=f"{part} {key}", _key=SeedKey(part, key))
+            yield change
 
 
 def _format_value(value: object) -> str:
@@ -206,7 +240,7 @@ def _compare_file(cluster: Cluster, path: str, before: str, after: str) -> Itera
         old, new = (
             _parse_json(text) | {"files": None, "data_marks": None} for text in (before, after)
         )
-        yield from _compare_values("first boot's ", old, new, ChangeEffect.IGNORED)
+        yield from _compare_values(SeedPart.FIRST_BOOT, old, new, ChangeEffect.IGNORED)
     else:
         file = next((file for file in list_member_files(cluster) if file.path == path), None)
         yield from _compare_texts(path, before, after, _describe_effect(file))
