@@ -25,12 +25,9 @@ from imagegen.base.problems import (
 )
 from imagegen.documents.backup_files import GET_FILE_BACK
 from imagegen.documents.template_faults import check_templates
-from imagegen.inputs.load import (
-    collect_notes,
-    load_spec,
-    suggest_production_settings,
-)
+from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options, resolve_targets
+from imagegen.inputs.spec_notes import collect_notes, suggest_production_settings
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.output_directory import check_output, is_output_directory
 from imagegen.inspection.seed.inspect import inspect_source

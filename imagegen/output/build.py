@@ -20,8 +20,9 @@ from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.plain_config import check_plain_support
 from imagegen.documents.template_faults import check_templates
-from imagegen.inputs.load import LoadedSpec, collect_notes
+from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
+from imagegen.inputs.spec_notes import collect_notes
 from imagegen.output.artifacts import FileChanges, warn_of_exposed_output
 from imagegen.output.changes import Change, ChangeEffect
 from imagegen.output.choices import check_exposed_keys
