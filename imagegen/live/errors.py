@@ -148,3 +148,8 @@ def classify_connection_error(
         cause = Cause.SILENT if isinstance(error, SilentError) else Cause.UNREACHABLE
         message = f"no answer within {timeout:g} s"
     return UnreachableError(message, where=url, cause=cause, certificate=certificate)
+
+
+def describe_error(error: Exception | None) -> str:
+    """Return the message of an error without its place and hint."""
+    return error.problems[0].what if isinstance(error, ImagegenError) else str(error or "")

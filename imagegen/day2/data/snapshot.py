@@ -17,8 +17,8 @@ from imagegen.etcd.destructive_advice import RESCUE
 from imagegen.etcd.ids import format_id
 from imagegen.inputs.snapshot import Snapshot, write_snapshot
 from imagegen.live.client import Caller, CallerFactory, create_caller
-from imagegen.live.cluster_state import ClusterState, describe_error
-from imagegen.live.errors import DeniedError
+from imagegen.live.cluster_state import ClusterState
+from imagegen.live.errors import DeniedError, describe_error
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.facts import Fact
 from imagegen.live.findings.data import describe_data

@@ -8,8 +8,7 @@ from shlex import quote
 from imagegen.cluster.identity import MemberAdopted
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
-from imagegen.live.cluster_state import describe_error
-from imagegen.live.errors import Cause, get_cause
+from imagegen.live.errors import Cause, describe_error, get_cause
 from imagegen.live.findings.certificates import warn_before_expiry
 from imagegen.live.findings.context import (
     RESTORE_QUORUM_FIRST,

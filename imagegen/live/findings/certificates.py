@@ -15,8 +15,7 @@ from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
 from imagegen.cluster.cluster import Member
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
-from imagegen.live.cluster_state import describe_error
-from imagegen.live.errors import Cause, get_cause
+from imagegen.live.errors import Cause, describe_error, get_cause
 from imagegen.live.findings.context import Finding, FindingContext, error, note, warning
 from imagegen.live.findings.trust import CHECK_STORE
 from imagegen.live.handshake import Chain
