@@ -42,7 +42,7 @@ NOT_EXTRA: Mapping[str, str] = {
 }
 #: The member's names replace the values of these keys.
 _NAME_KEYS = ("hostname", "fqdn")
-#: The values of the other keys that ask for what imagegen does anyway.
+#: Values of other keys that agree with imagegen's own, and are accepted.
 _AGREEING: Mapping[str, object] = {
     "preserve_hostname": False,
     "manage_etc_hosts": False,
