@@ -19,6 +19,8 @@ backup: {repository: "s3:https://s3.example.org/b", password_file: password, env
 def load(folder, text):
     (folder / "password").write_text("correct horse\n")
     (folder / "env").write_bytes(text.encode())
+    for name in ("password", "env"):
+        (folder / name).chmod(0o600)
     (folder / "cluster.yaml").write_text(SPEC)
     return load_spec(folder / "cluster.yaml", now=NOW)
 
@@ -40,7 +42,7 @@ def test_members_get_the_variables_that_the_operator_means(tmp_path, text):
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(
-    "line", ["A=secret # the key", "A=$(pass secret)", "A: secret", "set A=secret"]
+    "line", ["A=hunter2 # the key", "A=$(pass hunter2)", "A: hunter2", "set A=hunter2"]
 )
 def test_an_unclear_line_stops_seeds_but_not_a_running_cluster(tmp_path, line):
     load(tmp_path, "A=x\n")
@@ -51,5 +53,5 @@ def test_an_unclear_line_stops_seeds_but_not_a_running_cluster(tmp_path, line):
     )
     assert (refused.status, applied.status) == (1, 0)
     for run in (refused, applied):
-        assert run.err.count("backup.environment_file") == 1
-        assert "secret" not in run.err
+        assert run.err.count("backup.environment_file: systemd") == 1
+        assert "hunter2" not in run.err

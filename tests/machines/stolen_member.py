@@ -58,7 +58,8 @@ def _try_nightly_check(site: ProductionSite, person: Workstation) -> None:
     _check_at_night(person, status=2)
     person.type("imagegen auth apply cluster.yaml --ssh")
     _check_at_night(person)
-    edit(person.folder / "cluster.yaml", "name: app", "{name: app, grants: [{prefix: /app/}]}")
+    grant = "grants: [{prefix: /app/, access: readwrite}]"
+    edit(person.folder / "cluster.yaml", "name: app", f"{{name: app, {grant}}}")
     _check_at_night(person, status=2)
     person.type("imagegen auth apply cluster.yaml --ssh")
 

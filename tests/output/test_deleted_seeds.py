@@ -31,6 +31,7 @@ REFRESH = ("build", "cluster.yaml", "--refresh")
 ROTATE = ("certs", "rotate-ca", "cluster.yaml", *SSH)
 NO_CHANGE = ("diff", "cluster.yaml", "--exit-code", "--ignore-output")
 TERRAFORM = ("--target", "terraform", "--secrets", "external")
+EMBED = ("--secrets", "embed", "--allow-secrets-over-network")
 
 
 def delete_as_printed(cluster, output: str) -> None:
@@ -72,7 +73,7 @@ def test_it_equals_a_forced_build_and_the_printed_deletion(simulated, tmp_path, 
 
 
 def test_served_seeds_get_the_new_keys(simulated):
-    simulated.imagegen(*BUILD, "--target", "nocloud-dir")
+    simulated.imagegen(*BUILD, "--target", "nocloud-dir", "--seed-url", "https://seeds/", *EMBED)
     shutil.rmtree(simulated.output / "members")
     simulated.imagegen(*RENEW, "--new-keys", *SSH)
     simulated.imagegen(*REFRESH)
@@ -145,10 +146,13 @@ def test_a_step_that_needs_a_deleted_seed_names_the_build_that_writes_it(simulat
 
 def test_an_output_of_0_10_0_is_updated(tmp_path):
     refreshed, forced = (put_in_place("0.10.0", "separate", tmp_path / name) for name in "rf")
+    kept = tree(refreshed.output)
     for older, option in ((refreshed, "--refresh"), (forced, "--force")):
         run = Run("build", "cluster.yaml", option, "--now", str(FIXTURE_TIME), cwd=older.folder)
         assert run.status == 0, run.err
-    for name in filter(lambda name: name.startswith("members/"), forced.left_out):
+    deleted = {name for name in tree(forced.output) if name.startswith("members/")} - kept.keys()
+    assert deleted
+    for name in deleted:
         (forced.output / name).unlink()
     assert tree(refreshed.output) == tree(forced.output)
     assert tree(refreshed.store) == tree(forced.store)

@@ -57,6 +57,7 @@ def test_users_that_lose_access_are_named_first(
     assert applied == ([] if asks else [True])
 
 
+GRANT = "grants: [{prefix: /web/, access: read}]"
 PLAN = ("auth", "plan", "cluster.yaml")
 REFRESH = ("build", "cluster.yaml", "--refresh")
 
@@ -64,7 +65,7 @@ REFRESH = ("build", "cluster.yaml", "--refresh")
 def test_the_exit_code_counts_what_apply_would_change(authenticated):
     authenticated.etcd.users.granted["stranger"] = set()
     authenticated.imagegen(*PLAN, "--exit-code")
-    edit(authenticated.path, "password: true", "password: true, grants: [{prefix: /web/}]")
+    edit(authenticated.path, "password: true", "password: true, access: root")
     authenticated.imagegen(*PLAN)
     authenticated.imagegen(*PLAN, "--exit-code", status=2)
     authenticated.imagegen("auth", "apply", "cluster.yaml")
@@ -80,7 +81,7 @@ def test_a_spec_without_authentication_passes_only_with_the_exit_code(simulated)
 
 
 def test_commands_that_leave_out_a_grant_name_the_one_that_applies_it(authenticated):
-    edit(authenticated.path, "password: true", "password: true, grants: [{prefix: /web/}]")
+    edit(authenticated.path, "password: true", f"password: true, {GRANT}")
     for command in (("diff", "cluster.yaml"), REFRESH, APPLY, (*APPLY, *SSH)):
         assert "imagegen auth apply cluster.yaml" in authenticated.imagegen(*command)
     output = authenticated.imagegen(*DIFF)
