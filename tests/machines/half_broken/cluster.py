@@ -1,6 +1,7 @@
 """A cluster with one writer for each member, and the checks around each command."""
 
 import json
+import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -62,15 +63,17 @@ class BusyCluster(ContainerCluster):
         begun = len(self.list_acknowledged()) + len(self._writers)
         wait_for(lambda: len(self.list_acknowledged()) > begun, what="a write commits", timeout=90)
 
-    def ask(self, number: int, arguments: str) -> str:
+    def try_ask(self, number: int, arguments: str) -> subprocess.CompletedProcess[str]:
         """Run etcdctl with one member as its endpoint."""
         endpoint = f"ETCDCTL_ENDPOINTS=https://{get_address(number)}:2379"
-        return self.sh(
+        return self.try_sh(
             f"cd out/demo/client; set -a; . ./etcdctl.env; {endpoint} etcdctl {arguments}"
         )
 
     def read_status(self, number: int) -> dict:
-        return json.loads(self.ask(number, "endpoint status --write-out=json"))[0]["Status"]
+        done = self.try_ask(number, "endpoint status --write-out=json")
+        require(done.returncode == 0, done.stderr)
+        return json.loads(done.stdout)[0]["Status"]
 
     def make_leader(self, number: int) -> None:
         self.etcdctl(f"move-leader {self.read_status(number)['header']['member_id']:x}")

@@ -51,7 +51,7 @@ def take_address(cluster: BusyCluster, number: int) -> Iterator[None]:
     twin = network.spawn(
         *("unshare", "--net", "sh", "-ec"),
         "sysctl net.ipv4.conf.all.rp_filter=1"
-        f"; ip link add eth0 type veth peer name twin netns {network.lan.process}"
+        "; ip link add eth0 type veth peer name twin netns 1"  # the LAN's first process
         f"; ip address add {get_address(number)}/32 dev eth0; ip link set eth0 up; exec sleep inf",
         log=cluster.folder / "twin.log",
     )

@@ -1,8 +1,5 @@
 """Run each command that pauses or removes a member during a fault, and again after its repair."""
 
-from contextlib import suppress
-
-from tests.harness.virtual.host import BootError
 from tests.harness.virtual.testbed import Testbed
 
 from ..drill import require
@@ -49,6 +46,17 @@ def broken_link(testbed: Testbed) -> str:
         return _repeat_after_repair(cluster, 3)
 
 
+def _write_large_value(cluster: BusyCluster) -> str:
+    """Check that `status` reports stuck writes, unless an election has discarded that value."""
+    term = cluster.read_status(3)["raftTerm"]
+    done = cluster.try_ask(3, f"put large {'x' * 4000}")
+    require(done.returncode != 0, "the large value has passed the network")
+    if "writes-stuck" in {finding["kind"] for finding in list_findings(cluster)}:
+        return "the large value has blocked all writes"
+    require(cluster.read_status(1)["raftTerm"] > term, "status has missed the stuck writes")
+    return "the large value has caused an election"
+
+
 def wrong_mtu(testbed: Testbed) -> str:
     """Give the members an MTU of 9000 on a network of 1500: at first boot, and again later."""
     with BusyCluster(testbed, 3, network={"prefix": 24, "mtu": 9000}) as cluster:
@@ -62,11 +70,9 @@ def wrong_mtu(testbed: Testbed) -> str:
             faults.set_switch_mtu(cluster, 1500)
             cluster.require_finding("mtu", ALL_MEMBERS)
             cluster.refuse(RECLAIM, UPGRADE, _remove(1), *_list_pauses(1), spared=1)
-            with suppress(BootError):
-                cluster.ask(3, f"put large {'x' * 4000}")
-            cluster.require_finding("writes-stuck", "demo")
+            effect = _write_large_value(cluster)
             faults.lower_mtu(cluster)
-            return _repeat_after_repair(cluster, 1)
+            return f"{effect}; {_repeat_after_repair(cluster, 1)}"
 
 
 def crashes(testbed: Testbed) -> str:
