@@ -24,6 +24,7 @@ from tests.harness.simulation.operator import (
     STATUS,
     add_backups,
     read_pki,
+    run_printed,
 )
 from tests.helpers.command import Run, append, edit, tree
 
@@ -136,6 +137,13 @@ def test_a_refused_build_of_a_running_cluster_names_it(simulated):
     simulated.imagegen(*RENEW, *SSH)
     assert "--refresh" in simulated.imagegen("build", "cluster.yaml", status=1)
     assert "--refresh" not in simulated.imagegen("build", "cluster.yaml", "--member", "a", status=1)
+
+
+def test_a_build_for_a_target_suggests_a_refresh_that_works(simulated):
+    edit(simulated.path, "{name: app}", "{name: app}, {name: web}")
+    frozen = ("build", "cluster.yaml", "--target", "ec2", "--frozen-store")
+    run_printed(simulated, simulated.imagegen(*frozen, status=1), "build")
+    simulated.imagegen(*frozen)
 
 
 def test_a_step_that_needs_a_deleted_seed_names_the_build_that_writes_it(simulated):
