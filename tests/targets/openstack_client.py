@@ -83,6 +83,8 @@ def main():
     cloud = json.loads(STATE.read_text())
     run(cloud, options.words, options)
     STATE.write_text(json.dumps(cloud))
+    if " ".join(options.words[:2]) == os.environ.get("UNANSWERED"):
+        sys.exit("Read timed out")
 
 
 if __name__ == "__main__":

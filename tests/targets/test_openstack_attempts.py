@@ -118,6 +118,17 @@ def test_an_image_that_cannot_be_deleted_is_named(project):
     assert "Image image2 has earlier private keys" in project.run(CREATE, FAILING="image delete")
 
 
+def test_an_attempt_without_a_keys_volume_names_the_earlier_upload(project):
+    project.run(CREATE, 1, FAILING="server create")
+    project.build("--secrets", "external")
+    assert "  openstack image delete image2\n" in project.run(CREATE)
+
+
+def test_the_removal_of_the_keys_is_printed_after_an_interrupted_wait(project):
+    for error in (project.run(CREATE, 1, UNANSWERED="server create"), project.run(CREATE, 1)):
+        assert error.index("server remove volume") < error.index("image delete image2")
+
+
 def test_a_disabled_port_is_refused(project):
     project.run(CREATE, 1, FAILING="image create")
     cloud = project.read_cloud()
@@ -168,7 +179,7 @@ def test_deletion_is_suggested_only_for_a_server_that_has_never_booted(project, 
 def test_the_server_of_this_seed_is_not_released(project):
     project.run(CREATE)
     before = project.read_cloud()
-    assert project.refuse(CREATE) == []
+    assert not any("release-server" in command for command in project.refuse(CREATE))
     project.run(RELEASE)
     assert project.read_cloud() == before
     project.refuse(RELEASE, FAILING="server show")

@@ -118,6 +118,14 @@ def test_the_printed_commands_correct_the_devices_of_an_earlier_attempt(node, tm
     ]
 
 
+def test_the_printed_commands_enlarge_the_machine_for_a_larger_quota(node, tmp_path):
+    script = build(tmp_path, "proxmox", f"{SPLIT}{DATA_DISK}etcd: {{quota: 8GiB}}\n")
+    machines = {"101": UNFINISHED | {"memory": 4096, "virtio1": "b,serial=data,size=20G"}}
+    errors = node(script / "proxmox/create.sh", status=1, machines=machines)
+    commands = find_commands(errors, "qm").splitlines()
+    assert {"qm set 101 --memory 10240", "qm resize 101 virtio1 38G"} <= {*commands}
+
+
 def test_leftovers_that_the_new_machine_does_not_use_are_named(node, tmp_path):
     """These are the earlier machine, which has the same snippets, and its ISO with keys."""
     folder = build(tmp_path, "proxmox", SPLIT)
