@@ -24,7 +24,7 @@ def warn_of_new_secrets(
             item.member for item in repairs if item.subject == path and has_other_content(item)
         }
         if names:
-            finding = f"replaces another one on {', '.join(sorted(names))}. Their backups"
+            finding = f"replaces a different file on {', '.join(sorted(names))}"
             yield _warn(session, setting, finding)
 
 
@@ -35,7 +35,7 @@ def warn_of_secrets_in_seed(session: Session) -> Iterator[Problem]:
     for setting in SECRETS:
         if names := _list_members_with_other(session, setting, received):
             owners = ", ".join(sorted(names))
-            finding = f"may differ from the one on {owners}. The new member's backups"
+            finding = f"goes into the new seed, but may differ from the file on {owners}"
             yield _warn(session, setting, finding)
 
 
@@ -58,5 +58,5 @@ def _warn(session: Session, setting: str, finding: str) -> Problem:
     if setting == "password_file":
         hint += ". Otherwise keep the old password, which opens the existing backups"
         kind = "backup-password"
-    message = f"{file} {finding} fail unless it works with the repository"
+    message = f"{file} {finding}. Backups fail unless the repository accepts it"
     return create_warning(f"backup.{setting}", message, hint, kind=kind)

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Any
 
+from imagegen.media.encodings import decode_file_content
 from imagegen.specification.cloud_config.parts import SCRIPTS
 
+_KEY = "PRIVATE KEY-----"
 #: cloud-init's fields for passwords and keys. Positions in lists are not part of these paths.
 _SECRET_FIELDS = (
     "chef.validation_cert",
@@ -55,7 +58,8 @@ def hide_site_secrets(config: Mapping[str, Any], placeholder: str) -> dict[str, 
     hidden: dict[str, Any] = _hide_fields(config, (), placeholder)
     private = list_private_files(config)
     for file in hidden.get("write_files") or ():
-        if file["path"] in private:  # also an entry that appends to such a file
+        # This also covers an entry that appends to a private file.
+        if file["path"] in private or _has_encoded_key(file):
             file["content"] = placeholder
             file.pop("source", None)
     return hidden
@@ -89,3 +93,12 @@ def _is_private(file: Mapping[str, Any]) -> bool:
     mode = file.get("permissions")
     digits = f"{mode:o}" if isinstance(mode, int) else str(mode)
     return digits.endswith(("0", "1", "2", "3"))
+
+
+def _has_encoded_key(file: Mapping[str, Any]) -> bool:
+    """Tell whether a file has a private key that a search of user-data's text would miss."""
+    content, encoding = str(file.get("content", "")), str(file.get("encoding"))
+    with suppress(KeyError, ValueError):
+        is_visible = _KEY in content
+        return not is_visible and _KEY.encode() in decode_file_content(content, encoding)
+    return False

@@ -245,8 +245,9 @@ class _Issuer:
                 self.report(
                     "pki.imports",
                     f"{imported.name} is not the CA that signed the stored certificates",
-                    "import the CA that members already trust, or reissue the certificates of all "
-                    "members at once: imagegen build SPEC --reissue --force",
+                    "import the CA that members already trust. To replace it in a running cluster,"
+                    " see `imagegen docs certificates replace-your-own-ca`. If no member has booted"
+                    " yet: imagegen build SPEC --reissue --force",
                 )
             if stored.certificate_pem != authority.certificate_pem:
                 self.notes.append(f"{imported.name}: replaced by your CA, from pki.imports")

@@ -105,4 +105,4 @@ def test_apply_warns_before_it_replaces_a_password_that_was_changed_on_a_member(
     add_backups(simulated)
     simulated.imagegen(*APPLY, *SSH)
     simulated["b"].server.locate(guest.BACKUP_PASSWORD).write_text("changed by hand")
-    assert "replaces another one on b." in simulated.imagegen(*APPLY, *SSH, "--dry-run")
+    assert "replaces a different file on b." in simulated.imagegen(*APPLY, *SSH, "--dry-run")

@@ -26,7 +26,7 @@ from tests.harness.simulation.operator import (
     read_pki,
     run_printed,
 )
-from tests.helpers.command import Run, append, edit, tree
+from tests.helpers.command import Run, append, edit, spec_of, tree
 
 REFRESH = ("build", "cluster.yaml", "--refresh")
 ROTATE = ("certs", "rotate-ca", "cluster.yaml", *SSH)
@@ -92,6 +92,23 @@ def test_a_kept_seed_gets_its_new_files(simulated):
     assert not (simulated.output / "members/b").exists()
 
 
+def test_the_printed_deletion_includes_the_secrets_for_backups(simulated):
+    add_backups(simulated)
+    simulated.imagegen(*APPLY, *SSH)
+    shutil.rmtree(simulated.output)
+    delete_as_printed(simulated, simulated.imagegen(*BUILD, "--secrets", "external"))
+    assert not list(simulated.output.glob("members/*/keys/*"))
+    simulated.imagegen("check", "out", "--strict")
+
+
+def test_keys_that_get_into_a_kept_seed_are_named(tmp_path):
+    (tmp_path / "c.yaml").write_text(spec_of("c"))
+    assert Run("build", "c.yaml", "--secrets", "split", cwd=tmp_path).status == 0
+    shutil.rmtree(tmp_path / "out/c/members/c-1")
+    run = Run("build", "c.yaml", "--refresh", "--secrets", "embed", cwd=tmp_path)
+    assert re.search(r"(?m)^ +rm .*/user-data", run.out), run.out + run.err
+
+
 def test_a_lost_workstation_does_not_need_seeds(simulated, tmp_path):
     add_backups(simulated)
     simulated.imagegen(*APPLY, *SSH)
@@ -133,8 +150,10 @@ def test_it_neither_creates_nor_replaces_a_cluster(simulated):
         Options(now=NOW, refresh=True, new_cluster=True)
 
 
-def test_a_refused_build_of_a_running_cluster_names_it(simulated):
+def test_a_refused_build_names_it_once_seeds_are_deleted(simulated):
     simulated.imagegen(*RENEW, *SSH)
+    assert "--refresh" not in simulated.imagegen("build", "cluster.yaml", status=1)
+    shutil.rmtree(simulated.output / "members")
     assert "--refresh" in simulated.imagegen("build", "cluster.yaml", status=1)
     assert "--refresh" not in simulated.imagegen("build", "cluster.yaml", "--member", "a", status=1)
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
+
 import pytest
 
 from tests.helpers.command import Run, run_on_terminal
 
+ENCODED_KEY = b64encode(b"-----BEGIN PRIVATE KEY-----\nMIG\n-----END PRIVATE KEY-----\n").decode()
 SPEC = """
 cluster: c
 authentication: true
@@ -13,7 +16,7 @@ members: [{name: a, address: 10.0.0.1}]
 clients: [{name: backup, access: root}]
 install:
   mode: release
-  release: {version: 3.6.16, sha256: {amd64: %s}, proxy: "http://u:SECRET-release@example.org"}
+  release: {version: 3.6.16, sha256: {amd64: DIGEST}, proxy: "http://u:SECRET-release@p.example"}
   apt: {proxy: "http://u:SECRET-apt@proxy.example.org"}
 backup:
   repository: sftp:u@host:/etcd
@@ -26,8 +29,9 @@ extra_user_data:
   chpasswd: {users: [{name: root, password: SECRET-login, type: text}]}
   write_files:
     - {path: /srv/token, permissions: "0600", content: SECRET-file}
+    - {path: /srv/key, encoding: b64, content: ENCODED_KEY}
     - {path: /srv/motd, content: public text}
-""" % ("ab" * 32)
+""".replace("DIGEST", "ab" * 32).replace("ENCODED_KEY", ENCODED_KEY)
 FILES = {
     "password": "SECRET-restic",
     "environment": "AWS_SECRET_ACCESS_KEY=SECRET-storage",
@@ -45,7 +49,7 @@ def secrets(tmp_path):
     keys = ("members/a/server-key", "members/a/peer-key", "clients/backup-key", "jwt-key")
     lines = [(tmp_path / f"pki/c/{key}.pem").read_text().splitlines()[2] for key in keys]
     words = ("release", "apt", "login", "file", "restic", "storage", "sftp")
-    return lines + [f"SECRET-{word}" for word in words]
+    return [*lines, ENCODED_KEY, *(f"SECRET-{word}" for word in words)]
 
 
 def test_a_terminal_does_not_get_any_secret(secrets, tmp_path):

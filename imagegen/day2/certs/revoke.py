@@ -20,6 +20,7 @@ from imagegen.base.problems import (
     ImagegenError,
     Problem,
     ResultWithProblems,
+    create_note,
     create_warning,
     raise_errors,
 )
@@ -335,6 +336,12 @@ def _list_shared_secrets(spec: Spec) -> Iterator[Problem]:
         hint = f"If the member's keys were stolen, {remedy}"
         return create_warning(where, f"all members share {secret}", hint)
 
+    yield create_note(
+        spec.cluster,
+        "clients do not check a member's certificate for revocation",
+        "If the member's keys were stolen, also replace the CAs and its SSH host key: see `imagegen"
+        " docs certificates a-stolen-machine-or-seed`",
+    )
     if spec.authentication:
         remedy = "run `imagegen certs renew SPEC --new-keys`, if you have not already done so"
         yield warn(
