@@ -74,8 +74,8 @@ def test_suggested_commands_quote_paths_and_keep_the_store(workdir):
     saved = run_suggested(built.out, "in a safe place:\n       ", workdir)
     assert "clusters: c\n" in saved.out
     renewed = Run("certs", "renew", *arguments, "-o", "my out", cwd=workdir)
-    assert " my out/c/client " in renewed.out
-    assert run_suggested(renewed.out, "new certificates:\n       ", workdir).status == 0
+    assert " my out/c/client," in renewed.out
+    assert run_suggested(renewed.out, "that you have kept:\n       ", workdir).status == 0
     assert (workdir / "my out/c/manifest.json").exists()
     in_ten_years = f"{datetime.now(UTC) + timedelta(days=3640):%Y-%m-%dT%H:%M:%SZ}"
     publish = ("certs", "renew", *arguments, "--publish", "www", "--now", in_ten_years)
