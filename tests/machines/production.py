@@ -25,11 +25,11 @@ from .drill import require
 from .production_site import ADDRESSES, ProductionSite
 from .production_steps import (
     NIGHTLY_CHECK,
-    add_authentication,
     go_into_production,
     prepare,
     replace_storage,
     require_no_member_keys,
+    use_authentication,
 )
 from .shared_machines import shared_machines
 from .stolen_member import stolen_member
@@ -211,7 +211,7 @@ def no_false_alarm(testbed: Testbed) -> str:
         site.start_s3(SECRET)
         site.boot_prometheus(person)
         prepare(site, person, second)
-        add_authentication(person)
+        resources.enter_context(use_authentication(testbed, person))
         go_into_production(site, person)
         site.install_monitoring(person)
         person.type("imagegen auth apply cluster.yaml --ssh")

@@ -1,14 +1,22 @@
 """The steps of docs/production.md that lead to a running cluster, and the nightly check."""
 
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from textwrap import indent
+
+import yaml
 
 from imagegen.output.key_files import find_key_files
 from tests.docs.pages import list_blocks, list_shell_lines, read_section
 from tests.harness.virtual.container import INTERFACE
+from tests.harness.virtual.testbed import Testbed
 from tests.helpers.command import append, edit, tree
+from tests.helpers.releases import real_archive, upstream
 from tests.helpers.s3_server import KEY_ID, SECRET
 
 from .drill import require
+from .install import pin_files, serve_folder
 from .production_site import ADDRESSES, S3, STEPS, ProductionSite
 from .workstation import Workstation
 
@@ -43,12 +51,17 @@ def go_into_production(site: ProductionSite, person: Workstation) -> None:
     require("test restore of backup" in output, output)
 
 
-def add_authentication(person: Workstation) -> None:
-    """Change the spec before the first boot, and build."""
+@contextmanager
+def use_authentication(testbed: Testbed, person: Workstation) -> Iterator[None]:
+    """Change the spec before the first boot. Debian's etcd is too old, so serve a release."""
     spec = person.folder / "cluster.yaml"
-    edit(spec, "\nbackup:\n", "\nbackup:\n  client: backup\n")
-    append(spec, "  - {name: backup, access: root}\nauthentication: true\n")
-    person.type("imagegen build cluster.yaml --force")
+    with serve_folder(testbed, f"release-{person.home.name}") as (served, url):
+        install = pin_files(real_archive(served, upstream("3.6"))[0], url=url)
+        edit(spec, "\ninstall:\n", f"\ninstall:\n{indent(yaml.safe_dump(install), '  ')}")
+        edit(spec, "\nbackup:\n", "\nbackup:\n  client: backup\n")
+        append(spec, "  - {name: backup, access: root}\nauthentication: true\n")
+        person.type("imagegen build cluster.yaml --force")
+        yield
 
 
 def replace_storage(site: ProductionSite, person: Workstation) -> None:

@@ -22,11 +22,11 @@ from .drill import require
 from .production_site import ProductionSite
 from .production_steps import (
     NIGHTLY_CHECK,
-    add_authentication,
     go_into_production,
     prepare,
     replace_storage,
     require_no_member_keys,
+    use_authentication,
 )
 from .workstation import Workstation
 
@@ -119,7 +119,7 @@ def stolen_member(testbed: Testbed) -> str:
         site = ProductionSite(testbed, resources)
         site.start_s3(SECRET)
         prepare(site, person, second)
-        add_authentication(person)
+        resources.enter_context(use_authentication(testbed, person))
         _build_without_firewall(person)
         go_into_production(site, person)
         _try_nightly_check(site, person)
