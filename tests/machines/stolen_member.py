@@ -104,7 +104,8 @@ def _follow_steps(site: ProductionSite, person: Workstation, files: Path) -> Non
     require(site.machines["demo-1"].sh(READ_HOST_KEY) != host_key, "the host key is the same")
     replace_storage(site, person)
     follow(read_section("lost-workstation", "6. Replace the backups' secrets"))
-    require(*_write_as_app(person, files, IMPOSTOR))  # the revocation does not stop this
+    has_written, output = _write_as_app(person, files, IMPOSTOR)
+    require(has_written, f"the revocation alone has stopped the client, so fix the page: {output}")
     rotation = read_section("lost-workstation", "4. Replace both CAs")
     for step in re.split(r"(?m)^\d\. ", rotation)[1:]:
         follow(step)
@@ -114,6 +115,7 @@ def _follow_steps(site: ProductionSite, person: Workstation, files: Path) -> Non
 def stolen_member(testbed: Testbed) -> str:
     """Miss a firewall and a grant, and then let a thief run an etcd with a member's keys."""
     person, second = Workstation(testbed, "robbed"), Workstation(testbed, "colleague")
+    person.install("etcdctl", require_program("etcdctl-3.6"))  # older ones hide why TLS fails
     files = testbed.work / "robbed-app"
     with ExitStack() as resources:
         site = ProductionSite(testbed, resources)
