@@ -35,8 +35,10 @@ def compose_verdict(
     if not faults.affect_members:
         return []
     absence = judge_absence(view, member_id)
-    for problem in absence.problems or _find_later_obstacles(view, restarting):
+    for problem in absence.problems:
         return [f"IMAGEGEN_OBSTACLE={problem.what}"]
+    for problem in _find_later_obstacles(view, restarting):
+        return [f"IMAGEGEN_OBSTACLE=may restart, but the run could not finish: {problem.what}"]
     variables = []
     # The member has to reach the leader when it returns, so the script still tests that link.
     excused = (list_unlinked(faults.links, member_id) & view.serving) - {absence.leader}

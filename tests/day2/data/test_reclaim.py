@@ -14,6 +14,7 @@ from imagegen.day2.data.reclaim import reclaim_space
 from imagegen.live.errors import RefusedError
 from tests.harness.simulation.client import SimulatedEtcd
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.helpers.kinds import list_kinds
 
 
 @pytest.fixture
@@ -89,7 +90,16 @@ def test_a_full_disk_is_named_with_its_member_and_what_to_do(simulated, monkeypa
 
     monkeypatch.setattr(SimulatedEtcd, "defragment", refuse)
     output = simulated.imagegen("reclaim", "cluster.yaml", status=1)
-    assert re.search(r"error: [abc]: its disk is full: .* needs .*\nhint: .*restart it", output)
+    assert re.search(r"error: [abc]: its disk is full.* inodes: .*\nhint: .*restart it", output)
+
+
+def test_a_compaction_that_does_not_commit_points_to_status(simulated, monkeypatch):
+    timeout = RefusedError("etcdserver: request timed out", where="a", code=14)
+    monkeypatch.setattr(SimulatedEtcd, "compact", Mock(side_effect=timeout))
+    output = simulated.imagegen("reclaim", "cluster.yaml", status=1)
+    assert "writes-stuck" in list_kinds(output)
+    assert "imagegen status cluster.yaml --ssh" in output
+    assert not simulated.etcd.defragmented
 
 
 def test_over_ssh_a_history_that_is_already_compacted_is_no_error(simulated, monkeypatch):
