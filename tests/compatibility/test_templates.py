@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from imagegen import Options, Software, apply_settings, build_cluster, load_spec
+from imagegen.cluster.cluster import TOKEN_KEY
 from imagegen.day2.rollout.old_scripts import UPGRADE_PROGRAMS as PROGRAMS
 from imagegen.day2.upgrade import render_upgrade_script
 from imagegen.documents import guest
@@ -22,6 +23,7 @@ from imagegen.media.encodings import decode_file_content
 from tests.conftest import EXAMPLES, FROZEN, NOW, TEMPLATES
 from tests.documents.rendered import RENDERED, built, documents, files_of
 from tests.helpers.command import Run, append
+from tests.helpers.releases import install_section
 from tests.releases.files import list_versions, read_templates, write_templates
 
 GUARDED, PLAIN = "user-data.yaml.j2", "user-data-plain.yaml.j2"
@@ -66,6 +68,22 @@ def test_client_files_and_scripts_are_rendered(exported: Path, tmp_path: Path) -
     assert len(apply_settings(loaded, options).members) == 3
     cluster, _ = built("release")
     assert render_upgrade_script(cluster, cluster.members[0], Templates(exported)).data
+
+
+@pytest.mark.parametrize("exported", ["0.2.0+457a81a"], indirect=True)
+@pytest.mark.parametrize("has_authentication", [False, True])
+def test_an_old_script_asks_for_the_token_key_only_with_authentication(
+    exported: Path, has_authentication: bool, tmp_path: Path
+) -> None:
+    spec = Path(shutil.copy(EXAMPLES / "smallest.yaml", tmp_path))
+    if has_authentication:
+        append(spec, "authentication: true\n" + install_section("3.6.16"))
+    options = Options(now=NOW, output=tmp_path / "out", pki=tmp_path / "pki", templates=exported)
+    loaded = load_spec(spec, now=NOW)
+    build_cluster(loaded, options)
+    delivery = apply_settings(loaded, options)
+    script = delivery.directory / delivery.members[0] / "apply.sh"
+    assert (f"{TOKEN_KEY} is missing" in script.read_text()) is has_authentication
 
 
 @pytest.mark.sampled(1)

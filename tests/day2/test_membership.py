@@ -633,6 +633,21 @@ def test_several_moved_members_do_not_name_each_other(place: SimulatedCluster) -
     assert "member replace" not in str(refusal.value)
 
 
+@pytest.mark.parametrize(("moved", "advice"), [("c", "Start the members"), ("bc", "To move the")])
+def test_the_advice_without_a_quorum_depends_on_how_many_members_have_moved(
+    place: SimulatedCluster, moved: str, advice: str
+) -> None:
+    spec = SPEC
+    for name in moved:
+        spec = spec.replace(f"192.0.2.{ord(name) - 86}", f"192.0.2.{ord(name) - 76}")
+    for name in "bc":
+        place.etcd.stop(name)
+    place.etcd.pass_time(30)
+    with pytest.raises(ImagegenError, match="quorum") as refusal:
+        remove_member(place.write_spec(spec), place.options, "c", who=place.who)
+    assert advice in str(refusal.value)
+
+
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [

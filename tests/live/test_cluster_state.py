@@ -19,6 +19,7 @@ from tests.live.builders import (
     build_state,
     build_status,
     get_ids,
+    not_joined,
     silent,
 )
 
@@ -203,3 +204,12 @@ def test_answers_of_another_cluster_are_ignored() -> None:
     assert state.facts.alarms.is_good
     assert {member.name for member in state.members} == {"a", "b", "c"}
     assert state.is_lost(build_entry("c"))
+
+
+def test_a_silent_member_has_not_joined_only_if_its_etcd_answers_at_the_peer_port() -> None:
+    running = not_joined("c")
+    in_first_boot = replace(running, peer=replace(running.peer, waiting=True))
+    state = build_state(answering("a"), answering("b"), running)
+    assert state.has_not_joined(running)
+    assert not state.has_not_joined(in_first_boot)
+    assert not state.has_not_joined(silent("c", Cause.SILENT))

@@ -224,6 +224,16 @@ def test_nothing_changes_if_the_last_member_lacks_space(cluster):
     assert tree(cluster.folder) == before
 
 
+def test_the_refusal_says_how_much_space_is_needed(cluster):
+    cluster["c"].server.free_space = 100 << 20
+    refusal = cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
+    needed = int(re.search(r"has 100 MiB free, but needs (\d+) MiB", refusal)[1])
+    cluster["c"].server.free_space = (needed - 1) << 20
+    cluster.imagegen(*RESTORE, "--ssh", "--yes", status=1)
+    cluster["c"].server.free_space = (needed + 1) << 20
+    cluster.imagegen(*RESTORE, "--ssh", "--yes")
+
+
 def test_the_running_cluster_is_saved_and_one_command_returns_to_it(cluster):
     (cluster.folder / "saved.db").write_bytes(wrong := make_snapshot("wrong"))
     output = cluster.imagegen(*RESTORE, "--ssh", "--yes")

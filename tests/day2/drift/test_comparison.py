@@ -13,6 +13,7 @@ from imagegen.base.package_files import load_schema
 from imagegen.cli.commands import diff as diff_command
 from imagegen.day2.drift.difference import DifferenceKind
 from imagegen.documents import guest
+from imagegen.pki.pem import parse_certificates
 from imagegen.pki.sign import create_authority
 from tests.conftest import NOW
 from tests.harness.simulation.operator import add_backups
@@ -73,6 +74,13 @@ def test_all_changes_are_named_at_once(simulated):
     for change in CHANGES.values():
         change(simulated["b"].server.locate)
     assert {(item["kind"], item["subject"]) for item in list_differences(simulated)} == {*CHANGES}
+
+
+def test_a_chain_is_described_by_its_first_certificate(simulated):
+    locate, path = simulated["b"].server.locate, "/etc/etcd/server.pem"
+    CHANGES["certificate", path](locate)
+    leaf, _ = parse_certificates(locate(path).read_text())
+    assert f"serial {leaf.serial_number:x}," in simulated.imagegen(*DIFF, status=2)
 
 
 @pytest.mark.slow

@@ -74,6 +74,12 @@ def test_the_setting_is_reported_and_can_be_removed(simulated):
     simulated.imagegen(*DIFF)
 
 
+def test_the_setting_is_reported_while_another_member_is_off(simulated):
+    simulated.power_off("a")
+    add_line(simulated, "c", FORCE)
+    assert "unsafe-setting" in list_kinds(simulated.try_imagegen(*STATUS, "--ssh").stdout)
+
+
 def test_a_replacement_warns_of_the_setting(simulated):
     add_line(simulated, "a", FORCE)
     simulated.power_off("c")

@@ -1,6 +1,7 @@
 """Which way MemberAccess takes to a port. test_member_access.py has a real sshd."""
 
 from contextlib import nullcontext
+from threading import Event
 from unittest.mock import MagicMock, Mock
 
 import pytest
@@ -11,6 +12,7 @@ from imagegen.live.access.member_access import MemberAccess
 from imagegen.live.access.ssh_connection import NoForwardingError
 from imagegen.live.access.ssh_errors import NotUpError, SshError
 from imagegen.live.access.ssh_login import SshLogin
+from tests.harness.waiting import eventually
 
 
 class Network:
@@ -60,6 +62,21 @@ def test_a_blocked_port_is_reached_from_its_own_machine_or_else_from_another(net
     network.logins["b"].dial.assert_called_once_with(("a", 2379), 1)
 
 
+def test_a_direct_check_that_hangs_does_not_delay_the_logins(network, monkeypatch):
+    has_logged_in, waits = Event(), []
+
+    def hang(*_):
+        waits.append(has_logged_in.wait(20))
+        raise TimeoutError
+
+    monkeypatch.setattr(member_access, "HEAD_START", 0.01)
+    network.direct.side_effect = hang
+    network.logins["a"].open_in_background.side_effect = has_logged_in.set
+    network.access.prepare()
+    eventually(lambda: len(waits) == 2, "both checks end")
+    assert all(waits)
+
+
 def test_only_the_first_request_waits_for_the_logins(network):
     for _ in range(3):
         network.access.prepare()
@@ -91,6 +108,13 @@ def test_sshd_is_blamed_only_if_it_blocks_every_way_to_a_running_etcd(
         login.dial.side_effect = NoForwardingError
     with pytest.raises(SshError, match="port 2379 is unreachable") if fails else nullcontext():
         network.access.prepare()
+
+
+def test_forwarding_is_not_tested_on_a_machine_without_a_login(network):
+    network.fail_login("a", SshError)
+    network.access.prepare()
+    network.logins["a"].allows_forwarding.assert_not_called()
+    network.logins["b"].allows_forwarding.assert_called_once()
 
 
 def test_only_the_outputs_of_successful_commands_are_returned(network):

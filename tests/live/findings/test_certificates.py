@@ -200,6 +200,14 @@ def test_members_that_have_swapped_their_addresses() -> None:
     assert findings[0].what.endswith("presents the certificate of c")
 
 
+def test_addresses_that_were_swapped_only_in_the_spec_do_not_blame_the_machines() -> None:
+    spec = SPEC.replace("b, address: 192.0.2.12", "b, address: 192.0.2.13")
+    spec = spec.replace("c, address: 192.0.2.13", "c, address: 192.0.2.12")
+    probes = [replace(answering(other), name=name) for name, other in ("aa", "bc", "cb")]
+    report = build_report(*probes, cluster=build_cluster(spec=spec))
+    assert "wrong-machine" not in get_kinds(report.findings)
+
+
 @pytest.mark.parametrize("role", [Role.SERVER, Role.PEER])
 def test_a_store_from_before_a_ca_rotation(other_pki: Pki, role: Role) -> None:
     probes = []

@@ -56,6 +56,12 @@ def test_each_limit(changes: dict[str, Any], kind: str | None, severity: str) ->
         assert finding.hint
 
 
+@pytest.mark.parametrize(("seconds", "text"), [(0.016, "takes 16 ms"), (1.024, "takes 1.0 s")])
+def test_a_slow_disk_is_reported_with_its_delay(seconds: float, text: str) -> None:
+    slow = answering("c", metrics=MemberMetrics(fsync=seconds))
+    assert text in get_finding(build_report(answering("a"), answering("b"), slow), "slow-disk").what
+
+
 def test_a_quota_of_minus_one_is_no_quota() -> None:
     """The spec may say so, or the member's metrics."""
     spec = f"{SPEC}\netcd: {{settings: {{ETCD_QUOTA_BACKEND_BYTES: '-1'}}}}\n"

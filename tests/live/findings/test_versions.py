@@ -8,7 +8,15 @@ import pytest
 
 from imagegen.live.messages import Downgrade
 from imagegen.live.probe import MemberProbe
-from tests.live.builders import answering, build_report, build_status, get_finding
+from tests.helpers.releases import install_section
+from tests.live.builders import (
+    SPEC,
+    answering,
+    build_cluster,
+    build_report,
+    build_status,
+    get_finding,
+)
 
 
 def run_version(name: str, version: str, **changes: Any) -> MemberProbe:
@@ -38,3 +46,9 @@ def test_different_minor_versions_are_expected_during_a_downgrade() -> None:
 def test_a_corrupting_release_or_a_skipped_minor_is_an_error(version, is_healthy):
     report = build_report(answering("a"), answering("b"), run_version("c", version))
     assert report.healthy is is_healthy
+
+
+def test_a_release_that_the_spec_does_not_ask_for_is_reported_with_its_members() -> None:
+    cluster = build_cluster(spec=SPEC + install_section("3.6.16"))
+    finding = get_finding(build_report(cluster=cluster), "versions")
+    assert finding.where == "a, b, c"

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import socket
 import subprocess
 import sys
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -37,6 +39,11 @@ def test_the_program_works_alone_and_skips_its_own_machine(port, tmp_path):
     answer = json.loads(subprocess.check_output(command, env={"PATH": str(tmp_path)}))
     assert answer["links"] == {get_url(port): "refused"}
     assert (answer["crashes"], answer["is_stalled"]) == (0, False)
+
+
+def test_a_peer_without_a_route_is_not_taken_for_this_machine(monkeypatch):
+    monkeypatch.setattr(socket.socket, "connect", Mock(side_effect=OSError(errno.ENETUNREACH, "")))
+    assert not peer_test.is_local("192.0.2.12")
 
 
 @pytest.mark.parametrize(("ended", "crashes"), [(990, 4), (300, 0), (0, 0)])
