@@ -4,6 +4,7 @@ import os
 import pty
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 from tests.conftest import ROOT, require_program
@@ -17,9 +18,11 @@ class Workstation:
     """Has its own home directory and SSH key, and an empty working directory."""
 
     def __init__(self, testbed: Testbed, name: str) -> None:
-        self._network, self.home = testbed.network, testbed.work / name
+        self._network = testbed.network
+        # The scenarios of one run share the testbed, and may use the same names.
+        self.home = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=testbed.work))
         self.folder, self._programs = self.home / "demo", self.home / "bin"
-        self.folder.mkdir(parents=True)
+        self.folder.mkdir()
         self.public_key = prepare_ssh(self._programs)
         for program, command in {
             "imagegen": f"{sys.executable} -m imagegen",
