@@ -11,9 +11,11 @@ from typing import Any
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import Cause, UnreachableError
 from imagegen.live.expected import ExpectedCluster
-from imagegen.live.facts import good
+from imagegen.live.facts import bad, good
+from imagegen.live.faults import Faults
 from imagegen.live.findings.context import Finding
 from imagegen.live.messages import Header, ListedMember, Status
+from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe, PeerProbe
 from imagegen.live.report import StatusReport
 from imagegen.pki.issue import issue_pki
@@ -122,3 +124,27 @@ def get_finding(report: StatusReport, kind: str) -> Finding:
     """Return the only finding of a kind."""
     [finding] = [item for item in (*report.findings, *report.notes) if item.kind == kind]
     return finding
+
+
+def build_view(size, links=(), *, leader=1, crashing=(), dead=(), hidden=(), cut_off=(), **more):
+    """Build members 1 to ``size``. Only this machine cannot reach the ``hidden`` ones."""
+    ids = range(1, size + 1)
+    listed = tuple(
+        ListedMember(member_id=n, name=f"m{n}", peer_urls=(f"p{n}",), client_urls=(f"c{n}",))
+        for n in ids
+    )
+
+    def probe(n: int) -> MemberProbe:
+        empty = MemberProbe(name=f"m{n}", client_url=f"c{n}")
+        if n in (*dead, *hidden):
+            return replace(empty, error=UnreachableError("refused", where="", cause=Cause.CLOSED))
+        return replace(
+            empty,
+            status=build_status("a", member_id=n, leader=0 if n in cut_off else leader),
+            quorum_read=bad("it has no leader") if n in cut_off else good("it serves reads"),
+            member_list=listed,
+            metrics=MemberMetrics(peers={other: other not in dead for other in ids}),
+        )
+
+    faults = Faults(lost_links=frozenset(links), crashes=dict.fromkeys(crashing, 4), **more)
+    return replace(build_state(*map(probe, ids)), failing_links=faults.links, _faults=faults)

@@ -2,46 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from itertools import chain, combinations
 
 import pytest
 
 from imagegen.live.absence import judge_absence
 from imagegen.live.cluster_state import ClusterState
-from imagegen.live.errors import Cause, UnreachableError
-from imagegen.live.facts import bad, good
-from imagegen.live.faults import Faults
-from imagegen.live.messages import ListedMember
-from imagegen.live.metrics import MemberMetrics
-from imagegen.live.probe import MemberProbe
-from tests.live.builders import build_state, build_status
+from tests.live.builders import build_view
 
 ALL_LINKS = frozenset(combinations((1, 2, 3), 2))
-
-
-def build_view(size, links=(), *, leader=1, crashing=(), dead=(), hidden=(), cut_off=(), **more):
-    """Build members 1 to ``size``. Only this machine cannot reach the ``hidden`` ones."""
-    ids = range(1, size + 1)
-    listed = tuple(
-        ListedMember(member_id=n, name=f"m{n}", peer_urls=(f"p{n}",), client_urls=(f"c{n}",))
-        for n in ids
-    )
-
-    def probe(n: int) -> MemberProbe:
-        empty = MemberProbe(name=f"m{n}", client_url=f"c{n}")
-        if n in (*dead, *hidden):
-            return replace(empty, error=UnreachableError("refused", where="", cause=Cause.CLOSED))
-        return replace(
-            empty,
-            status=build_status("a", member_id=n, leader=0 if n in cut_off else leader),
-            quorum_read=bad("it has no leader") if n in cut_off else good("it serves reads"),
-            member_list=listed,
-            metrics=MemberMetrics(peers={other: other not in dead for other in ids}),
-        )
-
-    faults = Faults(lost_links=frozenset(links), crashes=dict.fromkeys(crashing, 4), **more)
-    return replace(build_state(*map(probe, ids)), failing_links=faults.links, _faults=faults)
 
 
 def list_needed(view: ClusterState, *, is_removal: bool = False) -> list[int]:

@@ -15,7 +15,9 @@ from pathlib import Path
 import pytest
 
 from imagegen.cluster.cluster import TOKEN_KEY
+from imagegen.live.absence import judge_absence
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.live.builders import build_view
 from tests.live.hints.company import issue_ca, issue_leaves
 from tests.live.hints.faults import FAULTS, RELEASE
 from tests.live.hints.follow import follow, select_different
@@ -109,6 +111,13 @@ def test_every_repair_of_a_member_works(name: str, tmp_path: Path) -> None:
 def test_the_operator_fails_on_a_repair_that_it_cannot_read(hint: str) -> None:
     with pytest.raises(AssertionError, match="cannot read"):
         read_steps(hint)
+
+
+def test_the_operator_looks_for_the_fault_instead_of_accepting_an_outage() -> None:
+    """The incidents print this hint only by chance, if just one member has noticed a lost peer."""
+    [refusal] = judge_absence(build_view(3, [(2, 3)]), 1).problems
+    assert "IMAGEGEN_FORCE=1" in refusal.hint
+    assert [step[0] for step in read_steps(refusal.hint)] == ["imagegen status "]
 
 
 def test_an_address_corrected_before_the_first_boot(built, tmp_path: Path) -> None:

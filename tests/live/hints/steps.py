@@ -21,7 +21,7 @@ from tests.live.hints.operator import Finding, Operator, fill_in
 #: What follows is an alternative.
 _ALTERNATIVE = re.compile(
     r"(?:To undo it|To continue without|To keep the|To convert|Without SSH|Otherwise|Until"
-    r"|To replace it anyway)\b"
+    r"|To replace it anyway|To accept the outage)\b"
 )
 #: An instruction that changes something. Each one must belong to a known step.
 _CHANGE = re.compile(
