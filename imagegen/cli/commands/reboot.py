@@ -52,9 +52,9 @@ def reboot(
 ) -> None:
     """Reboot the members' machines, one after another, such as for a new kernel.
 
-    Before each reboot, all members must be healthy, dpkg must have finished, and another member
-    becomes the leader. The next reboot waits until the member is healthy again. After an
-    interruption, run it again: it continues with the other machines.
+    Before each reboot, the other members must be able to commit writes, dpkg must have finished,
+    and another member becomes the leader. The next reboot waits until the member is healthy again.
+    After an interruption, `imagegen status` prints the command that continues the run.
     """
     if not ssh:
         raise typer.BadParameter(
