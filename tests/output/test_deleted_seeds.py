@@ -158,6 +158,14 @@ def test_a_refused_build_names_it_once_seeds_are_deleted(simulated):
     assert "--refresh" not in simulated.imagegen("build", "cluster.yaml", "--member", "a", status=1)
 
 
+def test_a_refused_refresh_is_not_told_to_refresh(simulated):
+    shutil.rmtree(simulated.output / "members")
+    edit(simulated.path, "{name: a, ", "{name: a, dns_names: [a.example.org], ")
+    output = simulated.imagegen(*REFRESH, status=1)
+    assert "--reissue" in output
+    assert "instead of --force" not in output
+
+
 def test_a_build_for_a_target_suggests_a_refresh_that_works(simulated):
     edit(simulated.path, "{name: app}", "{name: app}, {name: web}")
     frozen = ("build", "cluster.yaml", "--target", "ec2", "--frozen-store")
