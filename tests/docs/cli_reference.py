@@ -15,13 +15,13 @@ from imagegen.cli.help import name_value
 _INTRODUCTION = """\
 # Commands
 
-`imagegen COMMAND --help` prints the same text, with all options of the command.
+`imagegen COMMAND --help` prints the same text, with the options of the command.
 
 | exit status | meaning |
 |---|---|
 | 0 | done |
 | 1 | a problem, with an explanation |
-| 2 | wrong usage; also a difference, with `imagegen diff --exit-code` |
+| 2 | wrong usage; also a difference, with `--exit-code` |
 
 | variable | instead of |
 |---|---|
