@@ -35,6 +35,8 @@ _HINTS = {
     _NAME_UNKNOWN: "Correct this name in the spec or in ssh's configuration",
     "Bad configuration option": _TRY_LOGIN,
     "Please login as the user": _CHANGE_USER,
+    "account is currently not available": "Give {user} a login shell on the members, such as bash,"
+    " or change ssh.user in the spec",
     "Unmatched '": "imagegen does not support csh and tcsh. Give {user} another login shell on the"
     " members, such as bash, or change ssh.user in the spec",
     "must have a tty": "Add `Defaults:{user} !requiretty` to sudoers on the members, or set "

@@ -236,6 +236,13 @@ def test_a_wrong_user_is_told_the_setting_at_once(ssh_config, user):
     assert all(word in problem.hint for word in ("ssh.user", "debian", "ubuntu"))
 
 
+def test_an_account_without_a_shell_is_not_blamed_on_its_missing_home(ssh_config):
+    with open_hosts("service") as hosts, pytest.raises(SshError, match="not available") as caught:
+        hosts["a"].connect()
+    assert not isinstance(caught.value, NotUpError)
+    assert "ssh.user" in caught.value.problems[0].hint
+
+
 def test_forwardings_in_the_configuration_have_no_effect(ssh_server, ssh_config):
     ssh_config.write_text(f"{ssh_config.read_text()}LocalForward 12379 127.0.0.1:2379\n")
     with open_hosts() as hosts:

@@ -58,6 +58,7 @@ class Server(Machine):
         users = "useradd --create-home --home-dir /run/u -s /bin/bash u"
         users += f"; echo u:{PASSWORD} | chpasswd; chmod 755 /run/u"
         users += "; for user in reader disabled; do useradd -p x -d / -s /bin/bash $user; done"
+        users += "; useradd -p x -d /nonexistent -s /usr/sbin/nologin service"
         start = "mkdir -p /run/sshd; exec /usr/sbin/sshd -f /etc/ssh/config"
         done = self.run("sh", "-ec", f"{users}; {start}")
         assert done.returncode == 0, done.stderr
