@@ -4,6 +4,7 @@ import json
 import re
 from functools import partial
 
+from imagegen.documents import guest
 from tests.harness.virtual.container import DATA_DISK, INTERFACE, Container
 from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.testbed import Testbed
@@ -163,7 +164,30 @@ def restored_plain(testbed: Testbed) -> str:
     return "they kept their start check, and a new generation made them guarded"
 
 
+def damaged_start_check(testbed: Testbed) -> str:
+    """Break the files of etcd's start check, and follow the remedies of `diff --ssh`."""
+    with ContainerCluster(testbed, 1) as cluster:
+        start_cluster(cluster)
+        [machine] = cluster.machines
+        cluster.imagegen("diff --ssh --exit-code")
+
+        machine.sh(f"chmod -x {guest.PROGRAM}")
+        require("imagegen apply" in cluster.imagegen("diff --ssh"), "the mode is not reported")
+        cluster.imagegen("apply --ssh --yes")
+        cluster.reboot()
+        check_repaired(cluster)
+
+        machine.sh(f"rm {guest.CONFIG}")
+        require("`generation`" in cluster.imagegen("diff --ssh"), "the lost file is not reported")
+        build_next_generation(cluster)
+        cluster.reboot(with_new_seeds=True)
+        check_repaired(cluster)
+        cluster.imagegen("diff --ssh --exit-code")
+    return "`apply` made the program executable, and a new seed brought member.json back"
+
+
 CAUSES = {
+    "damaged-start-check": damaged_start_check,
     "edited-directory": edited_directory,
     "restored-plain": restored_plain,
     "fewer-modules": fewer_modules,

@@ -174,7 +174,7 @@ def _render_script(cluster: Cluster, member: Member) -> ScriptFolder:
     ]
     paths = [file.path for file in files]
     marks = (guest.STAMP, guest.PENDING, guest.EXISTING)
-    guards = (guest.PURGE_GUARD, guest.SEED_SCRIPT, guest.SEED_DROPIN)
+    guards = (guest.CONFIG, guest.PURGE_GUARD, guest.SEED_SCRIPT, guest.SEED_DROPIN)
     config: ReportConfig = {
         **compose_script_config(cluster, member),
         "data_dir": cluster.data_directory,

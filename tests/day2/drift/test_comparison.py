@@ -57,6 +57,7 @@ CHANGES = {
     ),
     ("key", "/etc/etcd/peer-key.pem"): lambda at: append(at("/etc/etcd/peer-key.pem"), "\n"),
     ("permissions", "/etc/etcd/peer-key.pem"): lambda at: at("/etc/etcd/peer-key.pem").chmod(0o644),
+    ("permissions", guest.PROGRAM): lambda at: at(guest.PROGRAM).chmod(0o644),
     ("file", guest.PROGRAM): lambda at: append(at(guest.PROGRAM), "pass\n"),
     ("file", guest.NEEDRESTART): lambda at: at(guest.NEEDRESTART).unlink(),
     ("file", guest.ETCD_DROPIN): lambda at: append(at(guest.ETCD_DROPIN), "User=root\n"),
@@ -74,6 +75,23 @@ def test_all_changes_are_named_at_once(simulated):
     for change in CHANGES.values():
         change(simulated["b"].server.locate)
     assert {(item["kind"], item["subject"]) for item in list_differences(simulated)} == {*CHANGES}
+
+
+@pytest.mark.parametrize(
+    ("is_existing", "page"), [(False, "give-a-member-a-new-seed"), (True, "existing uninstall")]
+)
+def test_a_lost_configuration_is_named_before_etcd_needs_it(simulated, is_existing, page):
+    if is_existing:
+        simulated["b"].write(guest.EXISTING, b"")
+    simulated["b"].server.locate(guest.CONFIG).unlink()
+    [difference] = list_differences(simulated)
+    assert (difference["member"], difference["subject"]) == ("b", guest.CONFIG)
+    assert page in difference["remedy"]
+
+
+def test_a_stricter_mode_is_not_a_difference(simulated):
+    simulated["b"].server.locate(guest.PROGRAM).chmod(0o500)
+    assert list_differences(simulated) == []
 
 
 def test_a_chain_is_described_by_its_first_certificate(simulated):
