@@ -444,7 +444,8 @@ def test_refusals(move):
     assert move.etcdctl(FIRST_URL, add).returncode == 0
     [remove] = refuse("not-started")
     move.run(remove)
-    assert move.etcdctl(FIRST_URL, add).returncode == 0
+    # Within the same second, etcd would choose the removed ID again, which it refuses.
+    eventually(lambda: move.etcdctl(FIRST_URL, add).returncode == 0, "etcd adds it again")
     second.settings["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
     second.start()
     eventually(lambda: "unstarted" not in move.etcdctl(FIRST_URL, "member list").stdout, "it joins")
