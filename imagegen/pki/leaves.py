@@ -18,9 +18,7 @@ def plan_member_leaves(cluster: Cluster, member: Member) -> tuple[Leaf, ...]:
     peer_sans = (*member.peer_names, *member.peer_addresses)
     server_required = frozenset({member.client_address, *explicit, *member.shared_hosts})
     # etcd compares a peer's certificate with the address that the peer connects from.
-    peer_required = frozenset(
-        {member.peer_address, *member.own_addresses, entry.address, *explicit}
-    )
+    peer_required = frozenset({member.peer_address, entry.address, *explicit})
     leaf = partial(Leaf, owner=member.name, days=cluster.spec.pki.leaf_days)
     if cluster.one_credential:
         # Members share a common name that no client has. If there is only one CA, only this name
