@@ -17,7 +17,7 @@ from .drill import require
 from .install import pin_files
 
 KEYS = 20
-_BACKUP = {"repository": "rest:http://10.240.0.1:8000/", "password_file": "password"}
+BACKUP = {"repository": "rest:http://10.240.0.1:8000/", "password_file": "password"}
 
 
 def backed_up(testbed: Testbed) -> str:
@@ -32,9 +32,9 @@ def backed_up(testbed: Testbed) -> str:
     (folder / "restic").symlink_to(str(restic))
     # The password travels on the disk with the keys, and restic on the seed.
     spec = example(
-        1, install=pin_files(*sorted(packages)), secrets="split", backup=_BACKUP | {"every": "1m"}
+        1, install=pin_files(*sorted(packages)), secrets="split", backup=BACKUP | {"every": "1m"}
     )
-    process = _serve_repository(testbed, folder)
+    process = serve_repository(testbed, folder)
     try:
         with testbed.cluster(testbed.build("backed-up", spec)) as cluster:
             (member,) = cluster.members
@@ -63,7 +63,7 @@ def backed_up(testbed: Testbed) -> str:
 
 def text_programs(testbed: Testbed) -> str:
     """Boot a container from compressed user-data with its programs as text. Pass --cloud-image."""
-    with ContainerCluster(testbed, 1, backup=_BACKUP) as cluster:
+    with ContainerCluster(testbed, 1, backup=BACKUP) as cluster:
         (cluster.folder / "password").write_text("correct horse\n")
         cluster.imagegen(
             "build --target generic --encoding gzip --limit 22500"
@@ -75,7 +75,7 @@ def text_programs(testbed: Testbed) -> str:
         seed = cluster.folder / "seed"
         user_data = gzip.decompress((seed / "user-data").read_bytes())
         require(b"gz+b64" not in user_data, "the programs are compressed: lower the limit")
-        server = _serve_repository(testbed, cluster.folder)
+        server = serve_repository(testbed, cluster.folder)
         try:
             machine = cluster.boot(seed)
             cluster.wait_until_healthy()
@@ -89,7 +89,7 @@ def text_programs(testbed: Testbed) -> str:
     return "the repository has a backup, and the member does not differ from the spec"
 
 
-def _serve_repository(testbed: Testbed, folder: Path) -> subprocess.Popen[bytes]:
+def serve_repository(testbed: Testbed, folder: Path) -> subprocess.Popen[bytes]:
     """Start restic's server on the LAN, with its repository in ``folder``/rest."""
     server = shutil.which("rest-server")
     require(server, "rest-server is not installed (.ci/tools)")

@@ -39,7 +39,7 @@ def type_hint(cluster: ContainerCluster, name: str, hint: str) -> None:
         f"sudo sed -i 's,^{setting}=.*,{setting}={value},' {file}"
         for setting, value, file in re.findall(r"set (ETCD_\w+) back to (\S+) in ([\w/]+)", hint)
     ]
-    commands += re.findall(r"`(sudo .*?)`", hint)
+    commands += re.findall(r"`((?:sudo|printf) .*?)`", hint)
     for page, anchor in re.findall(r"`imagegen docs (seeds) ([\w-]+)`", hint):
         commands += list_shell_lines(read_section(page, anchor.replace("-", " ").capitalize()))
     require(bool(commands), f"cannot read this hint: {hint}")

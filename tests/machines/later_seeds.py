@@ -181,7 +181,8 @@ SEED_EVENTS = {
 def later_seeds(testbed: Testbed, *, first_boot: str) -> str:
     """Run all events."""
     settings = {"first_boot": first_boot, "extra_user_data": SITE, "clients": CLIENTS}
-    with ContainerCluster(testbed, 1, **settings) as cluster:
+    reason = "its last event uninstalls the member"
+    with ContainerCluster(testbed, 1, no_power_cut=reason, **settings) as cluster:
         cluster.build_and_boot()
         change_members(cluster)
         for name, event in SEED_EVENTS.items():

@@ -227,7 +227,7 @@ def with_leftovers(testbed: Testbed) -> str:
 def locked_out(testbed: Testbed) -> str:
     """Build as root on a machine without sudo, whose sshd admits only root."""
     limit = "/etc/ssh/sshd_config.d/10-limit.conf"
-    with ContainerCluster(testbed, 1) as cluster:
+    with ContainerCluster(testbed, 1, no_power_cut="it never has a member") as cluster:
         address = _boot_build_machine(cluster)["ssh_host"]
         cluster.machines[0].sh(_OPEN_ROOT.format(PASSWORD))
         cluster.machines[0].sh(f"dpkg --purge sudo; echo AllowUsers root >{limit}")

@@ -200,6 +200,7 @@ def production(testbed: Testbed) -> str:
         _try_nightly_check(site, first)
         writes = _lose_workstation(site, first, second)
         _check_site(site, second)
+        site.end_with_power_cut(second)
     return writes
 
 
@@ -225,6 +226,7 @@ def no_false_alarm(testbed: Testbed) -> str:
         site.check_monitoring()
         fired = site.query('count_over_time(ALERTS{alertstate="firing"}[1d])')
         require(not fired, f"{fired}")
+        site.end_with_power_cut(person)
     return "no finding and no alert"
 
 

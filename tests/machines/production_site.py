@@ -12,6 +12,7 @@ import yaml
 
 from imagegen.lab.network import BRIDGE
 from tests.docs.pages import list_blocks, list_shell_lines, read_section
+from tests.harness.virtual import power_cut
 from tests.harness.virtual.container import INTERFACE, Container
 from tests.harness.virtual.host import wait_for
 from tests.harness.virtual.network import HOST, end
@@ -48,6 +49,14 @@ class ProductionSite:
         """Start a new machine, which has the name of the seed's folder."""
         power = self._power_on(seed.name)
         self.machines[seed.name] = power.enter_context(Container(self.testbed, seed))
+
+    def end_with_power_cut(self, person: Workstation) -> None:
+        """In `.ci/run full`, kill the members, and check them with this person's store."""
+        if power_cut.is_requested():
+            machines = [self.machines[name] for name in ADDRESSES]
+            urls = [f"https://{address}:2379" for address in ADDRESSES.values()]
+            store = person.folder / "pki/demo"
+            power_cut.survive_power_cut(self.testbed.network, machines, store, urls)
 
     def start_s3(self, secret: str) -> None:
         """Restart the server. It accepts only this secret."""

@@ -184,4 +184,7 @@ def shared_machines(testbed: Testbed) -> str:
 
         _get_prefix_back(person)
         _reset_passwords(person)
+        for machine in site.machines.values():  # so far, only a tunnel has reached etcd
+            machine.sh(f"ufw allow from {HOST} to any port 2379 proto tcp")
+        site.end_with_power_cut(person)
     return f"port {DATABASE_PORT} is open, {UNLISTED_PORT} is closed, and a backup is proven"

@@ -2,13 +2,13 @@
 
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from tests.harness.virtual.cluster import VirtualCluster
 from tests.harness.virtual.host import BootError
-from tests.harness.virtual.network import end
+from tests.harness.virtual.network import Network, end
 from tests.harness.writer import (
     PREFIX,
     Writer,
@@ -16,13 +16,18 @@ from tests.harness.writer import (
 )
 
 
-@contextmanager
-def writing(cluster: VirtualCluster, log: Path) -> Iterator[Writer]:
-    """Run a writer while the context is open."""
+def writing(cluster: VirtualCluster, log: Path) -> AbstractContextManager[Writer]:
+    """Run a writer for all members while the context is open."""
     urls = [member.client_url for member in cluster.members]
+    return run_writer(cluster.network, cluster.client, log, urls)
+
+
+@contextmanager
+def run_writer(network: Network, client: Path, log: Path, urls: Sequence[str]) -> Iterator[Writer]:
+    """Run a writer with the files in a client's folder."""
     log.write_text("")  # an earlier drill may have created it
-    process = cluster.network.spawn(
-        *(sys.executable, "-m", "tests.harness.writer", str(cluster.client), str(log), *urls),
+    process = network.spawn(
+        *(sys.executable, "-m", "tests.harness.writer", str(client), str(log), *urls),
         log=log.with_suffix(".out"),
     )
     try:

@@ -41,7 +41,7 @@ _BOOT = f"""
         done <disks
         systemd-nspawn --boot --directory=root --machine=$name --register=no --keep-unit "$@" \\
             --console=read-only --resolv-conf=off --network-bridge={BRIDGE} && exit
-        [ $? = 133 ]
+        [ $? = 133 ] || rm power-cut
     done
 """
 #: Where cloud-init finds a container's seed.
@@ -140,6 +140,17 @@ class Container:
             _copy_seed(seed, Path(f"/proc/{self._list_ancestors()[3]}/root"))
         self.sh("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
 
+    def cut_power(self) -> None:
+        """Kill all its processes at once. The machine then boots again."""
+        init = int(self._list_ancestors()[3])
+        (self._folder / "power-cut").touch()
+        os.kill(init, signal.SIGKILL)
+
+    @property
+    def logins(self) -> int:
+        """Return how many boots have reached the login prompt."""
+        return self.console.count(" login: ")
+
     def _list_ancestors(self) -> list[str]:
         """Return the processes of unshare, the shell, systemd-nspawn and the container's init."""
         chain = [str(self._process.pid)]
@@ -156,7 +167,7 @@ class Container:
 
         def succeeds() -> bool:
             with suppress(BootError, OSError, ValueError):  # the container may be rebooting
-                if self.console.count(" login: ") >= boot:  # before that, its init may not be ready
+                if self.logins >= boot:  # before that, its init may not be ready
                     self.sh(script)
                     return True
             return False

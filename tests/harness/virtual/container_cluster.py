@@ -7,10 +7,14 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Self
 
+from imagegen.cluster.cluster import format_url_host
+from imagegen.store.store import Store
 from tests.conftest import ROOT
+from tests.harness.virtual import power_cut
 from tests.harness.virtual.container import INTERFACE, Container
 from tests.harness.virtual.host import BootError
 from tests.harness.virtual.testbed import Testbed
@@ -21,9 +25,16 @@ _LOGIN_FILE = "/etc/bash.bashrc"
 
 
 class ContainerCluster:
-    """The machines run while this context is open. Each command gets the present ``spec``."""
+    """The machines run while this context is open. Each command gets the present ``spec``.
 
-    def __init__(self, testbed: Testbed, members: int, **settings: object) -> None:
+    In `.ci/run full`, the context ends with a power cut. ``no_power_cut`` is the reason why a
+    scenario cannot end so.
+    """
+
+    def __init__(
+        self, testbed: Testbed, members: int, *, no_power_cut: str = "", **settings: object
+    ) -> None:
+        self._no_power_cut = no_power_cut
         self.testbed, self.folder = testbed, Path(tempfile.mkdtemp(dir=testbed.work))
         self.spec: dict[str, Any] = {
             "cluster": "demo",
@@ -45,8 +56,28 @@ class ContainerCluster:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._power.close()
+    def __exit__(self, failure: object, *_: object) -> None:
+        with self._power:
+            if failure or not power_cut.is_requested():
+                return
+            if self._no_power_cut:
+                print(f"  no power cut, because {self._no_power_cut}", flush=True)
+            else:
+                self.survive_power_cut()
+
+    def survive_power_cut(self) -> None:
+        """Cut the power of all machines once they have booted, and check the members."""
+        self.wait_for_boots()
+        network, urls = self.testbed.network, self.list_client_urls()
+        power_cut.survive_power_cut(network, self.machines, self.folder / "pki/demo", urls)
+
+    def list_client_urls(self) -> list[str]:
+        """Return the URLs of the members that the cluster has, which the spec may not show."""
+        record = Store(self.folder / "pki", "demo").load_existing().record
+        port = self.spec.get("etcd", {}).get("client_port", 2379)
+        members = (item for item in self.spec["members"] if item["name"] in record.current_members)
+        addresses = (ip_address(item.get("client_address", item["address"])) for item in members)
+        return [f"https://{format_url_host(address)}:{port}" for address in addresses]
 
     def get_seed(self, name: str) -> Path:
         """Return the folder with a member's documents."""

@@ -4,6 +4,7 @@ import shutil
 from contextlib import ExitStack
 
 from tests.docs.pages import list_shell_lines, read_section
+from tests.harness.virtual import power_cut
 from tests.harness.virtual.container import INTERFACE, Container
 from tests.harness.virtual.host import run, wait_for
 from tests.helpers.quotations import not_prose
@@ -18,6 +19,8 @@ class Hypervisor:
     def __init__(self, cloud: Cloud) -> None:
         self._cloud = cloud
         self._power: dict[str, ExitStack] = {}
+        #: The newest machine of each member.
+        self.machines: dict[str, Container] = {}
 
     def start(self, name: str) -> Container:
         cloud, drive = self._cloud, self._cloud.folder / name
@@ -33,7 +36,7 @@ class Hypervisor:
                 machine.attach_disk(volume, attachment["Device"])
             else:
                 machine.attach_blank_disk(attachment["Device"])
-        self._power[name] = ExitStack()
+        self._power[name], self.machines[name] = ExitStack(), machine
         return self._power[name].enter_context(machine)
 
     def stop(self, name: str) -> None:
@@ -149,6 +152,9 @@ def run_cluster(cloud: Cloud) -> str:
         _replace_without_host(operator, hypervisor)
         operator.imagegen("status --wait 5m")
         require(operator.etcdctl("get before --print-value-only") == "kept", "a write is lost")
+        if power_cut.is_requested():
+            operator.machines = list(hypervisor.machines.values())
+            operator.survive_power_cut()
     finally:
         hypervisor.close()
     return "three healthy members on three hosts, one moved, and one replaced without its host"

@@ -15,6 +15,7 @@ from tests.helpers.git import export
 from ..drill import require
 from .incus_host import run_daemon
 
+_IN_INCUS = "its members are instances of Incus, which the harness cannot kill"
 _READ_PID = "systemctl show --value --property=MainPID etcd"
 
 
@@ -57,7 +58,7 @@ def _replace(cluster: ContainerCluster, name: str) -> None:
 def follow_steps(testbed: Testbed) -> str:
     """Form a cluster from the spec of `init`, renew, replace a member, and restart all."""
     names = ("demo-1", "demo-2", "demo-3")
-    with ContainerCluster(testbed, 3) as cluster, run_daemon(cluster):
+    with ContainerCluster(testbed, 3, no_power_cut=_IN_INCUS) as cluster, run_daemon(cluster):
         _start_with_init(cluster)
         _run_on(cluster, "demo-1", "ls /var/lib/cloud/seed/*/user-data; ! command -v netplan")
         cluster.etcdctl("put before kept")
@@ -83,7 +84,8 @@ def _replace_keys(cluster: ContainerCluster, delivery: list[str]) -> None:
 
 def repair_older_member(testbed: Testbed) -> str:
     """Follow the upgrade page for a member of 0.8.0, which does not have an SSH server."""
-    with ContainerCluster(testbed, 1, targets=["incus"]) as cluster, run_daemon(cluster):
+    cluster = ContainerCluster(testbed, 1, no_power_cut=_IN_INCUS, targets=["incus"])
+    with cluster, run_daemon(cluster):
         cluster.spec["members"][0] |= {"interface": "enp5s0", "mac": "52:54:00:f0:00:0b"}
         cluster.source = export("0.8.0", cluster.folder)
         _type_commands(cluster, steps := cluster.imagegen("build"))
