@@ -153,6 +153,12 @@ def plan_authentication(
             for user in changed
             if state.is_enabled and not _has_earlier_password(etcd, user, store)
         ]
+        changed += (
+            user
+            for user in users.values()
+            if not user.password and user.name in state.users and store.list_passwords(user.name)
+            if not state.is_enabled or _has_earlier_password(etcd, user, store)
+        )
     versions = {view.get_name(number): s.version for number, s in view.statuses.items()}
     problems = list(_check_versions(versions, is_enabled=state.is_enabled))
     problems += _check_operator(caller.user, users, state)
@@ -250,12 +256,15 @@ def plan_changes(
     """Yield the missing changes: first new permissions, then the removal of permissions.
 
     User root is the first of ``users``, because its role must exist for the others.
-    ``changed_passwords`` has existing users whose password in etcd may differ from the store.
+    ``changed_passwords`` has existing users whose password in etcd may differ from the store. One
+    that has lost its `password` in the spec gets a random one, which is not saved.
     """
     for user in users:
         yield from _plan_permissions(user, state)
     for user in changed_passwords:
         description = f"set the password of user {user.name}"
+        if not user.password:
+            description = f"end the password of user {user.name}"
         yield AccessChange(description, messages.USER_CHANGE_PASSWORD, user.login)
     for user in users:
         yield from _plan_revocations(user, state)

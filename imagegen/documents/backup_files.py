@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from imagegen.base.problems import ImagegenError, Problem, create_note
 from imagegen.cluster.cluster import Cluster, format_url_host
 from imagegen.documents import guest
-from imagegen.documents.contents import Sources
+from imagegen.documents.contents import Sources, list_timer_paths
 from imagegen.documents.readback import parse_unit
 from imagegen.etcd.ids import format_id
 from imagegen.on_member.common.contract import BackupConfig
@@ -160,7 +160,7 @@ def _render_unit(sources: Sources, template: str, required: Mapping[str, str]) -
         parse_unit,
         required,
         plan=backup,
-        guest=guest,
+        guest=list_timer_paths(cluster),
         interpreter=cluster.spec.family.interpreter,
         endpoint=f"https://{format_url_host(member.own_addresses[-1])}:{member.client_port}",
         credentials=credentials,

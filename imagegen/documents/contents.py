@@ -378,6 +378,11 @@ def get_gate(cluster: Cluster) -> str:
     return cluster.credential_paths.peer_key if cluster.spec.is_plain else guest.GATE
 
 
+def list_timer_paths(cluster: Cluster) -> SimpleNamespace:
+    """Return the value `guest` in the timers' templates. A plain member has another gate."""
+    return SimpleNamespace(**vars(guest) | {"GATE": get_gate(cluster)})
+
+
 def _list_written_directories(cluster: Cluster, *, of_release: bool) -> list[str]:
     """Return the directories that etcd writes to, if its unit makes all others read-only."""
     if cluster.spec.install.pinned_packages and not of_release:

@@ -22,6 +22,8 @@ SNAPSHOT = f"{STATE_DIRECTORY}/snapshot.db"
 GATE = f"{STATE_DIRECTORY}/etcd-may-start"
 #: Exists while etcd needs a restart to read the files that a script has installed.
 PENDING = f"{STATE_DIRECTORY}/etcd-must-restart"
+#: A copy of etcd's unit and drop-in during an upgrade, for the rollback.
+KEPT_UNITS = f"{STATE_DIRECTORY}/kept-units.json"
 #: Marks a machine from which imagegen's files were removed. Its package of etcd may still be there.
 REMOVED = f"{STATE_DIRECTORY}/removed"
 #: What install.sh notes for the removal: the directories that it has created, the packages that
@@ -95,6 +97,7 @@ RENEWAL_CONFIG = "/etc/imagegen/renewal.json"
 RENEWAL_SERVICE = "/etc/systemd/system/imagegen-renewal.service"
 RENEWAL_DROPIN = "/etc/systemd/system/etcd.service.d/05-imagegen-renewal.conf"
 RENEWAL_TIMER = "/etc/systemd/system/imagegen-renewal.timer"
+TIMER_SERVICES = (BACKUP_SERVICE, RENEWAL_SERVICE)
 #: For programs that do not fit into user-data: what installs them, and what starts that.
 LOADER = "/usr/local/lib/imagegen/loader"
 LOADER_DROPIN = f"{FIRSTBOOT_UNIT}.d/loader.conf"

@@ -21,6 +21,9 @@ from imagegen.specification.setting_types import Address
 
 #: raft stops if the leader remembers entries that this member had acknowledged, and now lacks.
 _LOST_ENTRIES = re.compile(r"tocommit\(\d+\) is out of range")
+#: The start check's words. Released members use them too, so they must stay.
+_NOT_MOUNTED = re.compile(r"the data disk is not mounted at (\S+)")
+_LINES_OF_ONE_START = 10
 _LOG_LINES, _LINE_LENGTH = 3, 240
 
 
@@ -76,6 +79,11 @@ class Diagnosis:
     def has_old_disk(self) -> bool:
         """Tell whether etcd has crashed because it lacks writes that it had acknowledged."""
         return has_ended_with(self.log, _LOST_ENTRIES)
+
+    def find_missing_mount(self) -> str:
+        """Return the mount point for which the start check has last stopped etcd, if any."""
+        points = _NOT_MOUNTED.findall("\n".join(self.log[-_LINES_OF_ONE_START:]))
+        return points[-1] if points else ""
 
     def summarize_log(self) -> list[str]:
         """Return the last lines of the log, after etcd's last fatal error if there is one."""

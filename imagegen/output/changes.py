@@ -11,7 +11,7 @@ from __future__ import annotations
 import difflib
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from typing import Any, NamedTuple
@@ -24,6 +24,7 @@ from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.member_files import FileKind, MemberFile, Requires, list_member_files
 from imagegen.documents.readback import FILE_DEFAULTS, parse_hosts, parse_unit
+from imagegen.on_member.common.hazards import DIRECTORIES
 from imagegen.output.seed_summary import PRIVATE_KEY, get_label
 from imagegen.pki.pem import describe_certificate
 from imagegen.store.last_build import LastBuild, SeedSummary
@@ -79,6 +80,7 @@ class SeedKey(NamedTuple):
 
 BOOTCMD, RUNCMD = SeedKey(SeedPart.USER_DATA, "bootcmd"), SeedKey(SeedPart.USER_DATA, "runcmd")
 INSTALL = SeedKey(SeedPart.FIRST_BOOT, "install")
+DATA_DISK = SeedKey(SeedPart.FIRST_BOOT, "data_disk")
 
 
 @frozen
@@ -118,6 +120,11 @@ _INSTALLATION = (
     *(guest.INSTALL_SCRIPT, guest.ETCD_UNIT, guest.ETCD_DROPIN, guest.PURGE_GUARD),
     *(INSTALL, BOOTCMD),
 )
+#: What decides where a member has its data, besides the unit of a data disk.
+_STORAGE = (
+    *(SeedKey(SeedPart.FIRST_BOOT, name) for name in ("data_dir", "wal_dir")),
+    *(DATA_DISK, *DIRECTORIES),
+)
 
 
 def compare_member(
@@ -128,6 +135,7 @@ def compare_member(
         changes = _compare_seeds(cluster, old, new)
         if _identify_release(old) != _identify_release(new):
             changes = map(_assign_to_upgrade, changes)
+        changes = _assign_to_replacement(list(changes))
     elif last.members and name not in last.members:
         changes = iter([_create_change("member", "", "new", ChangeEffect.FIRST_BOOT)])
     else:
@@ -146,6 +154,16 @@ def _assign_to_upgrade(change: Change) -> Change:
     if get_subject(change) in _INSTALLATION:
         return replace(change, effect=ChangeEffect.UPGRADE)
     return change
+
+
+def _assign_to_replacement(changes: Sequence[Change]) -> Iterator[Change]:
+    """Mark a change of storage, and the units that follow from it. A member must not get them."""
+    has_new_storage = any(get_subject(change) in _STORAGE for change in changes)
+    for change in changes:
+        is_unit = change.what == guest.ETCD_DROPIN or change.what.endswith(".mount")
+        if has_new_storage and (is_unit or get_subject(change) in _STORAGE):
+            change = replace(change, effect=ChangeEffect.REPLACE)
+        yield change
 
 
 def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iterator[Change]:

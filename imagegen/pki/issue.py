@@ -41,6 +41,8 @@ from imagegen.specification.model import PkiSpec
 
 #: The kinds of errors that a build gets past by signing again, or only with new CAs.
 NEEDS_REISSUE, NEEDS_NEW_CAS = "needs-reissue", "needs-new-cas"
+#: The kind of warning about keys that the operator may expect a command to replace.
+KEPT_KEYS = "kept-keys"
 SAVE_HINT = "run `imagegen build SPEC --refresh`, which creates and saves what is missing"
 
 
@@ -106,6 +108,8 @@ class _Slot:
     reasons: list[str] = field(default_factory=list)
     #: The private key to keep, or None if a new one is needed.
     key: PrivateKey | None = None
+    #: Whether the key is replaced because `pki.algorithm` has changed.
+    has_new_algorithm: bool = False
 
 
 @dataclass
@@ -139,7 +143,23 @@ class _Issuer:
         slots = self.check_slots(ca, peer_ca)
         raise_errors(self.problems)
         credentials = {(slot.leaf.role, slot.leaf.owner): self.fill(slot) for slot in slots}
+        self.warn_of_kept_authorities(slots)
         return self.build_pki(ca, peer_ca, credentials)
+
+    def warn_of_kept_authorities(self, slots: Sequence[_Slot]) -> None:
+        """Warn if the leaves get a new algorithm, but a CA that signs them keeps its own."""
+        signers = {s.authority.authority.name: s.authority for s in slots if s.has_new_algorithm}
+        hint = (
+            "To replace it with `imagegen certs rotate-ca SPEC`, see `imagegen docs certificates"
+            " replace-a-ca`"
+        )
+        if self.settings.imports:  # `rotate-ca` refuses such a spec
+            hint = "To replace it, see `imagegen docs certificates replace-your-own-ca`"
+        for name, signer in signers.items():
+            algorithm = pem.get_key_algorithm(signer.certificate.public_key())
+            if algorithm != self.settings.algorithm:
+                message = f"keeps its {algorithm} key, with which it signs the new certificates"
+                self.report(name, message, hint, Severity.WARNING, kind=KEPT_KEYS)
 
     def check_slots(self, ca: Signer, peer_ca: Signer) -> list[_Slot]:
         """Return the required credentials, each with the reasons to replace it."""
@@ -166,8 +186,9 @@ class _Issuer:
                 "pki.layout",
                 f"`layout: {self.settings.layout}` requires {'two CAs' if one_ca else 'one CA'}, "
                 f"but the store has {'one' if one_ca else 'two'}",
-                "revert pki.layout, or create a new PKI with different --pki and --output"
-                " directories",
+                "revert pki.layout, because a running cluster cannot change the number of its CAs."
+                " To leave `shared`, see `imagegen docs certificates leave-layout-shared`. For a"
+                " new cluster, use different --pki and --output directories",
                 kind=NEEDS_NEW_CAS,
             )
         cluster = self.cluster
@@ -330,8 +351,10 @@ class _Issuer:
             slot.reasons.append("another member has the same key")
         if self.reissue or is_renewed:
             is_outdated = pem.get_key_algorithm(slot.key.public_key()) != self.settings.algorithm
-            if is_shared or is_outdated or (renewal is not None and renewal.new_keys):
+            is_unwanted = is_shared or is_outdated or (renewal is not None and renewal.new_keys)
+            if is_unwanted and not (renewal is not None and renewal.keeps_keys):
                 slot.key = None
+                slot.has_new_algorithm = is_outdated
         else:
             self.report_reasons(slot)
 
@@ -404,7 +427,8 @@ class _Issuer:
                     "the members do not share a common name (CN) that distinguishes them from"
                     " clients, so the peer port accepts every client certificate",
                     "reissue the members' certificates so that they share a common name that no"
-                    " client uses, or set layout: separate",
+                    " client uses. On a running cluster, install them with `imagegen certs renew"
+                    " SPEC --ssh` before you run `apply`",
                     Severity.WARNING,
                 )
         pki = replace(

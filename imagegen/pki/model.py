@@ -244,6 +244,8 @@ class RenewedLeaves:
 
     leaves: frozenset[tuple[Role, str]]
     new_keys: bool = False
+    #: Whether even a key that differs from the spec stays, because its owner cannot get a new one.
+    keeps_keys: bool = False
 
 
 @frozen

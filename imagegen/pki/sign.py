@@ -62,7 +62,12 @@ class Signer:
             return open_key(external, self.certificate.public_key(), self._passphrase)
         if text is None:
             message = f"cannot sign: the private key of {name} is missing"
-            hint = f"copy {file} to the store, or provide it with pki.imports"
+            setting = "peer_ca" if name == PEER_CA else "ca"
+            hint = (
+                f"set `certificate` and `key` in pki.imports.{setting}, instead of"
+                f" `{setting}_certificate`. If imagegen has generated this CA, restore the store"
+                " from a backup"
+            )
             raise ImagegenError(message, where="pki", hint=hint)
         try:
             key = pem.parse_private_key(text, self._passphrase)

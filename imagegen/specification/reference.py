@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from imagegen.specification.model import Spec
+from imagegen.specification.outcomes import Outcome, find_outcome
 from imagegen.specification.schema import (
     Boolean,
     Integer,
@@ -31,7 +32,8 @@ _INTRODUCTION = """\
 
 This page lists every spec setting. Only `cluster` and `members` are required. `imagegen init`
 writes a spec to start from, `imagegen check SPEC` reports mistakes, and `imagegen schema` prints a
-JSON Schema for editors. Required settings are in bold.
+JSON Schema for editors. Required settings are in bold. The column "after an edit" has [what a
+running cluster needs](#after-an-edit).
 
 A spec may have up to 2 MiB, 20,000 values and 100 levels of nesting, and up to 16 MiB of text when
 its YAML aliases are expanded.
@@ -185,17 +187,29 @@ def format_spec_reference() -> str:
     overview, sections = [], []
     for name, setting in Section(Spec).settings.items():
         section, _ = _get_section(setting["kind"])
-        overview.append(_format_row(setting, name, f"[settings](#{name})" if section else ""))
+        overview.append(_format_row(setting, "", name, f"[settings](#{name})" if section else ""))
         if section:
-            example, rows = examples[name], "".join(_format_rows(section))
+            example, rows = examples[name], "".join(_format_rows(section, f"{name}."))
             sections.append(f"\n## {name}\n\n```yaml\n{example}```\n\n{_HEADER}{rows}")
     parts = [_INTRODUCTION, f"\n## Overview\n\n{_HEADER}", *overview, *sections]
+    parts.append(_OUTCOMES_HEADER)
+    parts += [f"| {outcome.value.label} | {outcome.value.meaning} |\n" for outcome in Outcome]
     parts.append("\n## Without a setting\n\n| feature | workaround |\n|---|---|\n")
     parts += [f"| {feature} | {solution} |\n" for feature, solution in _ALTERNATIVES.items()]
     return "".join(parts)
 
 
-_HEADER = "| setting | value | default | meaning |\n|---|---|---|---|\n"
+_HEADER = "| setting | value | default | meaning | after an edit |\n|---|---|---|---|---|\n"
+_OUTCOMES_HEADER = """
+## After an edit
+
+The spec may be ahead of the members: an edit changes nothing until you take the step in this table.
+End with `imagegen build SPEC --refresh`. A running cluster cannot change `pki.layout` to or from
+`separate`.
+
+| after an edit | what a running cluster needs |
+|---|---|
+"""
 
 
 def _get_section(kind: SettingType[Any]) -> tuple[Section[Any] | None, str]:
@@ -207,20 +221,22 @@ def _get_section(kind: SettingType[Any]) -> tuple[Section[Any] | None, str]:
     return kind if isinstance(kind, Section) else None, prefix
 
 
-def _format_rows(section: Section[Any], path: str = "") -> Iterator[str]:
+def _format_rows(section: Section[Any], owner: str, path: str = "") -> Iterator[str]:
     """Yield a row for each setting of a section, including nested ones."""
     for name, setting in section.settings.items():
-        yield _format_row(setting, f"{path}{name}")
+        yield _format_row(setting, owner, f"{path}{name}")
         inner, prefix = _get_section(setting["kind"])
         if inner:
-            yield from _format_rows(inner, f"{path}{name}{prefix}")
+            yield from _format_rows(inner, owner, f"{path}{name}{prefix}")
 
 
-def _format_row(setting: Mapping[str, Any], name: str, value: str = "") -> str:
+def _format_row(setting: Mapping[str, Any], owner: str, name: str, value: str = "") -> str:
     formatted_name = f"**`{name}`**" if setting["required"] else f"`{name}`"
     values = value or _describe_values(setting["kind"])
     default = _format_default(setting["default"])
-    return f"| {formatted_name} | {values} | {default} | {setting['doc']} |\n"
+    outcome = find_outcome(re.sub(r"\[]|\.NAME", "", f"{owner}{name}"))
+    label = outcome.value.label if outcome else ""
+    return f"| {formatted_name} | {values} | {default} | {setting['doc']} | {label} |\n"
 
 
 def _format_default(default: object) -> str:

@@ -34,6 +34,11 @@ DOUBTS = {
         MEMBER, "extra_user_data: {runcmd: [ufw allow from 10.9.0.0/24, ufw enable]}"
     ),
     "HOST/BUCKET": format_members(MEMBER, "backup: {repository: 's3://b/e', password_file: p}"),
+    "JWTs": format_members(
+        MEMBER,
+        f"install: {{mode: release, release: {{{RELEASE}}}}}\nauthentication: true\n"
+        "etcd: {settings: {ETCD_AUTH_TOKEN_TTL: 600}}",
+    ),
     "chmod 600": format_members(MEMBER, f"backup: {{{REPOSITORY}, environment_file: public}}"),
     "a private key": format_members(MEMBER, f"backup: {{{REPOSITORY}, ca_file: both}}"),
     "install.apt.proxy": format_members(MEMBER, f"install: {{apt: {{proxy: {PROXY}}}}}"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import timedelta
@@ -241,3 +242,21 @@ def test_authentication_is_disabled_once(authenticated):
         disable_authentication, authenticated.spec, authenticated.pki, who=authenticated.who
     )
     assert [disable(), disable()] == [True, False]
+
+
+@pytest.mark.parametrize("is_enabled", [True, False])
+def test_a_password_that_leaves_the_spec_is_ended(authenticated, is_enabled):
+    users = authenticated.etcd.users
+    password = users.passwords["web"]
+    edit(authenticated.path, ", password: true", "")
+    authenticated.imagegen("certs", "renew", "--client", "web", "--new-keys")
+    if not is_enabled:
+        authenticated.imagegen("auth", "disable")
+        # Authentication would lock out the old certificate, which has no common name.
+        serial = re.findall(r"--serial (\w+)", authenticated.imagegen("auth", "plan", status=1))
+        authenticated.imagegen("certs", "revoke", "--serial", *serial, "--ssh", "--yes")
+    authenticated.imagegen("auth", "plan", "--exit-code", status=2)
+    output = authenticated.imagegen("auth", "apply", "--yes")
+    assert users.passwords["web"] != password
+    assert is_enabled or output.rindex("end the password") < output.rindex("enable authentication")
+    authenticated.imagegen("auth", "plan", "--exit-code")

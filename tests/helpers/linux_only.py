@@ -9,6 +9,7 @@ import pytest
 #: Directories, files and single tests, by what they need.
 LINUX_ONLY = {
     "the programs of a member, such as GNU install": (
+        "tests/day2/data/test_backup_request.py::test_a_unit_that_systemd_has_skipped_is_a_failure",
         "tests/day2/rollout/test_runner.py",
         "tests/day2/test_send_keys.py::test_only_a_complete_key_is_installed",
         "tests/day2/test_upgrade.py",

@@ -10,7 +10,12 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
@@ -19,12 +24,16 @@ SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUT
 class BroughtCa:
     """A CA of the operator; NAME.pem and NAME-key.pem are in the folder."""
 
-    def __init__(self, folder: Path, name: str = "ca") -> None:
+    #: How long before their creation its certificates are valid.
+    backdated = timedelta(minutes=5)
+
+    def __init__(self, folder: Path, name: str = "ca", *, subject: str = "") -> None:
         self.folder = folder
         self.key = ec.generate_private_key(ec.SECP256R1())
-        self.subject = _common_name(f"the operator's {name}")
+        self.subject = _common_name(f"the operator's {subject or name}")
         constraints = x509.BasicConstraints(ca=True, path_length=None)
-        self._write(name, self.key, self.subject, constraints)
+        identifier = x509.SubjectKeyIdentifier.from_public_key(self.key.public_key())
+        self._write(name, self.key, self.subject, constraints, identifier)
 
     def issue(
         self,
@@ -33,9 +42,14 @@ class BroughtCa:
         usages: Iterable[x509.ObjectIdentifier],
         names: Iterable[str] = (),
         addresses: Iterable[str] = (),
+        common_name: str = "",
+        keeps_key: bool = False,
     ) -> None:
-        """Create NAME.pem and NAME-key.pem, with NAME as the common name."""
-        extensions: list[x509.ExtensionType] = [x509.ExtendedKeyUsage(usages)]
+        """Create NAME.pem and NAME-key.pem. By default, NAME is also the common name."""
+        extensions: list[x509.ExtensionType] = [
+            x509.ExtendedKeyUsage(usages),
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()),
+        ]
         sans = [
             *(x509.DNSName(dns_name) for dns_name in names),
             *(x509.IPAddress(ip_address(address)) for address in addresses),
@@ -43,7 +57,9 @@ class BroughtCa:
         if sans:
             extensions.append(x509.SubjectAlternativeName(sans))
         key = ec.generate_private_key(ec.SECP256R1())
-        self._write(name, key, _common_name(name), *extensions)
+        if keeps_key:
+            key = load_pem_private_key((self.folder / f"{name}-key.pem").read_bytes(), None)
+        self._write(name, key, _common_name(common_name or name), *extensions)
 
     def _write(
         self,
@@ -59,13 +75,14 @@ class BroughtCa:
             .issuer_name(self.subject)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - timedelta(minutes=5))
+            .not_valid_before(now - self.backdated)
             .not_valid_after(now + timedelta(days=365))
         )
         for extension in extensions:
             builder = builder.add_extension(extension, critical=False)
         certificate = builder.sign(self.key, hashes.SHA256())
         (self.folder / f"{name}.pem").write_bytes(certificate.public_bytes(Encoding.PEM))
+        (self.folder / f"{name}-key.pem").touch(0o600)
         (self.folder / f"{name}-key.pem").write_bytes(
             # In SEC1 format, as cfssl writes it; imagegen converts it to PKCS#8.
             key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())

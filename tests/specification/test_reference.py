@@ -55,7 +55,7 @@ def list_settings(kind):
 
 
 #: The example in each row of the tables that has one, with the row's meaning.
-VALUES = re.findall(r"^\|[^|]+\|[^|]+, such as `(.+?)`[^|]*\|[^|]+\| (.+) \|$", PAGE, re.MULTILINE)
+VALUES = re.findall(r"(?m)^\|[^|]+\|[^|]+, such as `(.+?)`[^|]*\|[^|]+\| (.+) \|[^|]*\|$", PAGE)
 
 
 def test_each_setting_accepts_its_example_value():

@@ -23,6 +23,7 @@ from imagegen.base.values import frozen
 from imagegen.cluster.adopted import find_adopted_among, note_skipped_members
 from imagegen.cluster.cluster import TOKEN_KEY, Cluster
 from imagegen.day2.certs import certificates
+from imagegen.day2.certs.kept_keys import warn_of_imported_keys, warn_of_unpublished_keys
 from imagegen.day2.certs.publish import check_published_directory, publish
 from imagegen.day2.rollout.member_update import MemberUpdate, list_outdated_keys
 from imagegen.day2.rollout.plan import ChangePlan
@@ -31,9 +32,10 @@ from imagegen.documents.member_files import FileKind
 from imagegen.documents.output_names import RENEW
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
+from imagegen.output.credential_changes import warn_of_credential_changes
 from imagegen.output.session import Session, open_session
-from imagegen.pki.issue import create_token_key, issue_pki
-from imagegen.pki.leaves import plan_client_leaves
+from imagegen.pki.issue import NEEDS_REISSUE, check_stored_pki, create_token_key, issue_pki
+from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 from imagegen.pki.model import (
     DEFAULT_CLIENT,
     CertificateAuthority,
@@ -155,6 +157,8 @@ def prepare_renewal(
         present = _list_subjects(session.stored.pki, run.members, request)
         if not {*present} <= {*run.subjects}:  # as after `imagegen store use`
             run = None
+    if run and _differs_from_spec(session, run.members):  # as after an edit was undone
+        run = None
     plan = _make_plan(session, request, run)
     updates, subjects = (
         _list_updates(session, plan),
@@ -164,6 +168,15 @@ def prepare_renewal(
     return plan, plan_scripts(
         session, task, updates, plan.directory, pki=plan.pki, subjects=subjects, rewrite=rewrite
     )
+
+
+def _differs_from_spec(session: Session, names: Collection[str]) -> bool:
+    """Tell whether the spec asks for other certificates than the store has for these members."""
+    cluster, imported = session.cluster, session.loaded.imported
+    members = (member for member in cluster.members if member.name in names)
+    leaves = {str(leaf) for member in members for leaf in plan_member_leaves(cluster, member)}
+    problems = check_stored_pki(cluster, session.stored.pki, imported, session.options.now)
+    return any(item.kind == NEEDS_REISSUE and item.where in leaves for item in problems)
 
 
 def _list_subjects(pki: Pki, names: Collection[str], request: RenewalRequest) -> list[str]:
@@ -226,7 +239,11 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
         stored=pki,
         imported=loaded.imported,
         now=now,
-        renewal=RenewedLeaves(leaves=due_leaves, new_keys=request.new_keys),
+        renewal=RenewedLeaves(
+            leaves=due_leaves,
+            new_keys=request.new_keys,
+            keeps_keys=bool(request.publish) and not request.new_keys,
+        ),
         passphrase=options.passphrase,
         revoked_keys=session.store.list_revoked_keys(pki),
     )
@@ -238,6 +255,13 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
     old, new = stored.client_credentials, pki.client_credentials
     changed = tuple(name for name in new if new[name] != old.get(name))
     outdated = {member.name: list_outdated_keys(session, member, pki) for member in members}
+    kept_keys: list[Problem] = []
+    if request.publish:
+        kept_keys += warn_of_unpublished_keys(session, pki)
+    elif request.new_keys:
+        kept_keys += warn_of_imported_keys(session, pki, [name for _, name in owners])
+    imported = loaded.imported.members if loaded.imported else {}
+    with_new_keys = {*names} - {*imported} if request.new_keys else set()
     return RenewalPlan(
         cluster=cluster,
         pki=pki,
@@ -253,11 +277,13 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
             *session.problems,
             *issued.warnings,
             *token_warnings,
+            *kept_keys,
+            *warn_of_credential_changes(session, pki),
             *note_skipped_members(cluster),
         ),
         directory=request.directory or session.directory / RENEW,
         members=names,
-        with_keys=tuple(n for n in names if request.new_keys or FileKind.KEY in outdated[n]),
+        with_keys=tuple(n for n in names if n in with_new_keys or FileKind.KEY in outdated[n]),
         clients=changed,
         new_keys=tuple(n for n in changed if n not in old or new[n].key_pem != old[n].key_pem),
         continues=interrupted.started if interrupted else None,

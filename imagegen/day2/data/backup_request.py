@@ -7,14 +7,9 @@ from imagegen.day2.rollout.events import Progress
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import guest
 from imagegen.documents.backup_files import find_creator
+from imagegen.documents.shell_scripts import compose_shell_program
 from imagegen.live.access.ssh_errors import SshError
 
-#: The programs of imagegen 0.2.0 would take any argument for `publish`.
-_COMMAND = f"""\
-grep -qs start-over {guest.BACKUP_PROGRAM} && exec {guest.BACKUP_PROGRAM} REQUEST
-echo "this member lacks the present backup program; to install it, run: imagegen apply SPEC --ssh"
-exit 1
-"""
 #: How the result of a member begins if the repository is missing, and it has never seen one.
 #: Released programs report it only in these words, so they must stay.
 _NEVER_SEEN = "repository: it does not exist yet"
@@ -74,7 +69,8 @@ def _ask_member(rollout: Rollout, name: str, request: str) -> Problem | None:
     rollout.report(name, "connecting")
     try:
         rollout.hosts[name].connect(say)
-        status = rollout.hosts[name].run(_COMMAND.replace("REQUEST", request), say=say)
+        command = compose_shell_program("request-backup", guest.BACKUP_PROGRAM, request)
+        status = rollout.hosts[name].run(command, say=say)
     except SshError as error:
         return error.problems[0]
     if status:

@@ -28,6 +28,7 @@ from imagegen.store.runs import ROTATION
 
 _RENEW = "imagegen certs renew SPEC --ssh --member NAME"
 _DELIVER = "imagegen certs renew SPEC --before 0 --ssh"
+_LEAF_SETTINGS = ("ETCD_CERT_FILE", "ETCD_KEY_FILE", "ETCD_PEER_CERT_FILE", "ETCD_PEER_KEY_FILE")
 
 
 def compare_credentials(pair: MemberPair, files: Sequence[RenderedFile]) -> Iterator[Difference]:
@@ -39,7 +40,11 @@ def compare_credentials(pair: MemberPair, files: Sequence[RenderedFile]) -> Iter
     remedy = APPLY
     if pair.sources.pki.rotation:
         remedy = str(ROTATION)
-    elif _is_back_at_seed(pair, certificates) or _has_fallen_behind(pair, wrong_cas):
+    elif (
+        _has_other_paths(pair)
+        or _is_back_at_seed(pair, certificates)
+        or _has_fallen_behind(pair, wrong_cas)
+    ):
         leaves = [replace(leaf, remedy=APPLY) for leaf in leaves]
     elif leaves:
         remedy = f"first correct the member's certificates, then run: {APPLY}"
@@ -48,6 +53,12 @@ def compare_credentials(pair: MemberPair, files: Sequence[RenderedFile]) -> Iter
         yield from _compare_authorities(pair, item, remedy)
     for item in by_kind[FileKind.CRL]:
         yield from _compare_crl(pair, item, remedy if wrong_cas else APPLY)
+
+
+def _has_other_paths(pair: MemberPair) -> bool:
+    """Tell whether the spec has renamed a certificate or a key. Only `apply` can follow that."""
+    saved = pair.state.settings
+    return any(saved.get(name) not in (None, pair.settings.get(name)) for name in _LEAF_SETTINGS)
 
 
 def _has_same_cas(state: MemberState, item: RenderedFile) -> bool:

@@ -35,6 +35,8 @@ class DifferenceKind(StrEnum):
     FILE = "file"
     UNWANTED_FILE = "unwanted-file"
     PERMISSIONS = "permissions"
+    REJECTED = "rejected"
+    MOUNT = "mount"
 
 
 @frozen

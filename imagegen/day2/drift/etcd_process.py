@@ -22,6 +22,7 @@ from imagegen.live.findings.versions import suggest_spec_version
 from imagegen.on_member.common.contract import ProcessReport
 from imagegen.on_member.common.hazards import DIRECTORIES, suggest_undoing
 from imagegen.output.changes import FIRST_START, IDENTITY
+from imagegen.specification.first_boot import FirstBoot
 from imagegen.store.received import Item
 
 _RESTART = "imagegen apply SPEC --ssh --restart --member NAME"
@@ -32,6 +33,11 @@ _CORRECT_UNIT = (
 _FIND_CAUSE = "find the cause: imagegen status SPEC --ssh"
 _REVERT_SPEC = (
     "change the spec back. A new value needs a new machine: see `imagegen docs maintenance members`"
+)
+_SEED_AGAIN = (
+    "the data is in the spec's directory, but a new seed has changed this setting. Raise the"
+    " member's `generation` again, build with --force, and boot it with that seed: see `imagegen"
+    " docs seeds give-a-member-a-new-seed`"
 )
 _KEEP_DIRECTORY = f"etcd already writes to this directory, so first {CHANGED_DIRECTORY}"
 
@@ -74,7 +80,10 @@ def _advise_on_identity(pair: MemberPair, name: str) -> str:
     saved, etcd = pair.state.settings.get(name, ""), pair.state.report["etcd"]
     delivered = pair.received.settings.get(name, Item())
     if not etcd:
-        return _REVERT_SPEC if saved in delivered.possible_values else _FIND_CAUSE
+        if saved not in delivered.possible_values:
+            return _FIND_CAUSE
+        is_misled = pair.state.report["ids"] and not pair.state.report["has_own_wal"]
+        return _SEED_AGAIN if is_misled and name in DIRECTORIES else _REVERT_SPEC
     if (running := etcd["settings"].get(name, "")) != saved:
         return suggest_undoing(name, running)
     is_seed_known = bool(pair.received.settings.get("ETCD_NAME", Item()).value)
@@ -107,9 +116,14 @@ def compare_services(pair: MemberPair) -> Iterator[Difference]:
         yield pair.differ(DifferenceKind.SERVICE, "etcd", "does not start at boot", remedy)
     timers = {guest.BACKUP_TIMER: spec.backup, guest.RENEWAL_TIMER: spec.renewal}
     installed = (path for path, section in timers.items() if section and path in report["files"])
+    is_plain = pair.state.first_boot is FirstBoot.PLAIN
     for timer in guest.list_timers(installed):
         if timer not in report["active_timers"] or timer not in report["enabled_units"]:
             yield pair.differ(DifferenceKind.SERVICE, timer, "is stopped or disabled", APPLY)
+        # A guarded member gets the missing file from its first boot.
+        if (path := report["skipped_timers"].get(timer)) and is_plain:
+            what = f"cannot run, because its service waits for {path}, which this member lacks"
+            yield pair.differ(DifferenceKind.SERVICE, timer, what, APPLY)
     if guest.PENDING in report["files"]:
         what = "has not restarted since an interrupted script changed its files"
         yield pair.differ(DifferenceKind.RESTART, "etcd", what, APPLY)

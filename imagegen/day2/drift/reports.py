@@ -139,7 +139,7 @@ def survey_members(
                 raise
             except ImagegenError as error:
                 failures[member.name] = error.problems[0]
-        tasks = [partial(_ask, hosts[m.name], _render_script(cluster, m)) for m in asked]
+        tasks = [partial(_ask, hosts[m.name], _render_script(cluster, m, asked)) for m in asked]
         answers = clock.run_concurrently(tasks, within=REPORT_TIMEOUT)
     finally:
         for member in members:
@@ -164,7 +164,7 @@ def _ask(host: SshHost, folder: ScriptFolder) -> MemberState | Problem:
     return MemberState(report=result["report"])
 
 
-def _render_script(cluster: Cluster, member: Member) -> ScriptFolder:
+def _render_script(cluster: Cluster, member: Member, asked: Sequence[Member]) -> ScriptFolder:
     files = [f for f in list_member_files(cluster) if f.requires is not Requires.NEW_MACHINE]
     public_kinds = (FileKind.CA, FileKind.CERTIFICATE, FileKind.CRL)
     public_paths = [
@@ -182,6 +182,7 @@ def _render_script(cluster: Cluster, member: Member) -> ScriptFolder:
         "paths": [*paths, *marks, *guards, *IDLE_PACKAGE],
         "public_paths": public_paths,
         "timers": guest.list_timers(paths),
+        "peers": {other.name: other.peer_url for other in asked if other != member},
     }
     sources = MachineSources(cluster=cluster, member=member, templates=Templates())
     script = render_launcher(sources, "report", config, purpose="Report")

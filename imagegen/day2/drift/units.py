@@ -8,6 +8,7 @@ from dataclasses import replace
 from imagegen._version import __version__
 from imagegen.base.problems import Problem, create_warning
 from imagegen.day2.drift.difference import APPLY, Difference, DifferenceKind, MemberPair
+from imagegen.day2.drift.storage import KEEP_STORAGE, has_other_storage
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources, render_release_dropin
 from imagegen.documents.member_files import RenderedFile, render_member_files
@@ -35,7 +36,9 @@ def compare_unit(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
         return
     # Another unit than the member's own may need programs that the member lacks.
     is_known = compute_digest(item.data) == given.value
-    remedy = APPLY if is_known and not pair.sources.templates.has_old_programs else _COPY_UNIT
+    remedy = KEEP_STORAGE if has_other_storage(pair) else _COPY_UNIT
+    if is_known and not pair.sources.templates.has_old_programs:
+        remedy = APPLY
     if not is_known and kind != pair.sources.cluster.spec.first_boot:
         remedy = f"set `first_boot: {kind}` in the spec, because this member has booted that way"
     what = "was changed on the member" if digest else "is missing"
@@ -66,6 +69,8 @@ def warn_of_outdated_units(
             settings = ", ".join(sorted(key.partition("/")[2] for key in keys))
             message = f"{path} differs from that of a new machine in {settings}"
             hint = f"`apply` does not install units, so {_COPY_UNIT.replace('NAME', name)}"
+            if has_other_storage(pair):
+                hint = f"etcd could not start with the other file, so {KEEP_STORAGE}"
             yield create_warning(name, message, hint, kind=OUTDATED_UNIT)
 
 
@@ -75,7 +80,12 @@ def _read_unit(pair: MemberPair, path: str) -> dict[str, str]:
 
 def _is_from_upgrade(pair: MemberPair, unit: dict[str, str]) -> bool:
     """Tell whether a unit has the form that an upgrade from a package to a release writes."""
-    return unit == parse_unit(render_release_dropin(pair.sources, pair.state.first_boot))
+    forms = [parse_unit(render_release_dropin(pair.sources, pair.state.first_boot))]
+    if disk := pair.sources.cluster.spec.data_disk:
+        # An upgrade that forgot the disk took its mount point for the data directory. That does no
+        # harm, so the repair in `find_forgotten_mounts` leaves it.
+        forms.append(forms[0] | {"Service/ReadWritePaths": f"-{disk.mount_point}"})
+    return unit in forms
 
 
 def _parse_units(sources: Sources) -> dict[str, dict[str, str]]:

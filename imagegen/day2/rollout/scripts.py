@@ -145,6 +145,8 @@ def _compose_config(
         "pending": guest.PENDING,
         "saved_settings": guest.KEPT_DEFAULTS,
         "tls": compose_tls_config(cluster),
+        "peer_name": update.sources.pki.peer_common_name or "",
+        "client_url": member.client_url,
         "http_url": cluster.own_http_url(member),
         "peer_url": member.own_peer_url,
         "others": [
@@ -180,7 +182,7 @@ def _describe_file(update: MemberUpdate, item: RenderedFile) -> FileEntry:
         "only_from_seed": file.path in guest.SEED_FILES,
         "only_from_old_seed": file.path in (guest.OLD_SEED_PROGRAM, guest.SEED_GUARD),
     }
-    if file.path in (guest.SEED_SCRIPT, guest.SEED_DROPIN):
+    if file.path in (guest.SEED_SCRIPT, guest.SEED_DROPIN, *guest.TIMER_SERVICES):
         plain = replace(update.sources.with_first_boot(FirstBoot.PLAIN), is_running=True)
         [form] = render_member_files(plain, lambda other: other.path == file.path)
         entry["content_if_plain"] = form.encoded

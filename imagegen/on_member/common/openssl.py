@@ -6,6 +6,7 @@ import base64
 import re
 import ssl
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -99,4 +100,11 @@ def is_trusted(certificate: bytes, ca: str | Path, *options: str) -> bool:
 
 def is_signed_crl(crl: bytes, ca: str | Path) -> bool:
     """Tell whether a CA in this file has signed a CRL."""
-    return "verify OK" in openssl(crl, "crl", "-inform", "DER", "-noout", *TRUST, ca)
+    # Of several CAs with the same name, openssl would try only the first.
+    with TemporaryDirectory() as folder, suppress(FileNotFoundError):
+        single = Path(folder, "ca.pem")
+        for certificate in list_certificates(Path(ca).read_bytes()):
+            single.write_bytes(certificate)
+            if "verify OK" in openssl(crl, "crl", "-inform", "DER", "-noout", *TRUST, single):
+                return True
+    return False

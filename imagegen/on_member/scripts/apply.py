@@ -25,6 +25,7 @@ from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import EXISTING, exists, locate, open_path, write_file
 from imagegen.on_member.common.openssl import read_field
 from imagegen.on_member.common.system import run_systemctl
+from imagegen.on_member.scripts.acceptance import PeeringChange
 from imagegen.on_member.scripts.new_files import (
     NewFile,
     check_new_cas,
@@ -53,6 +54,7 @@ from imagegen.on_member.scripts.settings import (
     list_inactive_settings,
     report_unknown_settings,
 )
+from imagegen.on_member.scripts.spec_ahead import adapt_to_member, find_old_client_url
 from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
 from imagegen.on_member.scripts.timers import update_timers
 
@@ -62,19 +64,21 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
     check_stamp(config)
     if not shutil.which("openssl"):
         raise FailedError("openssl is not installed")
+    config = adapt_to_member(config)
     files = [NewFile(choose_form(config, entry), folder) for entry in config["files"]]
     settings = list_changed_settings(config)
     with TemporaryDirectory() as scratch:
         staged = stage_credentials(files, Path(scratch))
         # The script connects to the members with its new files, even before they are installed.
         tls = {use: staged.get(path, path) for use, path in config["tls"].items()}
-        restart = Restart(config, tls, files)
+        restart, peering = Restart(config, tls, files), PeeringChange(config, tls)
         may_restart = always_restart or config["restarts"]
 
         check_named_files(config)
-        check_new_files(files, staged, config["member"])
+        check_new_files(files, staged, config["member"], may_go_back=peering.repairs_link)
         if not config.get("restores_credentials"):
             check_new_cas(config, files, tls)
+        peering.check()
         has_new_settings = bool(
             settings or list_inactive_settings(config) or config["must_restart"]
         )
@@ -96,7 +100,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
             change_settings(config, settings)
         report_unknown_settings(config)
         is_back = not (may_restart and restart.is_due) or restart.run()
-        if not (is_back and check_result(config, files, tls, needs_health=may_restart)):
+        if not (is_back and check_result(config, files, tls, peering, needs_health=may_restart)):
             waiting = "is waiting for the other members: run their scripts now, then rerun this one"
             announce(config, f"etcd {waiting}", kind="waiting-for-members")
             return {"state": "waiting"}
@@ -106,6 +110,10 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
     update_timers(config)
     if config["has_release"]:
         hold_idle_package(config)
+    if old_client_url := find_old_client_url(config):
+        message = f"warning: etcd still serves clients at {old_client_url}"
+        remedy = f"to move it to {config['client_url']}, run: imagegen apply SPEC --ssh"
+        announce(config, f"{message}; {remedy}", kind="unapplied")
     leave_stamp(config, is_done=True)
     announce(config, "done")
     paths = (*(str(file.path) for file in files), *config["obsolete"])
@@ -115,11 +123,12 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         "lines": config["lines"],
         "digests": digests,
         "programs": config["programs"],
+        "old_client_url": old_client_url,
     }
 
 
 def choose_form(config: ApplyConfig, entry: FileEntry) -> FileEntry:
-    """Return the file for this kind of member. A plain one has its only start check in seed.sh."""
+    """Return the file for this kind of member, which may differ from the spec's `first_boot`."""
     if "content_if_plain" in entry and is_plain_member(config):
         return {**entry, "content": entry["content_if_plain"]}
     return entry
@@ -198,7 +207,12 @@ def find_owner(config: ApplyConfig, file: NewFile) -> tuple[int, int]:
 
 
 def check_result(
-    config: ApplyConfig, files: Sequence[NewFile], tls: dict[str, str], *, needs_health: bool
+    config: ApplyConfig,
+    files: Sequence[NewFile],
+    tls: dict[str, str],
+    peering: PeeringChange,
+    *,
+    needs_health: bool,
 ) -> bool:
     """Check that etcd works with the new files. Return False if the others need theirs first.
 
@@ -212,6 +226,8 @@ def check_result(
     except FailedError:
         others = [other["peer_url"] for other in config["others"]]
         if others and not has_any_quorum(tls, (config["peer_url"], *others)):
+            return False
+        if peering.rejects_peer():
             return False
         raise
     return True

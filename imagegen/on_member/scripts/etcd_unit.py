@@ -71,13 +71,17 @@ class Etcd:
         path = self.releases / name
         return str(path.readlink()) if path.is_symlink() else None
 
-    def select_release(self, release: str, *, before: str | None) -> None:
-        """Use this release from the next start on, and record the previous release."""
+    def record_previous(self, release: str | None) -> None:
+        """Record the release to which the member can go back."""
         path = self.releases / "previous"
-        if before:
-            link(path, before)
+        if release:
+            link(path, release)
         else:
             path.unlink(missing_ok=True)
+
+    def select_release(self, release: str, *, before: str | None) -> None:
+        """Use this release from the next start on, and record the previous release."""
+        self.record_previous(before)
         activate_release(self.config, release)
         if not exists(self.unit):  # etcd came in a package, and used its unit until now
             kind = "plain" if is_plain_member(self.config) else "guarded"

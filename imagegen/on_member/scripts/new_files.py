@@ -6,7 +6,7 @@ import base64
 import gzip
 import re
 import zlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from imagegen.on_member.common.certificates import read_file, read_key
@@ -94,11 +94,16 @@ def stage_credentials(files: Iterable[NewFile], folder: Path) -> dict[str, str]:
     return staged
 
 
-def check_new_files(files: Sequence[NewFile], staged: dict[str, str], member: str) -> None:
-    """Check that etcd on this member can use all files, and that none is older than its own."""
+def check_new_files(
+    files: Sequence[NewFile], staged: dict[str, str], member: str, may_go_back: Callable[[], bool]
+) -> None:
+    """Check that etcd on this member can use all files, and that none is older than its own.
+
+    ``may_go_back`` tells whether an older certificate is welcome, because it undoes a mistake.
+    """
     for file in files:
         if file.kind == "certificate":
-            check_new_certificate(file, staged, member)
+            check_new_certificate(file, staged, member, may_go_back)
         elif file.kind == "crl":
             check_new_crl(file, staged)
         elif file.kind == "token-key" and file.content is None and not exists(file.path):
@@ -107,7 +112,9 @@ def check_new_files(files: Sequence[NewFile], staged: dict[str, str], member: st
             )
 
 
-def check_new_certificate(file: NewFile, staged: dict[str, str], member: str) -> None:
+def check_new_certificate(
+    file: NewFile, staged: dict[str, str], member: str, may_go_back: Callable[[], bool]
+) -> None:
     """Check that a certificate fits the member's key and CA, or the new ones in this script."""
     ca, key = file.entry["ca"], file.entry["key"]
     new, installed = file.content or b"", read_file(file.path)
@@ -128,7 +135,7 @@ def check_new_certificate(file: NewFile, staged: dict[str, str], member: str) ->
             "if the key changed, create a new one: "
             f"imagegen certs renew SPEC --member {member} --new-keys",
         )
-    if is_issued_earlier(new, installed):
+    if is_issued_earlier(new, installed) and not may_go_back():
         message = f"{file.path} is newer than the certificate in this script"
         raise FailedError(message, "use the newest script", kind="outdated-script")
     if is_revoked(new, file.path.parent.glob("*-crl.der")):

@@ -11,7 +11,8 @@ matter. Steps:
   fetch    install the release next to the running one; if etcd came in a package, copy it to a
            release directory, so that the member can return to it
   prepare  make the WAL readable for the new release
-  switch   change the links or the package, and restart etcd; revert if the new one exits
+  switch   change the links or the package, and restart etcd; if the new one exits, return to the
+           earlier program and its units
 
 If the new release could not read the WAL (see the module `wal`), the running release is restarted
 once with a setting that makes it take a snapshot. The setting is in /run, so that it cannot
@@ -28,7 +29,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import ScriptResult, UpgradeConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import exists, link
+from imagegen.on_member.common.files import exists
 from imagegen.on_member.common.system import get_etcd_version, parse_version
 from imagegen.on_member.scripts.etcd_unit import EndedError, Etcd
 from imagegen.on_member.scripts.next_start import check_next_start
@@ -37,7 +38,7 @@ from imagegen.on_member.scripts.script import run_script, say
 from imagegen.on_member.scripts.settings import read_variables
 from imagegen.on_member.scripts.slow_start import RestartTimeoutError
 from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
-from imagegen.on_member.scripts.upgrade_checks import PATIENCE, check_conditions
+from imagegen.on_member.scripts.upgrade_checks import PATIENCE, check_conditions, check_same_storage
 from imagegen.on_member.scripts.upgrade_files import (
     PACKAGED,
     check_owners_programs,
@@ -47,6 +48,7 @@ from imagegen.on_member.scripts.upgrade_files import (
     hold_package,
     install_packages,
 )
+from imagegen.on_member.scripts.upgrade_undo import keep_units, undo_switch
 from imagegen.on_member.scripts.upgrade_wal import prepare_wal, restore_snapshot_interval
 
 
@@ -58,12 +60,7 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
         leave_stamp(config)
     etcd = Etcd(config)
     etcd.releases.mkdir(parents=True, exist_ok=True)
-    try:
-        # The kernel releases this lock when the process exits.
-        fcntl.flock(os.open(etcd.releases, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError as problem:
-        hint = "wait until the other upgrade on this member has finished"
-        raise FailedError(f"cannot lock {etcd.releases}: {problem.strerror}", hint) from None
+    lock_releases(etcd)
     running = repair(etcd, back=back)
     hold_package(config["install"])
     packages: list[str] | None = None
@@ -83,6 +80,8 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
         if release == running and not (packages or leaves_package or leaves_release):
             say(f"etcd {running} is already running", kind="unchanged")
         else:
+            if not back:
+                check_same_storage(config)
             check_conditions(etcd, running, release)
             if packages is None:
                 check_owners_programs(etcd)
@@ -106,6 +105,15 @@ def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
         Path(config["state_dir"]).parent.rmdir()
     say("done")
     return {"state": "done"}
+
+
+def lock_releases(etcd: Etcd) -> None:
+    """Refuse a second upgrade. The kernel releases this lock when the process exits."""
+    try:
+        fcntl.flock(os.open(etcd.releases, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as problem:
+        hint = "wait until the other upgrade on this member has finished"
+        raise FailedError(f"cannot lock {etcd.releases}: {problem.strerror}", hint) from None
 
 
 def report_ignored_settings(config: UpgradeConfig, release: str) -> None:
@@ -135,8 +143,9 @@ def repair(etcd: Etcd, *, back: bool) -> str:
         say(f"etcd {current or 'from the package'} is not running: {failure}")
         return start_again(etcd)
     if current and running != current and (etcd.releases / running).is_dir():
-        etcd.select_release(running, before=None)
+        undo_switch(etcd, running, None)
         say(f"the interrupted switch to {current} was undone; etcd {running} is running")
+    Path(etcd.config["kept_units"]).unlink(missing_ok=True)
     return running
 
 
@@ -155,10 +164,11 @@ def start_again(etcd: Etcd) -> str:
 def switch(etcd: Etcd, running: str, release: str, packages: list[str] | None) -> None:
     """Start the new release or package; if it exits, return to the release that was running."""
     previous = etcd.read_link("previous")
+    keep_units(etcd)
     if packages is None:
         etcd.select_release(release, before=running)
     else:
-        link(etcd.releases / "previous", running)
+        etcd.record_previous(running)
         install_packages(etcd, packages)
         etcd.select_package()
     say(f"restarting etcd: {release} replaces {running}", kind="restarting")
@@ -186,7 +196,7 @@ def revert(etcd: Etcd, release: str, previous: str | None) -> None:
                     f"etcd {release} cannot start because the cluster version is {cluster}",
                     kind="cluster-version",
                 )
-    etcd.select_release(release, before=previous)
+    undo_switch(etcd, release, previous)
     say(f"returning to etcd {release}")
     etcd.restart(release)
 

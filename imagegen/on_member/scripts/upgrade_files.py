@@ -85,9 +85,10 @@ def hold_package(install: Installation) -> None:
     if not has_apt():
         return
     is_missing, output = run_program("dpkg-query", "--search", PACKAGED)
-    if not is_missing:
+    # dpkg may print warnings before its answer.
+    if not is_missing and (owner := re.search(rf"(?m)^([^\s:]+)\S*: {PACKAGED}$", output)):
         word = "unhold" if install["mode"] == "package" and not install.get("hold") else "hold"
-        run_apt("apt-mark", word, output.partition(":")[0])
+        run_apt("apt-mark", word, owner[1])
 
 
 def find_packages(packages: list[str]) -> tuple[str, list[str]]:

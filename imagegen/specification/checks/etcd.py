@@ -16,7 +16,13 @@ from imagegen.etcd.variable_combinations import check_cipher_suites, check_combi
 from imagegen.etcd.variables import LISTENING, SETTINGS
 from imagegen.etcd.versions import Version, is_corrupting
 from imagegen.specification.distributions import DISTRIBUTIONS, MAY_BE, TOO_OLD, TOO_OLD_FOR_ANY
-from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
+from imagegen.specification.draft import (
+    Draft,
+    SettingProblem,
+    create_doubt,
+    create_seed_error,
+    create_warning,
+)
 from imagegen.specification.model import (
     BackupSpec,
     Client,
@@ -120,6 +126,20 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
             " cluster is running, build, and then run `imagegen auth apply SPEC --ssh`"
         )
         yield SettingProblem(("backup", "client"), message, hint)
+
+
+def check_token_lifetime(draft: Draft) -> Iterator[SettingProblem]:
+    """Warn about a lifetime for simple tokens if the members issue JWTs."""
+    sources = dict((draft.get(EtcdSpec, "etcd") or EtcdSpec()).explicit_settings())
+    has_jwt = bool(draft.get(bool, "authentication"))
+    if token := sources.get("ETCD_AUTH_TOKEN"):
+        has_jwt = token.value.startswith("jwt")
+    if has_jwt and (lifetime := sources.get("ETCD_AUTH_TOKEN_TTL")):
+        hint = (
+            "remove it. Instead copy ETCD_AUTH_TOKEN from a member's /etc/default/etcd to"
+            " `etcd.settings`, and change its `ttl`, such as to `ttl=10m`"
+        )
+        yield create_doubt(lifetime.path, "has no effect, because etcd's tokens are JWTs", hint)
 
 
 def check_limited_clients(draft: Draft) -> Iterator[SettingProblem]:

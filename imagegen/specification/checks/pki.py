@@ -22,9 +22,13 @@ def check_layout(draft: Draft) -> Iterator[SettingProblem]:
             hint = "remove it, or set pki.layout to shared"
             yield SettingProblem(("pki", "allow_shared_key"), message, hint)
         return
-    hint, severity = "use layout lab or separate", Severity.WARNING
+    hint = (
+        "for a new cluster, use layout lab or separate. For a running one, see `imagegen docs"
+        " certificates leave-layout-shared`"
+    )
+    severity = Severity.WARNING
     if not pki.allow_shared_key:
-        hint += ", or accept the risk with `allow_shared_key: true`"
+        hint += ". Or accept the risk with `allow_shared_key: true`"
         severity = Severity.ERROR
     message = "all members share one key pair: stealing it from one member compromises all of them"
     yield SettingProblem(("pki", "layout"), message, hint, severity)
@@ -41,7 +45,8 @@ def check_lifetimes(draft: Draft) -> Iterator[SettingProblem]:
             "exceeds ca_days, so certificates will expire with their CA after"
             f" {format_count(pki.ca_days, 'day')}"
         )
-        yield create_warning(("pki", "leaf_days"), message, "raise ca_days")
+        hint = "raise ca_days. A CA that exists keeps its lifetime until you replace it"
+        yield create_warning(("pki", "leaf_days"), message, hint)
     renewal = draft.get(Renewal, "renewal")
     if pki.leaf_days < SOON.days and not (renewal and renewal.url):
         yield create_warning(

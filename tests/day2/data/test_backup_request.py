@@ -10,10 +10,12 @@ import pytest
 
 from imagegen.base.problems import ProblemsError
 from imagegen.day2.data.backup_request import request_backup
+from imagegen.documents.shell_scripts import compose_shell_program
 from imagegen.live.cluster_state import ClusterState
 from imagegen.on_member.timers.backup_run import BackupRun
 from imagegen.on_member.timers.backup_tools import BackupError
 from tests.conftest import make_cluster
+from tests.helpers.guest_root import GuestRoot
 from tests.live.builders import SPEC
 
 RELEASED_NEW = (
@@ -99,3 +101,16 @@ def test_errors_do_not_advise_the_command_that_has_failed(cause):
     with pytest.raises(ProblemsError) as caught:
         request_backup(rollout)
     assert [problem.what for problem in caught.value.problems] == [cause]
+
+
+@pytest.mark.parametrize(
+    ("result", "time", "status"), [("yes", "7", 0), ("no", "7", 1), ("no", "0", 0)]
+)
+def test_a_unit_that_systemd_has_skipped_is_a_failure(tmp_path, result, time, status):
+    machine = GuestRoot(tmp_path)
+    machine.write("/backup", "#!/bin/sh\n# start-over\n").chmod(0o755)
+    machine.add_program(
+        "systemctl", f'case "$*" in *Result*) echo {result};; *) echo {time};; esac'
+    )
+    done = machine.run(compose_shell_program("request-backup", "./backup", "now"))
+    assert done.returncode == status, done

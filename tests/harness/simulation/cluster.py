@@ -21,6 +21,7 @@ import pytest
 
 from imagegen.cli.entry import main
 from imagegen.cluster.cluster import Cluster
+from imagegen.documents.member_files import render_member_files
 from imagegen.inputs.load import LoadedSpec, load_spec
 from imagegen.inputs.options import Options
 from imagegen.live import handshake, probe
@@ -28,6 +29,7 @@ from imagegen.live.access.direct import parse_endpoint
 from imagegen.live.client import Caller, CallerFactory, SystemClock
 from imagegen.live.errors import classify_connection_error
 from imagegen.output.build import build_cluster
+from imagegen.output.session import Session
 from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
@@ -135,8 +137,20 @@ class SimulatedCluster(BaseCluster):
     def install_seeds(self, *names: str) -> Self:
         """Give these members, by default all, a disk with the files of their present seeds."""
         for name in names or self.names:
-            self[name].install_seed(self.output / "members" / name, self.folder / "disks" / name)
+            machine = self[name]
+            machine.install_seed(self.output / "members" / name, self.folder / "disks" / name)
+            if not machine.server.locate(machine.server.settings["ETCD_KEY_FILE"]).exists():
+                self._deliver_secrets(name)
         return self
+
+    def _deliver_secrets(self, name: str) -> None:
+        """Give a member the secrets that travel beside its seed."""
+        session = Session(self.loaded, self.options)
+        [member] = (member for member in session.cluster.members if member.name == name)
+        sources = session.get_sources(member, session.stored.pki)
+        for item in render_member_files(sources, lambda file: file.is_secret):
+            self[name].write(item.path, item.data)
+            self[name].server.locate(item.path).chmod(0o600)
 
     def start(self, name: str) -> None:
         if self[name].server.disk:

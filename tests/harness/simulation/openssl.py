@@ -6,6 +6,7 @@ from datetime import datetime
 from pathlib import Path
 
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
@@ -14,6 +15,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from imagegen.pki.chain import is_issued_by
+from imagegen.pki.pem import get_common_name, get_extension, get_sans
 from tests.harness.simulation.etcd import is_trusted, parse_leaf
 
 
@@ -28,14 +30,8 @@ def run_openssl(data: bytes, *arguments: str) -> tuple[int, bytes]:
 
 def _answer(data: bytes, *arguments: str) -> str:
     match arguments:
-        case "x509", "-noout", "-serial":
-            return f"serial={_format_serial(parse_leaf(data).serial_number)}\n"
-        case "x509", "-noout", "-startdate":
-            return f"notBefore={_format_date(parse_leaf(data).not_valid_before_utc)}\n"
-        case "x509", "-noout", "-enddate":
-            return f"notAfter={_format_date(parse_leaf(data).not_valid_after_utc)}\n"
-        case "x509", "-noout", "-pubkey":
-            return _format_key(parse_leaf(data).public_key())
+        case "x509", "-noout", *options:
+            return _describe(parse_leaf(data), *options)
         case "pkey", "-pubout", *_:
             return _format_key(load_pem_private_key(data, None).public_key())
         case "verify", *options, "-CAfile", ca, "-partial_chain", "-untrusted", _, file:
@@ -52,8 +48,32 @@ def _answer(data: bytes, *arguments: str) -> str:
                 x509.load_der_x509_crl(data),
                 x509.load_pem_x509_certificates(Path(ca).read_bytes()),
             )
-            return "verify OK" * any(crl.is_signature_valid(item.public_key()) for item in issuers)
+            named = [item for item in issuers if item.subject == crl.issuer][:1]  # as openssl does
+            return "verify OK" * any(crl.is_signature_valid(item.public_key()) for item in named)
     raise AssertionError(f"not simulated: openssl {' '.join(arguments)}")
+
+
+def _describe(leaf: x509.Certificate, *options: str) -> str:
+    match options:
+        case ["-serial"]:
+            return f"serial={_format_serial(leaf.serial_number)}\n"
+        case ["-startdate"]:
+            return f"notBefore={_format_date(leaf.not_valid_before_utc)}\n"
+        case ["-enddate"]:
+            return f"notAfter={_format_date(leaf.not_valid_after_utc)}\n"
+        case ["-pubkey"]:
+            return _format_key(leaf.public_key())
+        case "-subject", "-nameopt", "sep_multiline":
+            return f"subject=\n    CN={get_common_name(leaf)}\n"
+        case "-ext", "subjectAltName":
+            sans = get_sans(leaf)
+            return ", ".join(f"{'DNS' if isinstance(s, str) else 'IP Address'}:{s}" for s in sans)
+        case "-issuer", "-ext", "authorityKeyIdentifier":
+            return f"{leaf.issuer}\n{get_extension(leaf, x509.AuthorityKeyIdentifier)}\n"
+        case ["-text"]:
+            is_rsa = isinstance(leaf.public_key(), RSAPublicKey)
+            return f"Public Key Algorithm: {'rsaEncryption' if is_rsa else 'id-ecPublicKey'}\n"
+    raise AssertionError(f"not simulated: openssl x509 {' '.join(options)}")
 
 
 def _format_serial(number: int) -> str:

@@ -117,9 +117,7 @@ class _Paths(_Replacement):
 
     def find_owner(self, _uid: int) -> SimpleNamespace:
         """Return the owner of the latest path. Really, the test's user owns all files."""
-        is_key = self._latest.match("etc/etcd/*key.pem") or self._latest.match(
-            "etc/etcd/*/*key.pem"
-        )
+        is_key = "/etc/etcd/" in str(self._latest) and "key" in self._latest.name
         return SimpleNamespace(pw_name="etcd" if is_key else "root")
 
 

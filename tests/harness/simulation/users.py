@@ -1,4 +1,4 @@
-"""The users of a simulated etcd, with their roles and passwords. Roles have no permissions."""
+"""The users of a simulated etcd, with their roles and passwords. It ignores their permissions."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ class Users:
 
     is_enabled: bool = False
     roles: set[str] = field(default_factory=set)
+    permissions: dict[str, tuple[messages.Permission, ...]] = field(default_factory=dict)
     granted: dict[str, set[str]] = field(default_factory=dict)
     passwords: dict[str, bytes] = field(default_factory=dict)
 
@@ -28,7 +29,7 @@ class Users:
             case messages.ROLE_LIST:
                 return messages.NameList(names=tuple(self.roles))
             case messages.ROLE_GET:
-                return messages.RolePermissions()
+                return messages.RolePermissions(permissions=self.permissions.get(request.name, ()))
         self._change(call, request)
         return messages.EmptyMessage()
 
@@ -45,5 +46,8 @@ class Users:
                 self.granted[request.name].remove(request.role)
             case messages.ROLE_ADD:
                 self.roles.add(request.name)
+            case messages.ROLE_GRANT:
+                present = self.permissions.get(request.role, ())
+                self.permissions[request.role] = (*present, request.permission)
             case _:
                 raise AssertionError(f"not simulated: {call}")

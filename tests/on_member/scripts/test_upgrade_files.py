@@ -55,3 +55,10 @@ def test_an_archive_beside_the_script_is_not_downloaded(tmp_path, monkeypatch):
     assert record.read_text().split() == ["3.5.9", "3.6.1"]
     with pytest.raises(FailedError, match="is missing"):
         upgrade_files.fetch(etcd, "3.5.9", tmp_path)
+
+
+def test_a_warning_of_dpkg_is_not_taken_for_the_package(apt):
+    warning = "dpkg-query: warning: files list file for package 'x' missing\n"
+    apt.side_effect = [(0, f"{warning}etcd-server: /usr/bin/etcd\n"), DONE]
+    upgrade_files.hold_package({"mode": "release"})
+    apt.assert_called_with("apt-mark", "hold", "etcd-server")
