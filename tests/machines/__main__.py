@@ -34,6 +34,10 @@ from .causes import CAUSES
 from .detached_seeds import DETACHED_SEEDS
 from .disk_order import DISK_ORDERS
 from .drill import DRILLS as INCIDENTS
+from .edits.certificates import CERTIFICATE_EDITS
+from .edits.settings import SETTING_EDITS
+from .edits.storage import STORAGE_EDITS
+from .edits.timers import TIMER_EDITS
 from .events import EVENT_SCENARIOS
 from .half_broken.scenarios import HALF_BROKEN
 from .kept_programs import KEPT_PROGRAMS
@@ -64,6 +68,10 @@ WITH_OWN_GUEST = (
     | CAUSES
     | PRODUCTION
     | HALF_BROKEN
+    | CERTIFICATE_EDITS
+    | SETTING_EDITS
+    | STORAGE_EDITS
+    | TIMER_EDITS
     | REUSES
     | RESTORES
     | DETACHED_SEEDS
