@@ -56,8 +56,8 @@ def _warn_of_lost_names(old: Pki, new: Pki) -> Iterator[Problem]:
             ", ".join(name for name in lost if lost[name]),
             f"the new certificates lack {', '.join(names)}, so clients that use such a name or"
             " address will fail at their next connection",
-            "Keep the old names in `dns_names`, and the old addresses in `extra_addresses`, until"
-            " all clients have their new endpoints",
+            "Until all clients have their new endpoints, keep the old names in `dns_names`, and the"
+            " old addresses in `extra_addresses`. An imported certificate must have them itself",
             kind="lost-names",
         )
 

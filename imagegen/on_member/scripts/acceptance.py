@@ -101,6 +101,21 @@ class PeeringChange:
             # The second round rules out a peer that has just stopped or restarted.
             if all(self.old.is_linked(url) and not self.new.is_linked(url) for _ in range(2)):
                 self._refuse_broken_link(other["name"], self.new.try_link(url))
+        self._check_name_without_peers()
+
+    def _check_name_without_peers(self) -> None:
+        """Judge by this member's own setting if no peer accepts its new common name."""
+        old, new = self.old, self.new
+        was_allowed = allows_name(old.settings, old.common_name)
+        if not was_allowed or allows_name(new.settings, new.common_name):
+            return
+        links = [new.try_link(other["peer_url"]) for other in self.config["others"]]
+        if links and all(link["error"] for link in links):
+            raise create_refusal(
+                f"the members accept only the common name {new.settings[ALLOWED_NAME]!r}, but the"
+                f" certificate would have {new.common_name!r}",
+                self._suggest_way_to_name(),
+            )
 
     def repairs_link(self) -> bool:
         """Tell whether a peer rejects the installed certificate, but accepts the new one."""

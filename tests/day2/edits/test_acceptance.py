@@ -65,6 +65,13 @@ def renew_without_check(operator: Operator) -> None:
         operator.run(RENEW)
 
 
+def test_another_common_name_is_refused_while_the_peers_are_down(shared, own):
+    own.share("etcd", keeps_key=True)
+    for name in "bc":
+        shared.cluster.stop(name)
+    assert "'kubernetes'" in refuse(shared, RENEW)
+
+
 @pytest.mark.parametrize("force", ["", "1"])
 def test_another_common_name_is_refused_and_can_be_undone(shared, own, force, monkeypatch):
     monkeypatch.setenv("IMAGEGEN_FORCE", force)
