@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from pathlib import Path
 
+from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.system import get_etcd_version, parse_version, run_systemctl
 from imagegen.on_member.scripts.etcd_unit import Etcd
@@ -18,12 +20,19 @@ def keep_units(etcd: Etcd) -> None:
     write_file(Path(etcd.config["kept_units"]), json.dumps(texts))
 
 
+def is_packaged(release: str) -> bool:
+    """Tell whether the package still has this release. A new package may not even start."""
+    with suppress(FailedError):
+        return get_etcd_version(PACKAGED) == parse_version(release)
+    return False
+
+
 def undo_switch(etcd: Etcd, release: str, previous: str | None) -> None:
     """Use this release from the next start on, with the saved units if it has run with them."""
     kept = Path(etcd.config["kept_units"])
     texts: dict[str, str] = json.loads(kept.read_text()) if exists(kept) else {}
     had_package = bool(texts) and str(etcd.unit) not in texts
-    if had_package and get_etcd_version(PACKAGED) == parse_version(release):
+    if had_package and is_packaged(release):
         etcd.select_package()
         etcd.record_previous(previous)
     else:
