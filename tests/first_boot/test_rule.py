@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from imagegen.on_member.common.errors import RefusedError
+from imagegen.on_member.common.start_errors import RefusedError
 from imagegen.on_member.firstboot.rule import is_accepted, list_missing
 from tests.first_boot.model import Data, Empty, LostError, Model, State
 

@@ -90,11 +90,8 @@ def describe(problem: Exception) -> str:
 
 
 def is_same_id(first: str, second: str) -> bool:
-    """Compare IDs as numbers, because etcd prints them without leading zeros."""
-    try:
-        return int(first, 16) == int(second, 16)
-    except ValueError:
-        return False
+    """Compare two IDs. etcd prints them without leading zeros."""
+    return first.lstrip("0") == second.lstrip("0")
 
 
 def find_member(member_id: str, members: Iterable[dict[str, Any]]) -> dict[str, Any]:

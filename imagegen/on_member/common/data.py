@@ -9,9 +9,10 @@ import sys
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig, Storage
-from imagegen.on_member.common.errors import StrangeDataError
-from imagegen.on_member.common.files import exists, list_matching, open_path
+from imagegen.on_member.common.files import exists, open_path
+from imagegen.on_member.common.paths import list_matching
 from imagegen.on_member.common.progress import Progress
+from imagegen.on_member.common.start_errors import StrangeDataError
 
 
 def has_data(config: Storage) -> bool:
@@ -42,18 +43,13 @@ def check_owner(config: FirstBootConfig, progress: Progress) -> None:
     shows its owner, starting is harmless: etcd 3.4 to 3.7 then exit, and first boot compares
     the running member's ID before it reports this member as healthy.
     """
-    unreadable = []
     for path in reversed(list_wal_files(config)):
         try:
             owner = read_wal_owner(path)
             break
         except (OSError, ValueError) as problem:
-            unreadable.append(f"{path}: {getattr(problem, 'strerror', None) or problem}")
+            sys.stderr.write(f"imagegen: cannot read the member ID in {path}: {problem}\n")
     else:
-        sys.stderr.write(
-            "imagegen: cannot tell which member this data directory belongs to: "
-            f"{'; '.join(unreadable)}\n"
-        )
         return
     expected = int(config["member_id"], 16), int(config["cluster_id"], 16)
     if owner[1] == expected[1] and f"{owner[0]:x}" in config.get("earlier_ids", ()):

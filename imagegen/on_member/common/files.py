@@ -3,22 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from io import BufferedWriter
 from pathlib import Path
-from typing import Any
 
 from imagegen.on_member.common.errors import FailedError
-
-CONFIG = "/etc/imagegen/member.json"
-#: Marks a machine that has not booted from a seed; for `locate`.
-EXISTING = "etc/imagegen/existing"
-
-
-def locate(config: Mapping[str, Any], path: str) -> Path:
-    """Return a path below the root directory, for which tests use a directory of their own."""
-    return Path(config.get("root", "/"), path)
 
 
 def exists(path: Path) -> bool:
@@ -26,13 +16,6 @@ def exists(path: Path) -> bool:
     with suppress(FileNotFoundError, NotADirectoryError):
         return bool(path.stat())
     return False
-
-
-def list_matching(folder: Path, pattern: str) -> list[Path]:
-    """Return a folder's matching entries in order. Unlike Path.glob, raise a disk's errors."""
-    with suppress(FileNotFoundError, NotADirectoryError):
-        return sorted(path for path in folder.iterdir() if path.match(pattern))
-    return []
 
 
 def open_path(path: str | Path, *, create: bool = False) -> int:
@@ -85,7 +68,7 @@ def open_new_file(
 ) -> Iterator[BufferedWriter]:
     """Yield the file that will replace ``path``. Until it is complete, only root can open it."""
     with replacing(path) as (new, folder):
-        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL  # this does not follow a link either
         with os.fdopen(os.open(new, flags, 0o600, dir_fd=folder), "wb") as file:
             yield file
             file.flush()

@@ -14,7 +14,8 @@ from typing import Any, Final
 
 from imagegen.on_member.common.contract import EtcdConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, link, locate, write_file
+from imagegen.on_member.common.files import exists, link, write_file
+from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.system import backoff
 
 ASK_EVERY = 2

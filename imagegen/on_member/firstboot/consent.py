@@ -13,9 +13,10 @@ from urllib.parse import urlsplit
 
 from imagegen.on_member.common.connections import ANSWER_TIMEOUT, find_member
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.errors import REFUSED, NotYetError
-from imagegen.on_member.common.files import locate
+from imagegen.on_member.common.errors import NotYetError
+from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
+from imagegen.on_member.common.start_errors import REFUSED
 from imagegen.on_member.firstboot.peer_port import PeerPort
 from imagegen.on_member.firstboot.rule import (
     is_accepted,
@@ -44,9 +45,8 @@ def ask_others(config: FirstBootConfig, progress: Progress) -> str:
         answers.answer_operator()
         if answers.add(name, answer, note) and not trouble:
             return f"{name} has a quorum and lists this member as not started"
-        if may_bootstrap(config) and not answers.missing and not trouble:
-            break
-        if not answers.missing and not trouble and is_second_of_two(config, answers.heard):
+        is_complete = not answers.missing and not trouble
+        if is_complete and (may_bootstrap(config) or is_second_of_two(config, answers.heard)):
             break
         if queue.empty() and all(answers.notes.values()):
             reason, hint = answers.describe()

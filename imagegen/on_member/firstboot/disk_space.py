@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.files import locate
+from imagegen.on_member.common.paths import locate
 
 
 def describe_small_disk(config: FirstBootConfig) -> str:

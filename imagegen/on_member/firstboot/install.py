@@ -10,7 +10,8 @@ from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import has_data
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, locate
+from imagegen.on_member.common.files import exists
+from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.progress import Progress, retry
 from imagegen.on_member.common.release import find_pinned_file
 from imagegen.on_member.common.system import (
@@ -65,13 +66,14 @@ def install(config: FirstBootConfig, progress: Progress) -> None:
             f"etcd is not installed{describe_image(config)}",
             "use an image with etcd, or change install.mode",
         )
-    if (3, 5, 0) <= get_etcd_version() <= (3, 5, 2):
+    version = get_etcd_version()
+    if (3, 5, 0) <= version <= (3, 5, 2):
         raise FailedError(
             f"etcd 3.5.0 to 3.5.2 corrupt data{describe_image(config)}", "use 3.5.3 or newer"
         )
     minimum = options["minimum_version"]
-    if minimum and get_etcd_version() < parse_version(minimum):
-        installed = ".".join(map(str, get_etcd_version()))
+    if minimum and version < parse_version(minimum):
+        installed = ".".join(map(str, version))
         raise FailedError(
             f"etcd {installed} is older than {minimum}{describe_image(config)}",
             "use a newer image or release",

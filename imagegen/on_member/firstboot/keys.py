@@ -8,10 +8,11 @@ from pathlib import Path
 
 from imagegen.on_member.common.connections import describe
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.errors import LaterError
-from imagegen.on_member.common.files import CONFIG, exists, locate, write_file
+from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.mounts import mount
+from imagegen.on_member.common.paths import CONFIG, locate
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
+from imagegen.on_member.common.start_errors import LaterError
 from imagegen.on_member.common.system import run_program, run_systemctl
 
 

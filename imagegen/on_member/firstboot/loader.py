@@ -16,10 +16,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig, SeparateProgram
-from imagegen.on_member.common.errors import FAILED, FailedError
-from imagegen.on_member.common.files import CONFIG, exists, locate, write_file
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.mounts import mount
+from imagegen.on_member.common.paths import CONFIG, locate
 from imagegen.on_member.common.progress import ASK_EVERY, Progress, tell
+from imagegen.on_member.common.start_errors import FAILED
 from imagegen.on_member.common.system import run_program
 from imagegen.on_member.firstboot.machine import wait_for_addresses
 

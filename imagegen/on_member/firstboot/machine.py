@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import time
+from contextlib import suppress
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
@@ -30,12 +31,11 @@ def describe_missing_addresses(config: FirstBootConfig) -> str:
 
 def can_bind(address: str) -> bool:
     """Tell whether the address can be used; an IPv6 address that is still tentative cannot."""
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
-            probe.bind((address, 0))
-    except OSError:
-        return False
-    return True
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with suppress(OSError), socket.socket(family) as probe:
+        probe.bind((address, 0))
+        return True
+    return False
 
 
 def wait_for_clock(config: FirstBootConfig, progress: Progress) -> None:

@@ -6,7 +6,6 @@ import json
 import socket
 import ssl
 import time
-from collections import deque
 from contextlib import suppress
 from threading import Thread
 
@@ -60,14 +59,14 @@ class PeerPort:
             time.sleep(0.1)
 
     def _serve(self, listener: socket.socket, context: ssl.SSLContext) -> None:
-        callers: deque[ssl.SSLSocket] = deque()
+        callers: list[ssl.SSLSocket] = []
         while True:
             # An error with one caller must not affect other callers.
             with suppress(OSError, RuntimeError):
                 connection, (host, *_) = listener.accept()
                 if len(callers) == CALLERS:
                     # Idle connections must not block members.
-                    hang_up(callers.popleft())
+                    hang_up(callers.pop(0))
                 connection.settimeout(ANSWER_TIMEOUT)
                 tls = context.wrap_socket(
                     connection, server_side=True, do_handshake_on_connect=False

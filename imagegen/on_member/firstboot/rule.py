@@ -63,7 +63,7 @@ from typing import Any
 
 from imagegen.on_member.common.connections import find_member
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.errors import RefusedError
+from imagegen.on_member.common.start_errors import RefusedError
 from imagegen.on_member.common.system import parse_time
 
 

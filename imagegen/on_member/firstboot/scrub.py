@@ -6,7 +6,8 @@ import os
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.files import locate, write_file
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.firstboot.cloud_init import wait_for_cloud_init
 

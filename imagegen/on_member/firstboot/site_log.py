@@ -6,7 +6,7 @@ import re
 from contextlib import suppress
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.files import CONFIG, locate
+from imagegen.on_member.common.paths import CONFIG, locate
 
 
 def read_logged_errors(config: FirstBootConfig) -> list[str]:

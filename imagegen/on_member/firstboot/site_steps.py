@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.files import locate
+from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.firstboot.cloud_init import add_site_error, wait_for_cloud_init
 from imagegen.on_member.firstboot.site_log import read_logged_errors

@@ -13,7 +13,7 @@ from typing import Any
 from imagegen.on_member.common.contract import FirstBootConfig, SuitabilityConfig
 from imagegen.on_member.common.environment import parse_environment
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import list_matching, locate
+from imagegen.on_member.common.paths import list_matching, locate
 from imagegen.on_member.common.release import find_pinned_file
 from imagegen.on_member.common.system import run_program
 from imagegen.on_member.firstboot.machine import can_bind

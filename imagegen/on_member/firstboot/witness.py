@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing, suppress
 from http.client import HTTPConnection
 from threading import Thread
 from typing import Any
@@ -73,11 +74,9 @@ class Witness:
 
     def ask_quorum(self) -> tuple[dict[str, Any], str]:
         """Read the member list after a request that needs a quorum; empty without a quorum."""
-        try:
-            connection = connect(self.member["peer_url"], self.context)
-        except NotYetError:
-            return {}, ""
-        try:
+        url = self.member["peer_url"]
+        # `list_members` reports the reason of a failure.
+        with suppress(NotYetError), closing(connect(url, self.context)) as connection:
             members, cluster_id = get(connection, "/members")
             if isinstance(members, list) and is_same_id(cluster_id, self.config["cluster_id"]):
                 status, _, _ = exchange(connection, "/downgrade/enabled")
@@ -85,10 +84,6 @@ class Witness:
                 if status == 200 or (status == 404 and self._is_healthy(connection, members)):
                     members, _ = get(connection, "/members")
                     return {"members": members, "settled": False, "quorum": True}, "has a quorum"
-        except NotYetError:
-            pass  # `list_members` will report the reason
-        finally:
-            connection.close()
         return {}, ""
 
     def _is_healthy(self, connection: HTTPConnection, members: list[dict[str, Any]]) -> bool:
@@ -112,17 +107,11 @@ class Witness:
 
     def _reports_health(self, url: str, member_id: int) -> bool:
         """Tell whether this member is healthy. Another member may answer at its URL."""
-        try:
-            connection = connect(url, create_client_tls(self.config["tls"], "client"))
-        except NotYetError:
-            return False
-        try:
+        context = create_client_tls(self.config["tls"], "client")
+        with suppress(NotYetError), closing(connect(url, context)) as connection:
             _, metrics, _ = exchange(connection, "/metrics")
             # An alarm does not mean that quorum is lost.
             health, _ = get(connection, "/health?exclude=NOSPACE&exclude=CORRUPT")
             is_member = f'server_id="{member_id:x}"' in metrics.decode()
             return bool(is_member and health.get("health") == "true")
-        except NotYetError:
-            return False
-        finally:
-            connection.close()
+        return False

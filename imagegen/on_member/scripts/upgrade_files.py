@@ -10,7 +10,8 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import Installation
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import EXISTING, exists, locate, write_file
+from imagegen.on_member.common.files import exists, write_file
+from imagegen.on_member.common.paths import EXISTING, locate
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.release import fetch_pinned
 from imagegen.on_member.common.system import get_etcd_version, run_program

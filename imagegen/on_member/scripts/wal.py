@@ -23,7 +23,7 @@ from typing import Any
 
 from imagegen.on_member.common.contract import UpgradeConfig
 from imagegen.on_member.common.data import list_wal_files
-from imagegen.on_member.common.files import list_matching
+from imagegen.on_member.common.paths import list_matching
 from imagegen.on_member.common.protobuf import read_fields
 from imagegen.on_member.common.system import parse_version
 

@@ -4,7 +4,8 @@ import subprocess
 import time
 from pathlib import Path
 
-from imagegen.on_member.common.files import locate, write_file
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.progress import Progress
 
 

@@ -7,7 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from imagegen.on_member.common.errors import NotYetError, RefusedError
+from imagegen.on_member.common.errors import NotYetError
+from imagegen.on_member.common.start_errors import RefusedError
 from imagegen.on_member.firstboot import consent
 from imagegen.on_member.firstboot.consent import Answers
 from tests.on_member.firstboot.surroundings import StillWaiting, read_result, write

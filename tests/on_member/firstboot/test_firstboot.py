@@ -7,7 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from imagegen.on_member.common.errors import FailedError, RefusedError, StrangeDataError
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.start_errors import RefusedError, StrangeDataError
 from imagegen.on_member.firstboot import firstboot
 from tests.on_member.firstboot.surroundings import read_result, write
 

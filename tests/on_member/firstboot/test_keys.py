@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.on_member.common.errors import LaterError
+from imagegen.on_member.common.start_errors import LaterError
 from imagegen.on_member.firstboot import keys
 from tests.on_member.firstboot.surroundings import read_console, write
 

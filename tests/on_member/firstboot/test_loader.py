@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from imagegen.on_member.common import files, progress
+from imagegen.on_member.common import paths, progress
 from imagegen.on_member.firstboot import loader
 from tests.on_member.firstboot.surroundings import Restarted, write
 
@@ -66,7 +66,7 @@ def run(config, programs, clock, tmp_path, monkeypatch):
     """Return a function that starts the loader as its unit does."""
     config |= dict.fromkeys(("cluster", "cluster_id", "member", "member_id"), "a")
     config |= {"addresses": [], "finished": f"{tmp_path}/finished", "console": os.devnull}
-    monkeypatch.setattr(files, "CONFIG", write(config, "member.json", json.dumps(config)))
+    monkeypatch.setattr(paths, "CONFIG", write(config, "member.json", json.dumps(config)))
     monkeypatch.setattr(progress, "tell", lambda line, *_: print(line))
     monkeypatch.setattr("sys.argv", ["loader", "firstboot", "run"])
     umask = os.umask(0o077)

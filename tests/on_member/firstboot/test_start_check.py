@@ -10,9 +10,11 @@ from typing import Any
 
 import pytest
 
-from imagegen.on_member.common.errors import FailedError, RefusedError, StrangeDataError
-from imagegen.on_member.common.files import locate, write_file
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.progress import Progress
+from imagegen.on_member.common.start_errors import RefusedError, StrangeDataError
 from imagegen.on_member.firstboot import start_check
 from tests.harness.simulation.wal import encode_wal
 from tests.on_member.firstboot.surroundings import Restarted, read_result

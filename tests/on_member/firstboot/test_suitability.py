@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from imagegen.on_member.common.files import EXISTING
+from imagegen.on_member.common.paths import EXISTING
 from imagegen.on_member.firstboot import storage_obstacles, suitability
 from tests.on_member.firstboot.surroundings import write, write_wal
 
