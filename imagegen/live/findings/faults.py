@@ -51,8 +51,9 @@ def _find_narrow_links(view: ClusterState) -> Iterator[Finding]:
         if len(pairs) == len(members) * (len(members) - 1):
             routes = "between these members"
         hint = (
-            "The members' MTU is larger than the network's. Correct the network, or lower the"
-            f" members' MTU and `network.mtu`: {_SEE_MTU}"
+            "The members' MTU is larger than the network's, or the network loses many packets."
+            " Correct the network, or lower the members' MTU, also in `network.mtu` or `nics`:"
+            f" {_SEE_MTU}"
         )
         message = f"TCP connects, but large packets are lost {routes}"
         yield error("mtu", ", ".join(members), message, hint)
@@ -70,7 +71,10 @@ def _find_faulty_members(view: ClusterState) -> Iterator[Finding]:
             yield create("stalled-disk", name, "etcd hangs in a request to its disk", hint)
         if count := faults.crashes.get(member_id):
             message = f"etcd has crashed {count} times, the last time in the past ten minutes"
-            hint = "On the member, `journalctl --unit=etcd` shows why, such as a lack of memory."
+            hint = (
+                "On the member, `journalctl --unit=etcd` shows why, such as a lack of memory. If"
+                " that is fixed, wait ten minutes, or restart this member."
+            )
             yield warning("crashes", name, message, hint)
 
 

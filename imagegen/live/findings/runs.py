@@ -92,7 +92,9 @@ def _find_paused_rotation(pki: Pki) -> Iterator[Finding]:
 def _explain_blocked_run(context: FindingContext, run: Run) -> str:
     """Return what must come before a run while a member is down, or else an empty text."""
     view = context.view
-    down = [probe.name for probe in view.probes if probe.name in run.members and not probe.status]
+    # An etcd that waits for its peers does not block the run, which may be its repair.
+    silent = (probe for probe in view.probes if not (probe.status or view.has_not_joined(probe)))
+    down = [probe.name for probe in silent if probe.name in run.members]
     if not down or not view.serving:
         return ""
     hint = f"The run cannot finish while {down[0]} is down, so first start or replace that member."

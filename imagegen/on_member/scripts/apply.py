@@ -40,7 +40,7 @@ from imagegen.on_member.scripts.questions import (
     has_any_quorum,
     wait_until,
 )
-from imagegen.on_member.scripts.restart import Restart
+from imagegen.on_member.scripts.restart import Restart, is_etcd_waiting
 from imagegen.on_member.scripts.script import announce, is_plain_member, run_script
 from imagegen.on_member.scripts.seed_notes import (
     has_script_from_seed,
@@ -228,7 +228,8 @@ def check_result(
         others = [other["peer_url"] for other in config["others"]]
         if others and not has_any_quorum(tls, (config["peer_url"], *others)):
             return False
-        if peering.rejects_peer():
+        # It may also need just one member, such as a leader whose certificate has expired.
+        if peering.rejects_peer() or (others and is_etcd_waiting(config, tls)):
             return False
         raise
     return True

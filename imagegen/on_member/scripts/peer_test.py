@@ -21,6 +21,8 @@ from urllib.parse import urlsplit
 
 #: Seconds for each step of a test, in which TCP sends a lost packet at least two more times.
 LINK_TIMEOUT = 4
+#: Further seconds for a large packet. With tcp_mtu_probing, Linux sends smaller ones after five.
+PROBING_TIMEOUT = 3
 #: Seconds without a crash after which etcd counts as steady again.
 STEADY_AFTER = 600
 #: Seconds for one request after which a disk counts as stalled, and no longer as slow.
@@ -60,14 +62,21 @@ def try_link(url: str) -> str:
     try:
         with socket.create_connection((address.hostname, address.port or 0), LINK_TIMEOUT) as peer:
             peer.sendall(bytes(peer.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)))
-            if select.select([peer], [], [], LINK_TIMEOUT)[0]:
+            if is_delivered(peer, LINK_TIMEOUT) or is_delivered(peer, PROBING_TIMEOUT):
                 return "open"
-            unacknowledged = fcntl.ioctl(peer, termios.TIOCOUTQ, bytes(4))
-            return "narrow" if any(unacknowledged) else "open"
+            return "narrow"
     except ConnectionError:
         return "refused"
     except OSError:
         return "lost"
+
+
+def is_delivered(peer: socket.socket, seconds: float) -> bool:
+    """Tell whether a peer hangs up within this time, or has acknowledged all bytes by then."""
+    if select.select([peer], [], [], seconds)[0]:
+        return True
+    unacknowledged = fcntl.ioctl(peer, termios.TIOCOUTQ, bytes(4))
+    return not any(unacknowledged)
 
 
 def read_unit() -> dict[str, str]:

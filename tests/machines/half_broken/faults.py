@@ -1,9 +1,14 @@
 """Cause faults of the network, of a disk, and of etcd's process."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
+from datetime import UTC, datetime, timedelta
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 
 from imagegen.lab.network import BRIDGE
+from imagegen.store.store import Store
 from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.virtual.container import INTERFACE
 from tests.harness.virtual.host import run, wait_for
@@ -12,11 +17,20 @@ from tests.harness.virtual.network import end
 from .cluster import BusyCluster, get_address
 
 
-@contextmanager
-def cut_link(cluster: BusyCluster, first: int, second: int) -> Iterator[None]:
-    enter = cluster.testbed.network.lan.enter_command
+def cut_link(cluster: BusyCluster, first: int, second: int) -> AbstractContextManager[None]:
     ends = f"{{ {get_address(first)}, {get_address(second)} }}"
-    rule = f"ip saddr {ends} ip daddr {ends} drop"
+    return _filter(cluster, f"ip saddr {ends} ip daddr {ends} drop")
+
+
+def drop_new_connections(cluster: BusyCluster) -> AbstractContextManager[None]:
+    """Act as a stateful firewall between the members that lacks the peer port."""
+    ends = f"{{ {', '.join(map(get_address, (1, 2, 3)))} }}"
+    return _filter(cluster, f"ip saddr {ends} tcp dport 2380 tcp flags & (syn | ack) == syn drop")
+
+
+@contextmanager
+def _filter(cluster: BusyCluster, rule: str) -> Iterator[None]:
+    enter = cluster.testbed.network.lan.enter_command
     chain = f"chain rules {{ type filter hook forward priority 0; {rule}; }}"
     run(*enter("nft", f"table bridge fault {{\n{chain}\n}}"))
     try:
@@ -83,3 +97,23 @@ def crash_three_times(cluster: BusyCluster, number: int) -> None:
         machine.wait_for_success(
             f"systemctl show --property=NRestarts etcd | grep ={count}; systemctl is-active etcd"
         )
+
+
+def expire_peer_certificate(cluster: BusyCluster, number: int) -> None:
+    """Give one member a certificate that differs from its own only in its dates."""
+    machine, path = cluster.get_machine(number), "/etc/etcd/peer.pem"
+    present = x509.load_pem_x509_certificate(machine.sh(f"cat {path}").encode())
+    expiry = datetime.now(UTC) - timedelta(minutes=1)
+    builder = x509.CertificateBuilder(
+        issuer_name=present.issuer,
+        subject_name=present.subject,
+        public_key=present.public_key(),
+        serial_number=present.serial_number,
+        not_valid_before=expiry - timedelta(days=1),
+        not_valid_after=expiry,
+        extensions=list(present.extensions),
+    )
+    ca = Store(cluster.folder / "pki", "demo").load_existing().pki.peer_ca
+    key = serialization.load_pem_private_key(ca.key_pem.encode(), None)
+    pem = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
+    machine.sh(f"printf %s '{pem}' >{path}")

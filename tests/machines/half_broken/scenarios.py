@@ -1,6 +1,7 @@
 """Run each command that pauses or removes a member during a fault, and again after its repair."""
 
 from tests.harness.virtual.testbed import Testbed
+from tests.helpers.kinds import list_kinds
 
 from ..drill import require
 from ..hints import list_findings
@@ -21,6 +22,10 @@ def _remove(number: int) -> str:
     return f"member remove cluster.yaml demo-{number}"
 
 
+def _read_starts(cluster: BusyCluster) -> list[str]:
+    return [m.sh("systemctl show --property=InvocationID etcd") for m in cluster.machines]
+
+
 def _repeat_after_repair(cluster: BusyCluster, number: int) -> str:
     """Check that no fault is reported any longer, and that all commands pass for this member."""
     cluster.imagegen("status --ssh --wait 5m")
@@ -39,7 +44,9 @@ def broken_link(testbed: Testbed) -> str:
             cluster.refuse(_remove(3), spared=3)
             cluster.require_finding("link", "demo-1, demo-2")
             cluster.finish(f"apply {SSH}", f"certs renew {SSH}")
-            cluster.refuse(RESTART, spared=1)
+            before = _read_starts(cluster)
+            cluster.refuse(RESTART, spared=3)
+            require(not {*before[:2]} & {*_read_starts(cluster)}, "an end has not restarted")
             cluster.finish(f"{RESTART} --member demo-1")
             cluster.refuse(RECLAIM, UPGRADE, *_list_pauses(3), spared=3)
             require(cluster.read_status(3)["raftTerm"] == term, "the leader has changed")
@@ -130,7 +137,44 @@ def five_members(testbed: Testbed) -> str:
         return f"{len(cluster.list_acknowledged())} acknowledged writes, none lost"
 
 
+def _repair_own_link(cluster: BusyCluster) -> None:
+    """Let a member listen for its peers only on loopback. Its restart is the others' repair."""
+    setting = "ETCD_LISTEN_PEER_URLS=https://127.0.0.1:2380"
+    edit = f"sed -i 's|^ETCD_LISTEN_PEER_URLS=.*|{setting}|' /etc/default/etcd"
+    cluster.get_machine(1).sh(f"{edit}; systemctl restart etcd")
+    before = _read_starts(cluster)
+    cluster.finish(f"apply {SSH}", "diff --ssh --exit-code")
+    require(_read_starts(cluster)[1:] == before[1:], "a sound member has restarted")
+
+
+def _refuse_reboot_without_way_back(cluster: BusyCluster) -> None:
+    with faults.drop_new_connections(cluster):
+        cluster.refuse(f"{REBOOT} --member demo-1", spared=1)
+    cluster.finish(f"{REBOOT} --member demo-1")
+
+
+def _renew_leader_for_waiting_member(cluster: BusyCluster) -> None:
+    cluster.make_leader(1)
+    faults.expire_peer_certificate(cluster, 1)
+    cluster.get_machine(2).sh("systemctl restart --no-block etcd")
+    output = cluster.imagegen(f"certs renew {SSH} 2>&1")
+    require("waiting-for-members" in list_kinds(output), f"demo-2 has not waited: {output}")
+    cluster.wait_for_commit()
+
+
+def repairs(testbed: Testbed) -> str:
+    """Run commands whose change of one member repairs the others, and one that would not."""
+    with start_busy_cluster(testbed) as cluster:
+        cluster.make_leader(3)
+        _repair_own_link(cluster)
+        _refuse_reboot_without_way_back(cluster)
+        _renew_leader_for_waiting_member(cluster)
+        cluster.imagegen("status --ssh --wait 5m")
+        return f"{len(cluster.list_acknowledged())} acknowledged writes, none lost"
+
+
 HALF_BROKEN = {
+    "repairs": repairs,
     "broken-link": broken_link,
     "wrong-mtu": wrong_mtu,
     "crashes": crashes,

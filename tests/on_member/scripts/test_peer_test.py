@@ -33,6 +33,15 @@ def test_a_paused_peer_is_not_a_lost_packet(port, monkeypatch):
     assert peer_test.try_link(get_url(port)) == "open"
 
 
+@pytest.mark.parametrize(("needed", "result"), [(5, "open"), (60, "narrow")])
+def test_the_kernel_gets_the_time_to_probe_the_mtu(port, monkeypatch, needed, result):
+    waits = []
+    monkeypatch.setattr(peer_test.select, "select", lambda *call: [waits.append(call[-1])])
+    monkeypatch.setattr(peer_test.fcntl, "ioctl", lambda *_: bytes([sum(waits) < needed]))
+    port.listen()
+    assert peer_test.try_link(get_url(port)) == result
+
+
 def test_the_program_works_alone_and_skips_its_own_machine(port, tmp_path):
     peers = {get_url(port): "127.0.0.2", "https://127.0.0.1:1": "127.0.0.1"}
     command = (sys.executable, "-I", "-S", "-c", read_module("peer_test"), json.dumps(peers))
