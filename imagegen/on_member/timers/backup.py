@@ -56,7 +56,7 @@ def run_backup(config: BackupConfig, state: Path) -> int:
         BackupRun(config, state, Repository(config)).run(request)
     except (BackupError, FailedError, OSError) as problem:
         error = problem if isinstance(problem, BackupError) else BackupError("disk", problem)
-        print(error, file=sys.stderr)
+        print(error)  # `backup now` reports the last line, and stderr could overtake stdout
         return FIRST_STATUS + FAILURES.index(error.failure)
     finally:
         shutil.rmtree(work, ignore_errors=True)
