@@ -1,4 +1,4 @@
-"""Read over SSH why a member does not serve: its routes, cloud-init's marks and etcd's log.
+"""Read over SSH why a member does not serve: its routes, cloud-init's marks, and etcd's unit.
 
 Only the log and the owner of the data may need root. sudo is used only if etcd is not running,
 and the user cannot read them.
@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import field
 from ipaddress import ip_address
 
 from imagegen.base.values import frozen
@@ -17,12 +18,18 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.documents.shell_scripts import compose_shell_command
 from imagegen.live.client import Caller
+from imagegen.on_member.scripts.journal import find_last_error
 from imagegen.specification.setting_types import Address
 
 #: raft stops if the leader remembers entries that this member had acknowledged, and now lacks.
 _LOST_ENTRIES = re.compile(r"tocommit\(\d+\) is out of range")
 #: The start check's words. Released members use them too, so they must stay.
 _NOT_MOUNTED = re.compile(r"the data disk is not mounted at (\S+)")
+#: systemd's words before etcd starts, once it is ready, and after it has exited with an error.
+_STARTING, _READY = re.compile(r"Starting etcd\b"), re.compile(r"Started etcd\b")
+_EXITED = re.compile(r"Main process exited, code=exited")
+#: The units that start etcd, at first boot or later.
+_STARTERS = ("etcd.service", "cloud-final.service", "imagegen-firstboot.service")
 _LINES_OF_ONE_START = 10
 _LOG_LINES, _LINE_LENGTH = 3, 240
 
@@ -47,6 +54,8 @@ class Diagnosis:
     has_idle_data: bool
     #: The data directory with which etcd last started.
     last_directory: str = ""
+    #: Whether each of systemd's jobs is "running" or "waiting", by its unit.
+    jobs: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, output: str) -> Diagnosis:
@@ -73,6 +82,7 @@ class Diagnosis:
             last_directory=start["directory"] if start else "",
             log=select("log"),
             has_idle_data=bool(select("data")),
+            jobs=dict(re.findall(r"(\S+) +start +(running|waiting)", "\n".join(select("job")))),
         )
 
     @property
@@ -84,6 +94,24 @@ class Diagnosis:
         """Return the mount point for which the start check has last stopped etcd, if any."""
         points = _NOT_MOUNTED.findall("\n".join(self.log[-_LINES_OF_ONE_START:]))
         return points[-1] if points else ""
+
+    def list_awaited_units(self) -> list[str]:
+        """Return the units that are still starting, if systemd has queued the start of etcd."""
+        if all(self.jobs.get(unit) != "waiting" for unit in _STARTERS):
+            return []
+        return [unit for unit, state in self.jobs.items() if state == "running"]
+
+    def find_exit_error(self) -> str:
+        """Return the error with which etcd has last exited, unless it has been ready since."""
+        error = ""
+        messages: list[str] = []
+        for line in self.log:
+            if _EXITED.search(line):
+                error = find_last_error(messages)
+            elif _READY.match(line):
+                error = ""
+            messages = [] if _STARTING.match(line) else [*messages, line]
+        return _make_printable(error)[:_LINE_LENGTH]
 
     def summarize_log(self) -> list[str]:
         """Return the last lines of the log, after etcd's last fatal error if there is one."""

@@ -31,5 +31,6 @@ if systemctl is-active --quiet etcd; then
 else
   try_as_root head -n 1 "$state/ran" | label last-start
   try_as_root ls -d "$data/member" | label data
+  systemctl list-jobs --no-legend | label job
   read_journal --quiet --boot --unit=etcd --lines=200 --output=cat | label log
 fi
