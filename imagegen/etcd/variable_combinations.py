@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
 from typing import TypeAlias
 
-from imagegen.base.problems import Problem, Severity
-from imagegen.etcd.variable_checks import check_refused, check_variable, split_urls
+from imagegen.base.problems import Problem, Severity, create_doubt, create_warning
+from imagegen.etcd.variable_checks import check_refused, check_variable, is_loopback, split_urls
 from imagegen.etcd.variables import (
     BOOLEANS,
     LISTENING,
@@ -56,12 +56,13 @@ def check_combination(settings: Variables, version: Version) -> list[VariablePro
     because :func:`check_variable` reports them.
     """
     valid = {n: value for n, value in settings.items() if not check_variable(n, value, version)}
-    return [
+    problems = [
         (names, Problem(where=", ".join(names), what=message, hint=hint, severity=severity))
         for severity, checks in _COMBINATIONS.items()
         for check in checks
         for names, message, hint in check(valid, version)
     ]
+    return [*problems, *_warn_of_open_port(valid)]
 
 
 Finding = tuple[tuple[str, ...], str, str]
@@ -293,15 +294,17 @@ def _warn_of_risks(settings: Variables, _version: Version) -> Iterator[Finding]:
         )
 
 
-def _warn_of_open_port(settings: Variables, _version: Version) -> Iterator[Finding]:
+def _warn_of_open_port(settings: Variables) -> Iterator[VariableProblem]:
+    """Warn of an API without TLS. On loopback it is only a doubt, because a site may want that."""
     name = "ETCD_LISTEN_CLIENT_HTTP_URLS"
-    if any(scheme == "http" for scheme, _host, _port in split_urls(settings.get(name, ""))):
-        yield (
-            (name,),
+    urls = split_urls(settings.get(name, ""))
+    if hosts := [host for scheme, host, _port in urls if scheme == "http"]:
+        create = create_doubt if all(map(is_loopback, hosts)) else create_warning
+        message = (
             "serves etcd's API without TLS, so every user and program on the member can use it"
-            " without a certificate",
-            "use https",
+            " without a certificate"
         )
+        yield (name,), create(name, message, "use https")
 
 
 def _warn_of_deprecation(settings: Variables, version: Version) -> Iterator[Finding]:
@@ -324,5 +327,5 @@ _COMBINATIONS: Mapping[Severity, tuple[Callable[[Variables, Version], Iterator[F
         _check_logs,
         _check_addresses,
     ),
-    Severity.WARNING: (_warn_of_risks, _warn_of_open_port, _warn_of_deprecation),
+    Severity.WARNING: (_warn_of_risks, _warn_of_deprecation),
 }

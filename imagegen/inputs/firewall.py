@@ -1,6 +1,7 @@
-"""Compare the ufw rules of a site's cloud-config with the spec.
+"""Compare the firewall of a site's cloud-config with the spec.
 
-The image may have further rules, so each finding is only a doubt.
+ufw's parser judges if it understands all commands, and otherwise a search for words does. The image
+may have further rules, so most findings are only doubts.
 """
 
 from __future__ import annotations
@@ -8,12 +9,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
-from imagegen.base.problems import Problem, create_doubt
+from imagegen.base.problems import Problem, create_doubt, create_warning
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents.site_config import list_commands, list_file_paths, list_texts
 from imagegen.inputs.source_addresses import predict_sources
 from imagegen.inputs.ufw import (
     Effect,
+    Exit,
     FirewallCommand,
     Opening,
     RejectedRule,
@@ -24,15 +26,25 @@ from imagegen.specification.model import Spec
 from imagegen.specification.setting_types import Address
 
 _BY_HAND = "On members that have booted, also run that ufw command by hand"
+_SEE_MANUAL = "see `imagegen docs network firewalls-in-the-image`"
 #: A program that the image or a download provides, and not the distribution.
 _OWN_PROGRAM = re.compile(
     r"(?m)(?:^|[;&|]|\b(?:sudo|sh|bash))[ \t]*((?:/usr/local|/opt|/root|/srv|/home|\.)/[\w./-]+)"
     r"|\|[ \t]*(?:sudo )?(?:ba)?sh\b|\bansible-(?:pull|playbook)\b"
 )
+_FIREWALL = re.compile(
+    r"\bufw( --force| -f)? enable|(-P|--policy) INPUT DROP|:INPUT DROP|hook input.*\s*policy drop"
+    r"|\bsystemctl (enable|start)( --now)? firewalld|\bfirewall-cmd "
+)
+#: Rules of a firewall that may admit the members without naming a port.
+_BROAD_RULE = re.compile(
+    r"(?m)ufw (default allow( incoming)?|allow (in on|from) \S+( to any)?)( comment .*)? *$"
+    r"|zone=trusted|etcd-server|(-s|saddr) \S+ (-j ACCEPT|accept)"
+)
 
 
 def check_firewall(cluster: Cluster) -> Iterator[Problem]:
-    """Warn about rules that ufw rejects, and about members or SSH that the rules leave out."""
+    """Warn about rules that ufw rejects, and about ports or members that the rules leave out."""
     spec = cluster.spec
     # A script is also part of the command that starts it. Its first place is reported.
     places: dict[FirewallCommand, str] = {}
@@ -45,10 +57,58 @@ def check_firewall(cluster: Cluster) -> Iterator[Problem]:
             yield create_doubt(where, message, f"{command.hint}. {_BY_HAND}")
     has_other_rules = Effect.UNKNOWN in places or any(map(mentions_firewall, list_file_paths(spec)))
     if Effect.ENABLES not in places or has_other_rules or _runs_unknown_programs(spec):
+        yield from _search_for_closed_ports(spec)
         return
     openings = [command for command in places if isinstance(command, Opening)]
+    yield from _check_ports(spec, openings, places[Effect.ENABLES])
     for opening, message, hint in (*_check_peers(cluster, openings), *_check_ssh(spec, openings)):
         yield create_doubt(places[opening], message, f"{hint}. {_BY_HAND}")
+    if where := places.get(Effect.DENIES_OUTGOING, ""):
+        exits = [command.opening for command in places if isinstance(command, Exit)]
+        yield from _check_exits(cluster, exits, where)
+
+
+def _search_for_closed_ports(spec: Spec) -> list[Problem]:
+    """Warn if a firewall is enabled, and no text has etcd's ports or a rule for all ports."""
+
+    def search(pattern: str | re.Pattern[str]) -> list[str]:
+        return [setting for setting, text in list_texts(spec) if re.search(pattern, text)]
+
+    ports = (spec.etcd.peer_port, spec.etcd.client_port)
+    if all(search(rf"\b{port}\b") for port in ports) or search(_BROAD_RULE):
+        return []
+    message = "enables a firewall without etcd's ports, so members and clients cannot connect"
+    hint = f"open TCP ports {spec.etcd.client_port} and {spec.etcd.peer_port}: {_SEE_MANUAL}"
+    return [create_warning(f"extra_user_data.{at}", message, hint) for at in search(_FIREWALL)[:1]]
+
+
+def _check_ports(spec: Spec, openings: Sequence[Opening], where: str) -> list[Problem]:
+    """Report etcd's ports that no rule opens. That is a warning only if the words also show it."""
+    ports = [spec.etcd.client_port]
+    if len(spec.members) > 1:
+        ports.append(spec.etcd.peer_port)
+    closed = [port for port in ports if not any(rule.has_port(port) for rule in openings)]
+    if not closed:
+        return []
+    numbers = " or ".join(map(str, closed))
+    message = f"enables ufw, but no rule opens TCP port {numbers}, so etcd is not reachable there"
+    doubt = create_doubt(where, message, f"add a rule: {_SEE_MANUAL}. {_BY_HAND}")
+    return _search_for_closed_ports(spec) or [doubt]
+
+
+def _check_exits(cluster: Cluster, exits: Sequence[Opening], where: str) -> Iterator[Problem]:
+    """Report members to which the others cannot connect, because outgoing traffic is denied."""
+    etcd = cluster.spec.etcd
+    rules = [rule for rule in exits if rule.has_port(etcd.peer_port)]
+    blocked = [
+        member.name
+        for member in cluster.members
+        if not any(rule.admits(member.peer_address) for rule in rules)
+    ]
+    if blocked and len(cluster.members) > 1:
+        message = f"denies outgoing connections, so members cannot reach {', '.join(blocked)}"
+        rule = f"ufw allow out proto tcp to NETWORK port {etcd.client_port},{etcd.peer_port}"
+        yield create_doubt(where, message, f"add `{rule}`, with the members' network. {_BY_HAND}")
 
 
 def _runs_unknown_programs(spec: Spec) -> bool:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-from imagegen.base.problems import Problem, create_warning
+from imagegen.base.problems import Problem, create_doubt, create_warning
 from imagegen.documents.cloud_config import needs_default_user
 from imagegen.documents.path_conflicts import GuestPathStage, list_written_paths
 from imagegen.documents.site_config import (
@@ -26,15 +26,6 @@ from imagegen.specification.distributions import list_default_users
 from imagegen.specification.model import Spec
 from imagegen.targets.logins import creates_ssh_user
 
-_FIREWALL = re.compile(
-    r"\bufw( --force| -f)? enable|(-P|--policy) INPUT DROP|:INPUT DROP|hook input.*\s*policy drop"
-    r"|\bsystemctl (enable|start)( --now)? firewalld|\bfirewall-cmd "
-)
-#: Rules of a firewall that may admit the members without naming a port.
-_BROAD_RULE = re.compile(
-    r"(?m)ufw (default allow( incoming)?|allow (in on|from) \S+( to any)?)( comment .*)? *$"
-    r"|zone=trusted|etcd-server|(-s|saddr) \S+ (-j ACCEPT|accept)"
-)
 #: The beginning of a command in a script.
 _COMMAND = r"(?m)(?:^|[;&|]|\bthen\b|\bsh -c)[ \t]*(?:sudo )?(?:/[\w/]+/)?"
 _REBOOT = re.compile(
@@ -50,15 +41,16 @@ class _Rule(NamedTuple):
     find: Callable[[Spec], Iterator[str]]
     what: str
     hint: str
+    create: Callable[[str, str, str], Problem] = create_warning
 
 
 def check_site_rules(spec: Spec) -> Iterator[Problem]:
     """Yield at most one warning for each rule."""
-    values = {"user": spec.ssh.user, "peers": spec.etcd.peer_port, "clients": spec.etcd.client_port}
     for rule in _RULES if spec.extra_user_data else ():
         if setting := next(rule.find(spec), None):
             where = f"extra_user_data.{setting}"
-            yield create_warning(where, rule.what.format(**values), rule.hint.format(**values))
+            user = spec.ssh.user
+            yield rule.create(where, rule.what.format(user=user), rule.hint.format(user=user))
 
 
 def _search(spec: Spec, pattern: str | re.Pattern[str]) -> Iterator[str]:
@@ -89,13 +81,6 @@ def _find_denied_login(spec: Spec) -> Iterator[str]:
     if user == "root":
         yield from _search(spec, r"PermitRootLogin[ \t]+no\b")
         yield from filter(spec.extra_user_data.get, ["disable_root"])
-
-
-def _find_closed_ports(spec: Spec) -> Iterator[str]:
-    ports = (spec.etcd.peer_port, spec.etcd.client_port)
-    are_named = all(any(_search(spec, rf"\b{port}\b")) for port in ports)
-    if not are_named and not any(_search(spec, _BROAD_RULE)):
-        yield from _search(spec, _FIREWALL)
 
 
 def _find_missing_modules(spec: Spec) -> Iterator[str]:
@@ -140,6 +125,12 @@ def _find_early_reboot(spec: Spec) -> Iterator[str]:
     for index, command in enumerate(list_commands(spec)[:-1]):
         if _REBOOT.search(command):
             yield f"runcmd[{index}]"
+
+
+def _find_power_off(spec: Spec) -> Iterator[str]:
+    section = spec.extra_user_data.get("power_state")
+    if isinstance(section, dict) and section.get("mode") in ("poweroff", "halt"):
+        yield "power_state"
 
 
 def _find_automatic_reboot(spec: Spec) -> Iterator[str]:
@@ -226,11 +217,6 @@ _RULES = (
         "allow {user}, or set ssh.user to an allowed user that has an SSH key and sudo",
     ),
     _Rule(
-        _find_closed_ports,
-        "enables a firewall without etcd's ports, so members and clients cannot connect",
-        "open TCP ports {clients} and {peers}: see `imagegen docs network firewalls-in-the-image`",
-    ),
-    _Rule(
         _find_missing_modules,
         "omits a module that installs etcd or its keys on plain members",
         "list package_update_upgrade_install and then write_files_deferred, or remove this list",
@@ -251,6 +237,12 @@ _RULES = (
         _find_early_reboot,
         "reboots the machine, so the commands after it may not run",
         "list this part last, or replace the command with `power_state: {{mode: reboot}}`",
+    ),
+    _Rule(
+        _find_power_off,
+        "turns the machine off, so the member is down until you start it again",
+        "remove it, or set `mode: reboot`",
+        create_doubt,
     ),
     _Rule(
         _find_automatic_reboot,

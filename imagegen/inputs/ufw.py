@@ -20,13 +20,26 @@ _UFW = re.compile(r"(sudo )?((/\w+)*/)?((ba)?sh -c )?ufw( --force| -f)? ")
 _HARMLESS = re.compile(
     r"(sudo )?(\w+=\w+ )*(apt|apt-get|dnf|systemctl (enable|start|restart))( [\w.=:-]+)* ufw\b.*"
 )
-#: Arguments of ufw that do not open a port for incoming connections.
+#: Arguments of ufw that do not open a port for other machines.
 _OPENS_NOTHING = re.compile(
-    r"(reload|reset|status|show|version|logging|route|delete|deny|reject|(allow|limit) out"
-    r"|default (deny|reject|allow (outgoing|routed)))( .*)?"
+    r"(reload|reset|status|show|version|logging|route|delete|deny|reject"
+    r"|(allow|limit) (in|out) on lo|default (deny|reject|allow routed))( .*)?"
+)
+_ALLOW = re.compile(
+    r"(allow|limit)( (?P<direction>in|out)(?P<interface> on \S+)?)?( log| log-all)?"
+    r"( (?P<rest>.+))?"
 )
 _NUMERIC_PORTS = re.compile(r"[0-9]{1,5}(:[0-9]{1,5})?(,[0-9]{1,5}(:[0-9]{1,5})?)*")
-_SERVICES = {"any": "1:65535", "ssh": "22", "OpenSSH": "22", "http": "80", "https": "443"}
+_SERVICES = {
+    "any": "1:65535",
+    "ssh": "22",
+    "OpenSSH": "22",
+    "domain": "53",
+    "DNS": "53",
+    "http": "80",
+    "ntp": "123",
+    "https": "443",
+}
 _CLAUSES = ("proto", "from", "to", "port", "app")
 
 _ONE_ADDRESS = "write one IP address or network in each rule; ufw does not accept names or lists"
@@ -51,6 +64,18 @@ class Opening:
 
 
 @frozen
+class Exit:
+    """A rule that lets TCP connections out."""
+
+    #: Its source is the other machine, to which this one connects.
+    opening: Opening
+
+
+#: This also stands for an outgoing rule that the parser does not understand.
+_ANY_EXIT = Exit(opening=Opening(ports=(range(1, 65536),), source=None))
+
+
+@frozen
 class RejectedRule:
     """A rule that ufw does not add."""
 
@@ -62,11 +87,12 @@ class Effect(Enum):
     """What another command does to the firewall."""
 
     ENABLES = auto()
+    DENIES_OUTGOING = auto()
     OPENS_NOTHING = auto()
     UNKNOWN = auto()
 
 
-FirewallCommand: TypeAlias = Opening | RejectedRule | Effect
+FirewallCommand: TypeAlias = Opening | Exit | RejectedRule | Effect
 
 
 class _RuleError(Exception):
@@ -114,21 +140,32 @@ def _read_command(words: Sequence[str]) -> FirewallCommand:
     rule = re.sub(r"^(rule )?(insert [0-9]+ |prepend )?", "", rule)
     if rule == "enable":
         return Effect.ENABLES
+    if policy := re.fullmatch(r"default (allow|deny|reject) outgoing", rule):
+        return _ANY_EXIT if policy[1] == "allow" else Effect.DENIES_OUTGOING
     if _OPENS_NOTHING.fullmatch(rule):
         return Effect.OPENS_NOTHING
-    match = re.fullmatch(r"(?:allow|limit)(?: in(?: on \S+)?)?(?: log| log-all)?(?: (.+))?", rule)
-    if not match or re.search(r"[$`<>()&]|\{\{", rule):
+    match = _ALLOW.fullmatch(rule)
+    if not match:
         return Effect.UNKNOWN
-    if words[-1] != comment and set(comment.split()) & set(_CLAUSES):
-        return Effect.UNKNOWN  # the rule may continue after the comment
-    try:
-        return _read_rule((match[1] or "").split())
-    except _RuleError as error:
-        return RejectedRule(fault=error.args[0], hint=error.args[1])
+    may_continue = words[-1] != comment and set(comment.split()) & set(_CLAUSES)
+    command: FirewallCommand = Effect.UNKNOWN
+    if not (may_continue or re.search(r"[$`<>()&]|\{\{", rule)):
+        try:
+            command = _read_rule(match, comment)
+        except _RuleError as error:
+            return RejectedRule(fault=error.args[0], hint=error.args[1])
+    if match["direction"] != "out" or command is Effect.OPENS_NOTHING:
+        return command
+    return Exit(opening=command) if isinstance(command, Opening) else _ANY_EXIT
 
 
-def _read_rule(words: Sequence[str]) -> FirewallCommand:
-    """Read the words after `allow` and its direction."""
+def _read_rule(rule: re.Match[str], comment: str) -> FirewallCommand:
+    """Read a match of `_ALLOW`."""
+    words = (rule["rest"] or "").split()
+    if "'" in comment:
+        raise _RuleError("its comment contains an apostrophe", "remove the apostrophe")
+    if words and words[0][0].isdigit() and (rule["interface"] or {*words} & {*_CLAUSES}):
+        raise _RuleError("it has an interface or an address, but not `to any port`", _PORT_LIST)
     if len(words) == 1 and words[0] not in _CLAUSES:
         ports, _, protocol = words[0].partition("/")
         return _create_opening(ports, protocol or "any", None)
@@ -138,10 +175,11 @@ def _read_rule(words: Sequence[str]) -> FirewallCommand:
     if any(map(_has_irregular_mask, clauses.values())):
         return Effect.UNKNOWN
     source = _read_network(clauses.get("from", "any"), "source")
-    _read_network(clauses.get("to", "any"), "destination")
+    destination = _read_network(clauses.get("to", "any"), "destination")
     if "from port" in clauses:
         return Effect.UNKNOWN
-    return _create_opening(clauses.get("to port", "any"), clauses.get("proto", "any"), source)
+    other = destination if rule["direction"] == "out" else source
+    return _create_opening(clauses.get("to port", "any"), clauses.get("proto", "any"), other)
 
 
 def _group_clauses(words: Sequence[str]) -> dict[str, str] | None:

@@ -33,6 +33,14 @@ DOUBTS = {
     "10.0.0.3": format_members(
         MEMBER, "extra_user_data: {runcmd: [ufw allow from 10.9.0.0/24, ufw enable]}"
     ),
+    "outgoing": format_members(
+        MEMBER,
+        "extra_user_data: {runcmd: [ufw default deny outgoing, ufw allow 22:2380/tcp, ufw enable]}",
+    ),
+    "home directory": format_members(MEMBER, "etcd: {data_directory: /home/debian/etcd}"),
+    "turns the machine off": format_members(
+        MEMBER, "extra_user_data: {power_state: {mode: poweroff}}"
+    ),
     "HOST/BUCKET": format_members(MEMBER, "backup: {repository: 's3://b/e', password_file: p}"),
     "JWTs": format_members(
         MEMBER,
@@ -81,14 +89,17 @@ def test_members_get_only_the_certificates_of_the_storage(tmp_path):
     assert load_spec(tmp_path / "c.yaml", now=NOW).backup_secrets["ca_file"] == 2 * CERTIFICATE
 
 
-@pytest.mark.parametrize(("scheme", "status"), [("http", 1), ("https", 0)])
-def test_a_client_port_without_tls_is_more_than_a_doubt(scheme, status, tmp_path):
-    setting = f"ETCD_LISTEN_CLIENT_HTTP_URLS: '{scheme}://127.0.0.1:2383'"
+@pytest.mark.parametrize(
+    ("url", "status"), [("http://0.0.0.0", 1), ("http://127.0.0.1", 0), ("https://127.0.0.1", 0)]
+)
+def test_a_client_port_without_tls_is_a_doubt_only_on_loopback(url, status, tmp_path):
+    setting = f"ETCD_LISTEN_CLIENT_HTTP_URLS: '{url}:2383'"
     install = f"install: {{mode: release, release: {{{RELEASE}}}}}"
     write_spec(tmp_path, format_members(MEMBER, f"etcd: {{settings: {{{setting}}}}}\n{install}"))
     assert Run("check", "--strict", "c.yaml", cwd=tmp_path).status == status
     build = Run("build", "c.yaml", cwd=tmp_path)
-    assert (build.status, "without TLS" in build.err) == (0, bool(status))
+    assert build.status == status
+    assert ("without TLS" in build.err) == (url == "http://127.0.0.1")
 
 
 @pytest.mark.parametrize(

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 import pytest
 
+from imagegen.base.problems import is_doubt
+from imagegen.inputs.load import load_spec
+from tests.conftest import NOW
 from tests.inputs.doubts import PEER_NIC, format_members, list_doubts
 
 MEMBER = "address: 10.0.0.1N"
@@ -34,6 +38,9 @@ def find(*commands: object, member: str = MEMBER, more: str = "") -> list[str]:
         "ufw allow from 10.0.1.7 to any port 2379,9100",
         "ufw allow from 10.0.1.7 to any port 2379/tcp",
         "ufw allow 2379-2380/tcp",
+        "ufw allow in on eth0 2379,2380/tcp",
+        "ufw allow 2379,2380/tcp from 10.0.0.0/24",
+        allow("any") + ' comment "etcd\'s ports"',
     ],
 )
 def test_a_rule_that_ufw_rejects_is_reported_even_beside_unknown_ones(rule):
@@ -131,3 +138,47 @@ def test_the_port_of_ssh_must_be_open(other, member, is_reported):
 )
 def test_a_program_of_the_image_may_add_rules(command, is_reported):
     assert bool(find(command, allow("10.9.0.0/24"))) is is_reported
+
+
+def judge(*commands: str) -> list[str]:
+    """Return "doubt" or "warning" for each finding about a firewall with these commands."""
+    site = f"extra_user_data: {{runcmd: {json.dumps([*commands, 'ufw --force enable'])}}}"
+    loaded = load_spec(Path("c.yaml"), format_members(MEMBER, site).encode(), now=NOW)
+    problems = (problem for problem in loaded.problems if "extra_user_data" in problem.what)
+    return ["doubt" if is_doubt(problem) else "warning" for problem in problems]
+
+
+@pytest.mark.parametrize(
+    ("commands", "findings"),
+    [
+        ("ufw allow from 10.0.0.0/24 to any port 2379:2381 proto tcp", []),
+        ("ufw allow 2000:3000/tcp", []),
+        ("ufw allow ssh", ["warning"]),
+        ("ufw allow 2379/tcp", ["warning"]),
+        ("ufw allow $PORT", ["warning"]),
+        ("ufw allow from $NET to any port 2379,2380 proto tcp", []),
+        ("ufw deny 2379; ufw deny 2380", ["doubt"]),
+        ("ufw allow 2379/tcp; ufw allow 2380/udp", ["doubt"]),
+        ("ufw allow in on lo", ["doubt"]),
+    ],
+)
+def test_the_parser_judges_the_ports_if_it_understands_all_commands(commands, findings):
+    assert judge(commands) == findings
+
+
+@pytest.mark.parametrize(
+    ("rule", "is_reported"),
+    [
+        ("ufw allow out 53; ufw allow out http; ufw allow out ntp; ufw allow out on lo", True),
+        ("ufw allow out 2380/udp", True),
+        ("ufw allow out proto tcp to 10.9.0.0/24 port 2379,2380", True),
+        ("ufw allow out proto tcp to 10.0.0.0/24 port 2379,2380", False),
+        ("ufw allow out 2000:3000/tcp", False),
+        ("ufw allow out on eth0", False),
+        ("ufw allow out to $NET", False),
+        ("ufw allow out etcd", False),
+        ("ufw default allow outgoing", False),
+    ],
+)
+def test_members_must_be_allowed_to_connect_to_each_other(rule, is_reported):
+    assert judge("ufw default deny outgoing", allow("any"), rule) == ["doubt"] * is_reported

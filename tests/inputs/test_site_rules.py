@@ -4,8 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from imagegen.base.problems import is_doubt
+from imagegen.cluster.cluster import Cluster
+from imagegen.inputs.firewall import check_firewall
 from imagegen.inputs.site_rules import check_site_rules
 from imagegen.specification.read import parse_spec
+from imagegen.store.identity import determine_identity
+from tests.conftest import NOW
 from tests.helpers.command import spec_of
 
 PLAIN = "\nfirst_boot: plain"
@@ -59,5 +64,8 @@ PLAIN = "\nfirst_boot: plain"
 )
 def test_only_evident_conflicts_are_reported(base, setting):
     text = f"{spec_of('c')}ssh: {{user: debian}}\nextra_user_data: {base}"
-    places = [problem.where for problem in check_site_rules(parse_spec(text, source="c")[0])]
+    spec, _ = parse_spec(text, source="c")
+    cluster = Cluster(spec=spec, identity=determine_identity(spec, None, now=NOW))
+    problems = (*check_site_rules(spec), *check_firewall(cluster))
+    places = [problem.where for problem in problems if not is_doubt(problem)]
     assert places == ([f"extra_user_data.{setting}"] if setting else [])

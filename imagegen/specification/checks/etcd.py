@@ -9,7 +9,7 @@ from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import PurePosixPath
 
-from imagegen.base.problems import Severity
+from imagegen.base.problems import Severity, is_doubt
 from imagegen.etcd.advisories import ACCEPTED_AUTHENTICATION, SAFE_AUTHENTICATION_HINT
 from imagegen.etcd.variable_checks import check_setting, is_loopback, split_urls
 from imagegen.etcd.variable_combinations import check_cipher_suites, check_combination
@@ -266,7 +266,8 @@ def check_settings_together(draft: Draft) -> Iterator[SettingProblem]:
     version, sources = _get_etcd_version(draft), dict(section.explicit_settings())
     for names, problem in check_combination(section.explicit_variables, version) if version else ():
         path = next((sources[name].path for name in names if name in sources), ("etcd",))
-        yield SettingProblem(path, problem.what, problem.hint, problem.severity)
+        what, hint = problem.what, problem.hint
+        yield SettingProblem(path, what, hint, problem.severity, is_doubt=is_doubt(problem))
 
 
 def check_directories(draft: Draft) -> Iterator[SettingProblem]:
@@ -289,6 +290,9 @@ def check_directories(draft: Draft) -> Iterator[SettingProblem]:
                 " access"
             )
             yield create_warning(path, message, hint)
+        elif directory.parent.parent.is_relative_to("/home"):
+            message = "is in a home directory, which the etcd user usually cannot enter"
+            yield create_doubt(path, message, hint)
 
 
 def check_data_directory_on_disk(draft: Draft) -> Iterator[SettingProblem]:
@@ -370,5 +374,6 @@ def check_log_outputs(draft: Draft) -> Iterator[SettingProblem]:
                 outputs.path,
                 f"{output} might not be writable by the etcd user, which would make etcd exit",
                 f"use stderr, which goes to the journal, or a file in {data}; otherwise make "
-                f"{output} writable in your image or with extra_user_data",
+                f"{output} writable in your image or with extra_user_data. The unit of a release"
+                " also needs a drop-in, such as `LogsDirectory=etcd` for /var/log/etcd",
             )
