@@ -101,6 +101,15 @@ class MemberFile:
         """Tell whether this is one of imagegen's programs, which usually travel compressed."""
         return self.encoding == "gz+b64"
 
+    @property
+    def follows_package(self) -> bool:
+        """Tell whether a plain member writes this file only after it has installed etcd.
+
+        Before that, user etcd does not exist. And with dpkg's --force-confnew, the package would
+        replace the settings.
+        """
+        return self.owner == ETCD or self.path == guest.ETCD_DEFAULTS
+
     def is_in_user_data(self, sources: Sources) -> bool:
         """Tell whether user-data contains this file. Otherwise it travels beside it."""
         if self.path in guest.SEPARATE_PROGRAMS:
@@ -144,10 +153,10 @@ class RenderedFile:
             entry["content"] = self.encoded
             if file.encoding:
                 entry["encoding"] = file.encoding
-        if file.owner == ETCD:
-            # User etcd exists only after the installation. Either cloud-init writes the file that
-            # late, or first boot changes its owner.
-            entry |= {"defer": True} if is_plain else {"owner": ROOT, "permissions": "0600"}
+        if is_plain and file.follows_package:
+            entry["defer"] = True
+        elif file.owner == ETCD:  # first boot changes the owner, once user etcd exists
+            entry |= {"owner": ROOT, "permissions": "0600"}
         return entry
 
 
@@ -182,15 +191,18 @@ def _add_contents(sources: Sources, files: Sequence[RenderedFile]) -> Sources:
 
 def list_member_files(cluster: Cluster) -> Iterator[MemberFile]:
     """Yield every file that a member may have. User-data has this order, but programs last."""
-    yield from _list_certificates(cluster)
-    yield from _list_keys(cluster)
-    yield from _list_crls(cluster)
-    yield MemberFile(
+    settings = MemberFile(
         path=guest.ETCD_DEFAULTS,
         description="etcd's settings",
         render=contents.render_settings,
         requires=Requires.RESTART,
     )
+    keys_and_crls = (*_list_keys(cluster), *_list_crls(cluster))
+    yield from _list_certificates(cluster)
+    if cluster.spec.is_plain:  # its last key lets etcd start
+        yield from (settings, *keys_and_crls)
+    else:
+        yield from (*keys_and_crls, settings)
     yield from _list_scripts()
     yield from _list_system_files(cluster)
     yield from _list_image_overrides(cluster)

@@ -14,7 +14,7 @@ from imagegen.base.problems import Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
-from imagegen.documents.member_files import ETCD, list_member_files
+from imagegen.documents.member_files import list_member_files
 from imagegen.documents.site_config import is_hosts_addition
 
 
@@ -92,7 +92,7 @@ def list_user_data_paths(cluster: Cluster) -> Iterator[GuestPath]:
     """Yield the files that user-data may write, except the operator's own."""
     for file in list_member_files(cluster):
         if file.is_used(cluster):
-            is_deferred = cluster.spec.is_plain and file.owner == ETCD
+            is_deferred = cluster.spec.is_plain and file.follows_package
             yield GuestPath(
                 path=file.path,
                 description=file.description,

@@ -99,6 +99,11 @@ def parse_unit(text: str) -> dict[str, str]:
     return settings
 
 
+def parse_unit_of_any_version(text: str) -> dict[str, str]:
+    """Like :func:`parse_unit`, but hide that 0.11.0 and earlier wait for the time server."""
+    return parse_unit(text.replace("time-sync.target", "time-set.target"))
+
+
 def parse_hosts(text: str) -> dict[str, None]:
     """Return each host name with its address; several lines may have the same address."""
     lines = (line.partition("#")[0].split() for line in text.splitlines())

@@ -23,7 +23,7 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.member_files import FileKind, MemberFile, Requires, list_member_files
-from imagegen.documents.readback import FILE_DEFAULTS, parse_hosts, parse_unit
+from imagegen.documents.readback import FILE_DEFAULTS, parse_hosts, parse_unit_of_any_version
 from imagegen.on_member.common.hazards import DIRECTORIES
 from imagegen.output.seed_summary import PRIVATE_KEY, get_label
 from imagegen.pki.pem import describe_certificate
@@ -179,6 +179,8 @@ def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iter
         before, after = old.files.get(path, ""), new.files.get(path, "")
         if not _has_same_content(path, before, after):
             yield from _compare_file(cluster, path, before, after)
+        elif path == guest.ETCD_DEFAULTS:
+            continue  # whether it is deferred follows from `first_boot` and from imagegen's version
         elif (attributes := _get_attributes(old, path)) != _get_attributes(new, path):
             yield _create_change(path, attributes, _get_attributes(new, path), ignored)
 
@@ -280,7 +282,7 @@ def _has_same_content(path: str, before: str, after: str) -> bool:
     if before == after or not (before and after):
         return before == after
     if path.startswith("/etc/systemd/system/"):
-        return parse_unit(before) == parse_unit(after)
+        return parse_unit_of_any_version(before) == parse_unit_of_any_version(after)
     if path.endswith(".env"):
         return parse_env(before) == parse_env(after)
     return path == guest.HOSTS and parse_hosts(before) == parse_hosts(after)

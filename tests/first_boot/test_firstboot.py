@@ -220,7 +220,7 @@ def test_interrupted_dpkg(alone: Member) -> None:
     )
     alone.configure(install={**PACKAGES, "minimum_version": None})
     run_until(alone, "install")
-    assert "dpkg --force-confold --configure -a" in alone.calls
+    assert "dpkg --force-confdef,confold --configure -a" in alone.calls
 
 
 @pytest.mark.parametrize(

@@ -73,4 +73,4 @@ def test_the_package_does_not_replace_the_files_of_the_seed(alone: Member):
         alone.stand_in(program, "")
     run_until(alone, "start")
     [install] = (call for call in alone.calls if call.startswith("apt-get install"))
-    assert "Dpkg::Options::=--force-confold" in install.split()
+    assert "Dpkg::Options::=--force-confdef,confold" in install.split()

@@ -11,7 +11,7 @@ def repair_dpkg(output: str) -> bool:
     """Complete an installation that a power cut interrupted. Return whether apt asked for that."""
     is_interrupted = "dpkg --configure -a" in output
     if is_interrupted:
-        run_program("dpkg", "--force-confold", "--configure", "-a")
+        run_program("dpkg", "--force-confdef,confold", "--configure", "-a")
     return is_interrupted
 
 

@@ -7,7 +7,8 @@ import sys
 
 from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
 from imagegen.on_member.common.contract import ScriptConfig
-from imagegen.on_member.common.files import exists, locate
+from imagegen.on_member.common.files import exists
+from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.system import run_program
 from imagegen.on_member.scripts.script import announce
 
@@ -16,7 +17,7 @@ APT_GET = (
     # A held package may change to the version that is requested by name.
     "--allow-change-held-packages",
     # imagegen may have written a configuration file of the package; dpkg would ask which to keep.
-    *("-o", "Dpkg::Options::=--force-confold"),
+    *("-o", "Dpkg::Options::=--force-confdef,confold"),
     *("-o", "DPkg::Lock::Timeout=600", "-o", "Acquire::Retries=3"),
 )
 
