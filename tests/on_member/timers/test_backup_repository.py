@@ -23,6 +23,7 @@ from imagegen.on_member.timers.backup_tools import BackupError
 from tests.conftest import require_program
 from tests.docs.pages import read_section
 from tests.harness.waiting import eventually
+from tests.helpers.read_only_server import rejecting_writes
 
 pytestmark = [pytest.mark.programs, pytest.mark.full]
 
@@ -207,6 +208,21 @@ def test_two_members_free_a_full_storage_only_after_a_test_has_passed(storage):
         assert [storage.run("b", "now"), storage.run("a")] == ["", ""]
         proven, _ = storage.repository.read_listing().find_proven()
     assert proven.id not in before
+
+
+@pytest.mark.parametrize("status", [403, 500])
+def test_a_server_that_rejects_writes_is_reported_and_causes_one_test(storage, status, capsys):
+    storage.add_proven_backup(days=9)
+    for days in (4, 3):
+        storage.add_backup(days)
+    before = storage.list_ids()
+    with storage.being_full(), rejecting_writes(os.environ["RESTIC_REPOSITORY"], status) as url:
+        storage.patch.setenv("RESTIC_REPOSITORY", url)
+        assert [storage.run("a"), storage.run("a", "now")] == ["backup", "backup"]
+        assert str(status) in storage.message
+        assert storage.list_ids() == before
+    output = capsys.readouterr().out
+    assert (output.count("test restore"), output.count("removed old")) == (1, 0)
 
 
 def test_the_manual_frees_a_storage_without_expired_backups(storage):
