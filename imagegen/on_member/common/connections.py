@@ -21,13 +21,12 @@ def create_client_tls(tls: dict[str, str], role: str) -> ssl.SSLContext:
     """Create a TLS context that trusts only the CA of a role and presents its certificate."""
     # create_default_context is stricter about CA certificates than etcd since Python 3.13, and
     # a CA that the operator supplies has to work for both.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.set_ciphers("DEFAULT:@SECLEVEL=0")  # Debian would reject CAs with 1024-bit keys
-    return load_credential(context, tls, role)
+    return load_credential(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), tls, role)
 
 
 def load_credential(context: ssl.SSLContext, tls: dict[str, str], role: str) -> ssl.SSLContext:
     """Load the certificate, the key and the CA of a role."""
+    context.set_ciphers("DEFAULT:@SECLEVEL=0")  # Debian would reject CAs with 1024-bit keys
     try:
         context.load_cert_chain(tls[f"{role}_cert"], tls[f"{role}_key"])
         context.load_verify_locations(tls[f"{role}_ca"])

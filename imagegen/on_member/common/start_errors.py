@@ -14,11 +14,3 @@ class RefusedError(FailedError):
 
 class StrangeDataError(FailedError):
     """The data on this machine belongs to another member, or another machine also uses it."""
-
-
-class LaterError(Exception):
-    """A required file is missing. A systemd path unit waits for it, then starts ``run`` again."""
-
-    def __init__(self, reason: str, hint: str, unit: str) -> None:
-        super().__init__(reason)
-        self.hint, self.unit = hint, unit

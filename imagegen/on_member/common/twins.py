@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 import time
 from contextlib import suppress
-from struct import pack
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.system import run_program
+
+#: The Ethernet type of ARP, and the header of a request for an IPv4 address.
+ARP_REQUEST = bytes.fromhex("0806 0001 0800 0604 0001")
 
 
 def find_twin(config: FirstBootConfig) -> str:
@@ -22,7 +25,7 @@ def find_twin_at(address: str) -> str:
 
     For IPv6 the kernel does so: a duplicate address cannot be bound.
     """
-    twin = ""
+    twins, routers = set(), set()
     with suppress(OSError):  # this machine may not support packet sockets
         _, output = run_program("ip", "-o", "-4", "address", "show", "to", address)
         nic = output.split()[1] if ":" in output else "lo"
@@ -30,23 +33,30 @@ def find_twin_at(address: str) -> str:
             return ""
         # Any interface of this machine may answer for any of its addresses.
         _, interfaces = run_program("ip", "link")
+        # So may a default gateway. A probe for its own address shows its MAC address.
+        _, output = run_program("ip", "route", "show", "default")
+        gateways = re.findall(r"via ([\d.]+)", output)
         with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as wire:
             wire.bind((nic, 0x0806))
             wire.setblocking(False)
-            mac, target = wire.getsockname()[4], socket.inet_aton(address)
+            mac = wire.getsockname()[4]
             # A random number in an unused field distinguishes these requests from those of another
             # machine with the same MAC address. A switch would not deliver the answers of that
             # machine.
-            arp = pack("!HHBBH6s4x6s4s", 1, 0x0800, 6, 4, 1, mac, os.urandom(6), target)
-            request = b"\xff" * 6 + mac + b"\x08\x06" + arp
+            request = b"\xff" * 6 + mac + ARP_REQUEST + mac + bytes(4) + os.urandom(6)
             for _ in range(5):
-                wire.send(request)
+                for target in (*gateways, address):
+                    wire.send(request + socket.inet_aton(target))
                 time.sleep(0.2)
                 with suppress(BlockingIOError):
-                    while frame := wire.recv(42):
-                        sender = frame[22:28].hex(":")
-                        if (frame[28:32] == target and sender not in interfaces) or (
+                    while frame := wire.recv(38):
+                        sender, claimed = frame[22:28].hex(":"), socket.inet_ntoa(frame[28:32])
+                        if claimed in gateways:
+                            routers.add(sender)
+                        if (claimed == address and sender not in interfaces) or (
                             frame[:32] == request[:32] and frame != request
                         ):
-                            twin = f"{address} (MAC address {sender})"
-    return twin
+                            twins.add(sender)
+    for sender in twins - routers:
+        return f"{address} (MAC address {sender})"
+    return ""

@@ -96,11 +96,10 @@ class Answers:
                 name = self.missing[0]
                 hints.append(f"if {name} will never start, run: {sys.argv[0]} without {name}")
             return f"waiting for {', '.join(self.missing)}; {notes}", "; ".join(hints)
-        late = f" (bootstrap deadline {self.config['bootstrap_until']} has passed)"
-        founder = self.config["initial_cluster_state"] == "new"
-        return f"waiting to be added to a running cluster{late * founder}; {notes}", "; ".join(
-            hints
-        )
+        reason = "waiting to be added to a running cluster"
+        if self.config["initial_cluster_state"] == "new":
+            reason += f" (bootstrap deadline {self.config['bootstrap_until']} has passed)"
+        return f"{reason}; {notes}", "; ".join(hints)
 
     def answer_operator(self) -> None:
         """Handle requests of ``without NAME``, and write the answers into their files."""

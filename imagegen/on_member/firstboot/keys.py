@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+import sys
 import time
 from pathlib import Path
 
@@ -12,14 +13,14 @@ from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.mounts import mount
 from imagegen.on_member.common.paths import CONFIG, locate
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
-from imagegen.on_member.common.start_errors import LaterError
 from imagegen.on_member.common.system import run_program, run_systemctl
 
 
 def take_keys(config: FirstBootConfig, progress: Progress) -> None:
     """Wait for private keys that match the certificates in user-data.
 
-    They arrive on a disk or as copied files, whichever way the seed was built for.
+    They arrive on a disk or as copied files, whichever way the seed was built for. Until then, this
+    program exits, and a path unit waits to start it again.
     """
     keys, tls = config["keys"], config["tls"]
     pairs = [(tls[f"{role}_cert"], Path(tls[f"{role}_key"])) for role in ("client", "peer")]
@@ -32,11 +33,13 @@ def take_keys(config: FirstBootConfig, progress: Progress) -> None:
                 progress.report("starting", f"copied the private keys from {disk.name}", hint)
                 break
         elif not any(exists(key) for _, key in pairs):
-            raise LaterError(
+            progress.report(
+                "waiting",
                 f"private keys are missing: no disk labelled {keys['disk']}, and no {pairs[0][1]}",
                 "attach this member's keys.iso, or run: imagegen member send-keys SPEC",
-                keys["unit"],
             )
+            run_systemctl("start", "--no-block", keys["unit"])
+            sys.exit()
         progress.report("waiting", f"private keys: {problem}", "provide the matching keys")
         time.sleep(ASK_EVERY)
     while absent := [file["path"] for file in config["owned"] if not exists(Path(file["path"]))]:

@@ -96,8 +96,6 @@ def hang_up(tls: ssl.SSLSocket) -> None:
 
 def create_server_tls(tls: dict[str, str]) -> ssl.SSLContext:
     """Create a TLS context that accepts only other members."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.set_ciphers("DEFAULT:@SECLEVEL=0")
-    load_credential(context, tls, "peer")
+    context = load_credential(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), tls, "peer")
     context.verify_mode = ssl.CERT_REQUIRED
     return context

@@ -15,7 +15,6 @@ from imagegen.on_member.common.health import probe
 from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.snapshot import take_snapshot
-from imagegen.on_member.common.start_errors import LaterError
 from imagegen.on_member.common.system import (
     backoff,
     get_last_line,
@@ -65,13 +64,8 @@ def run(config: FirstBootConfig, progress: Progress) -> None:
     }
     for name, step in steps.items():
         progress.enter(name)
-        try:
-            if step:
-                step(config, progress)
-        except LaterError as later:
-            progress.report("waiting", str(later), later.hint)
-            run_systemctl("start", "--no-block", later.unit)
-            return
+        if step:
+            step(config, progress)
 
 
 def answer_until_data_returns(config: FirstBootConfig, progress: Progress) -> None:

@@ -106,7 +106,7 @@ def save_snapshot(config: BackupConfig, file: Path) -> str:
     run_tool(
         "etcd", "etcdctl", "snapshot", "save", str(file), env=get_etcd_environment(), timeout=1800
     )
-    with file.open("rb") as data, mmap.mmap(data.fileno(), 0, prot=mmap.PROT_READ) as content:
+    with file.open("r+b") as data, mmap.mmap(data.fileno(), 0) as content:
         if hashlib.sha256(memoryview(content)[:-32]).digest() != content[-32:]:
             raise BackupError("etcd", "the snapshot is damaged")
     return (

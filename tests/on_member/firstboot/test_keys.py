@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.on_member.common.start_errors import LaterError
 from imagegen.on_member.firstboot import keys
 from tests.on_member.firstboot.surroundings import read_console, write
 
@@ -20,8 +19,9 @@ def disk(config, credentials, progress):
 
 
 def test_files_arrive_one_by_one(config, credentials, progress, disk, clock):
-    with pytest.raises(LaterError, match=credentials["client_key"]):
+    with pytest.raises(SystemExit):
         keys.take_keys(config, progress)
+    assert credentials["client_key"] in read_console(config)
     token_key = f"{config['root']}/jwt-key.pem"
     config["owned"].append({"path": token_key})
     (disk / "server-key.pem").rename(credentials["client_key"])
