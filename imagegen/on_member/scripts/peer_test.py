@@ -62,21 +62,21 @@ def try_link(url: str) -> str:
     try:
         with socket.create_connection((address.hostname, address.port or 0), LINK_TIMEOUT) as peer:
             peer.sendall(bytes(peer.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)))
-            if is_delivered(peer, LINK_TIMEOUT) or is_delivered(peer, PROBING_TIMEOUT):
+            if select.select([peer], [], [], LINK_TIMEOUT)[0] or is_delivered(peer):
                 return "open"
-            return "narrow"
+            # After five seconds, etcd also hangs up without the bytes, so that is not evidence.
+            time.sleep(PROBING_TIMEOUT)
+            return "open" if is_delivered(peer) else "narrow"
     except ConnectionError:
         return "refused"
     except OSError:
         return "lost"
 
 
-def is_delivered(peer: socket.socket, seconds: float) -> bool:
-    """Tell whether a peer hangs up within this time, or has acknowledged all bytes by then."""
-    if select.select([peer], [], [], seconds)[0]:
-        return True
+def is_delivered(peer: socket.socket) -> bool:
+    """Tell whether a peer has acknowledged all bytes, or has answered them with a reset."""
     unacknowledged = fcntl.ioctl(peer, termios.TIOCOUTQ, bytes(4))
-    return not any(unacknowledged)
+    return not any(unacknowledged) or bool(peer.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
 
 
 def read_unit() -> dict[str, str]:

@@ -37,6 +37,7 @@ def test_a_paused_peer_is_not_a_lost_packet(port, monkeypatch):
 def test_the_kernel_gets_the_time_to_probe_the_mtu(port, monkeypatch, needed, result):
     waits = []
     monkeypatch.setattr(peer_test.select, "select", lambda *call: [waits.append(call[-1])])
+    monkeypatch.setattr(peer_test, "time", SimpleNamespace(sleep=waits.append))
     monkeypatch.setattr(peer_test.fcntl, "ioctl", lambda *_: bytes([sum(waits) < needed]))
     port.listen()
     assert peer_test.try_link(get_url(port)) == result
