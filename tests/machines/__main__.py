@@ -44,6 +44,7 @@ from .kept_programs import KEPT_PROGRAMS
 from .later_seeds import LATER_SEEDS
 from .life import LIFE, restored
 from .own_template import OWN_TEMPLATES
+from .policies import POLICIES
 from .production import PRODUCTION
 from .red_hat import RED_HAT
 from .report import Report, Trial
@@ -66,6 +67,7 @@ WITH_OWN_GUEST = (
     | BORROWED
     | OWN_TEMPLATES
     | CAUSES
+    | POLICIES
     | PRODUCTION
     | HALF_BROKEN
     | CERTIFICATE_EDITS

@@ -28,6 +28,12 @@ def drop_new_connections(cluster: BusyCluster) -> AbstractContextManager[None]:
     return _filter(cluster, f"ip saddr {ends} tcp dport 2380 tcp flags & (syn | ack) == syn drop")
 
 
+def drop_large_packets(cluster: BusyCluster) -> AbstractContextManager[None]:
+    for machine in cluster.machines:  # a veth device would pass segments that are not cut yet
+        machine.sh(f"ip link set {INTERFACE} gso_max_segs 1")
+    return _filter(cluster, "ip length > 1400 drop")
+
+
 @contextmanager
 def _filter(cluster: BusyCluster, rule: str) -> Iterator[None]:
     enter = cluster.testbed.network.lan.enter_command

@@ -157,9 +157,17 @@ def _renew_leader_for_waiting_member(cluster: BusyCluster) -> None:
     cluster.make_leader(1)
     faults.expire_peer_certificate(cluster, 1)
     cluster.get_machine(2).sh("systemctl restart --no-block etcd")
-    output = cluster.imagegen(f"certs renew {SSH} 2>&1")
+    output = cluster.sh(f"export IMAGEGEN_KINDS=1; imagegen certs renew {SSH} 2>&1")
     require("waiting-for-members" in list_kinds(output), f"demo-2 has not waited: {output}")
     cluster.wait_for_commit()
+
+
+def _pass_with_mtu_probing(cluster: BusyCluster) -> None:
+    """Drop large packets without a message. The members' kernels then find a smaller size."""
+    for machine in cluster.machines:
+        machine.sh("echo 1 >/proc/sys/net/ipv4/tcp_mtu_probing")
+    with faults.drop_large_packets(cluster):
+        cluster.finish("status --ssh")
 
 
 def repairs(testbed: Testbed) -> str:
@@ -170,6 +178,7 @@ def repairs(testbed: Testbed) -> str:
         _refuse_reboot_without_way_back(cluster)
         _renew_leader_for_waiting_member(cluster)
         cluster.imagegen("status --ssh --wait 5m")
+        _pass_with_mtu_probing(cluster)
         return f"{len(cluster.list_acknowledged())} acknowledged writes, none lost"
 
 
