@@ -140,6 +140,10 @@ def update_vm(api: ProxmoxAPI, node: str, vmid: int, member: MemberSeed) -> None
     if unused := [key for key in isos if key not in settings]:
         settings["delete"] = ",".join(unused)
     vm.config.put(**settings)
+    # That request adds the CDs to the boot order, and a running VM cannot release a boot disk.
+    if order := re.search("order=([^,]+)", old.get("boot", "")):
+        devices = [name for name in order[1].split(";") if name not in isos]
+        vm.config.put(boot=f"order={';'.join(devices)}")
 
 
 def check_vms(api: ProxmoxAPI, vms: dict[str, tuple[str, int]], member: MemberSeed) -> None:

@@ -185,7 +185,9 @@ TARGETS = (
         provides=Need.SIZE | Need.START_WITH_HOST,
         retirement="skip the next commands if you have already launched the new instance."
         " Otherwise, stop the old instance, and release its MAC addresses and its name: "
-        + " ".join(f"`{command}`" for command in _list_release_commands("incus", "NAME")),
+        + " ".join(f"`{command}`" for command in _list_release_commands("incus", "NAME"))
+        + ". These commands fail while the old instance's host is down. In that case, see:"
+        " `imagegen docs platforms while-an-incus-host-is-down`",
         package=package,
         data_disk_device=_DATA_DISK,
         keys_disk=KeysDisk.BY_SCRIPT,

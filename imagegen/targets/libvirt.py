@@ -148,7 +148,9 @@ TARGETS = (
         " 'virsh define' with members/NAME/libvirt/domain.xml and 'virsh autostart' can replace"
         " virt-install.sh",
         provides=Need.ALL,
-        retirement="on its host, run: `virsh autostart --disable NAME`",
+        retirement="on its host, run: `virsh autostart --disable NAME`. If that host is down,"
+        " keep it off the members' network until you have run that command, and shut the old"
+        " machine down there",
         source="https://libvirt.org/formatdomain.html;"
         " https://github.com/virt-manager/virt-manager/blob/main/man/virt-install.rst",
         unverified="booting from domain.xml (checked only with libvirt's schema and parser)",

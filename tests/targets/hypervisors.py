@@ -15,40 +15,13 @@ from typing import Any
 from tests.conftest import require_namespace, require_program
 from tests.helpers.command import Run, spec_of
 from tests.helpers.programs import PYTHON_SHEBANG
+from tests.targets import proxmox_node
 from tests.targets.isolation import isolate_with_route
 
 #: A spec with keys on their own disk, and a change to that disk which keeps its label.
 SPLIT = spec_of("c") + "secrets: split\n"
 BACKUP = "backup: {repository: 'rest:https://backup.example.org/c', password_file: password}\n"
 DATA_DISK = "data_disk: {device: /dev/disk/by-id/virtio-data}\n"
-
-# Prints in the formats of qm, and records `qm create`. MACHINES has the settings of each ID.
-# The command in FAILING fails.
-QM = """
-import json, os, sys
-machines = json.loads(os.environ["MACHINES"])
-command, *rest = sys.argv[1:]
-if command == os.environ.get("FAILING"):
-    sys.exit(f"{command} failed")
-elif command == "status":
-    sys.exit(0 if rest[0] in machines else 2)
-elif command == "list":
-    print("      VMID NAME                 STATUS     MEM(MB)    BOOTDISK(GB) PID")
-    for vmid, settings in machines.items():
-        print(f"{vmid:>10} {settings['name']:<20} stopped    1024               8.00 0")
-elif command == "config" and rest[0] not in machines:  # the new machine
-    print(f"virtio0: local-lvm:vm-101-disk-0,size={os.environ.get('IMAGE_SIZE', '3G')}")
-elif command == "config":
-    for key, value in sorted(machines[rest[0]].items()):
-        print(f"{key}: {value}")
-else:
-    efi_disk = dict(zip(rest, rest[1:])).get("--efidisk0", "")
-    for option in ("efitype", "pre-enrolled-keys"):
-        if "import-from=" in efi_disk and f",{option}=" not in efi_disk:
-            sys.exit(f"400 efidisk0: an imported disk needs {option}")
-    with open(os.environ["WORK"] + "/told", "a") as file:
-        file.write(json.dumps(sys.argv[1:]) + "\\n")
-"""
 
 PVESM = """#!/bin/sh
 case "$1 $2" in
@@ -90,6 +63,15 @@ def write_program(directory: Path, name: str, code: str) -> Path:
     path.write_text(code if code.startswith("#!") else f"{PYTHON_SHEBANG}\n{code}")
     path.chmod(0o755)
     return path
+
+
+def create_proxmox_node(work: Path, machines: Mapping[str, Mapping[str, object]]) -> dict[str, str]:
+    """Install qm and pvesm for a node with these machines, and return the variables they need."""
+    write_program(work / "bin", "qm", Path(proxmox_node.__file__).read_text())
+    write_program(work / "bin", "pvesm", PVESM)
+    for vmid, settings in machines.items():
+        proxmox_node.save(proxmox_node.locate(work, vmid), settings)
+    return {"PATH": f"{work}/bin:{os.environ['PATH']}", "WORK": str(work)}
 
 
 def run(

@@ -17,6 +17,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from tests.targets.proxmox_node import BootDiskError, change_settings
+
 TOKEN = "etcd@pve!ci=4f3c"
 NODES = ("pve1", "pve2", "pve3")
 IMAGE = "local:import/debian-13.qcow2"
@@ -31,7 +33,7 @@ SETTINGS = {
     "cores|cpu": (r"\d+|host", "VM.Config.CPU"),
     "memory": (r"\d+", "VM.Config.Memory"),
     "scsihw|serial0": ("virtio-scsi-pci|socket", "VM.Config.HWType"),
-    "boot": (r"order=\w+", "VM.Config.Disk"),
+    "boot": (r"order=\w+(;\w+)*", "VM.Config.Disk"),
     r"net\d": (r"virtio=[0-9a-f:]{17},bridge=\w+(,tag=\d+)?", "VM.Config.Network SDN.Use"),
     r"scsi\d": (r"local:iso/[\w.-]+,media=cdrom", "Datastore.AllocateSpace"),
     r"virtio\d": (
@@ -143,9 +145,10 @@ class Cluster:
                 return self.start_task(vm["node"], "qmstart", lambda: vm.update(status="running"))
             case "PUT", "config":
                 self.check_settings(values)
-                for key in filter(None, values.pop("delete", "").split(",")):
-                    del vm[key]
-                return vm.update(values)
+                try:
+                    return change_settings(vm, values, is_running=vm["status"] == "running")
+                except BootDiskError as error:
+                    raise ApiError(400, str(error)) from None
         raise ApiError(501, "not implemented")
 
 

@@ -24,14 +24,17 @@ SPEC = (
 )
 MEMBER = "out/demo/members/a"
 PLACE = {"IMAGE_ID": "ami-12c6146b", "INSTANCE_TYPE": "t3.small", "S3_BUCKET": "seeds"}
-#: Replaces aws, curl and openssl. The calls that match FAIL fail, and LOST starts the instance
-#: although its request fails.
+#: Replaces aws, curl and openssl. The calls that match FAIL fail as a refused request does. With
+#: LOST, the answer to the request is lost, and EC2 then lists that text.
 CLIENT = r"""#!/bin/bash
 call="${0##*/} $1 $2"
 echo "$call" >>"$HOME/calls"
-if [ "$2" = run-instances ] && [ -n "${LOST:-}" ]; then echo i-1 >"$HOME/instances"; exit 9; fi
-if [ -n "${EXPIRES:-}" ] && grep -q "$EXPIRES" "$HOME/calls"; then exit 9; fi
-if [ -n "${FAIL:-}" ] && [[ $call == *$FAIL* ]]; then exit 9; fi
+if [ "$2" = run-instances ] && [ -n "${LOST+set}" ]; then
+  echo "$LOST" >"$HOME/instances"
+  exit 255
+fi
+if [ -n "${EXPIRES:-}" ] && grep -q "$EXPIRES" "$HOME/calls"; then exit 254; fi
+if [ -n "${FAIL:-}" ] && [[ $call == *$FAIL* ]]; then exit 254; fi
 case $2 in
   cp) cat >/dev/null ;;
   describe-instances) cat "$HOME/instances" ;;
@@ -88,20 +91,26 @@ def test_no_keys_are_uploaded_after_an_error(step, script, tmp_path):
 @pytest.mark.parametrize("step", ["put-snapshot-block", "wait", "run-instances"])
 def test_a_failed_run_deletes_its_uploads(step, script, tmp_path):
     status, _, calls = run(script, tmp_path, FAIL=step)
-    assert (status, calls[-2:]) == (9, [DELETE_SNAPSHOT, DELETE_OBJECT])
+    assert (status, calls[-2:]) == (254, [DELETE_SNAPSHOT, DELETE_OBJECT])
 
 
 @pytest.mark.parametrize("step", ["complete-snapshot", "run-instances"])
 def test_uploads_that_cannot_be_deleted_are_named(step, script, tmp_path):
     """The credentials expire at this step."""
     status, messages, _ = run(script, tmp_path, EXPIRES=step)
-    assert status == 9
+    assert status == 254
+    assert_uploads_are_named(messages)
+
+
+def test_an_instance_that_is_not_listed_yet_keeps_its_uploads(script, tmp_path):
+    _, messages, calls = run(script, tmp_path, LOST="")
+    assert not {DELETE_SNAPSHOT, DELETE_OBJECT} & {*calls}
     assert_uploads_are_named(messages)
 
 
 def test_an_instance_that_started_despite_an_error_keeps_its_uploads(script, tmp_path):
-    status, messages, calls = run(script, tmp_path, LOST="yes")
-    assert status == 9
+    status, messages, calls = run(script, tmp_path, LOST="i-1")
+    assert status == 255
     assert not {DELETE_SNAPSHOT, DELETE_OBJECT} & {*calls}
     assert_uploads_are_named(messages)
 
@@ -128,7 +137,9 @@ TWO_ATTEMPTS = f"""
         --description etcd --query GroupId)
     export SUBNET_ID SECURITY_GROUP_ID
     aws s3 mb s3://seeds
-    if first/ec2/run-instance --no-such-option; then exit 1; fi
+    if first/ec2/run-instance --no-such-option 2>errors; then exit 1; fi
+    # Version 1 of the CLI has one exit status for all errors, so the script only prints these.
+    grep -Eo 'aws (s3 rm|ec2 delete-snapshot) .*' errors | bash -e
     {MEMBER}/ec2/run-instance
     aws s3 sync s3://seeds objects
     aws ec2 describe-instances --query 'Reservations[].Instances[]' --output json >instances.json

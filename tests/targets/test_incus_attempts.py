@@ -20,12 +20,17 @@ targets: [incus]
 data_disk: {device: /dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_incus_data}
 """
 #: Keeps each instance and volume as a file in the folder SERVER. The command in FAIL fails.
+#: HOST is the instance's host in a cluster, on which its volumes must be.
 CLIENT = r"""#!/bin/bash
 set -eC
 if [ -n "${FAIL:-}" ] && [[ $* == "$FAIL"* && $* != *--help ]]; then exit 9; fi
+if [[ $* == "storage volume "@(create|import)* && $* != *--help ]]; then
+  [[ $* =~ --target\ ([^ ]+) || -z ${HOST:-} ]] && [ "${BASH_REMATCH[1]}" = "${HOST:-}" ] || exit 8
+fi
 case $* in
   *--help) echo --type ;;
-  info*) test -e "$SERVER/$2" ;;
+  list*) ls "$SERVER" ;;
+  info*) test -e "$SERVER/$2" && echo "Location: ${HOST:-none}" ;;
   init*) cat >"$SERVER/$3" ;;
   delete*) rm "$SERVER/$2" ;;
   rename*) mv "$SERVER/$2" "$SERVER/$3" ;;
@@ -60,8 +65,11 @@ class Server:
         (folder / "lxc").chmod(0o755)
         self._variables = {"PATH": f"{folder}:{os.environ['PATH']}", "SERVER": str(self.state)}
 
-    def launch(self, member: Path, fail: str = "") -> subprocess.CompletedProcess[str]:
-        variables = self._variables | {"CLIENT": "lxc", "IMAGE": "image", "FAIL": fail}
+    def launch(
+        self, member: Path, fail: str = "", host: str = ""
+    ) -> subprocess.CompletedProcess[str]:
+        variables = self._variables | {"CLIENT": "lxc", "IMAGE": "image"}
+        variables |= {"FAIL": fail, "HOST": host}
         command = ("bash", member / "incus/launch")
         return subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
 
@@ -107,9 +115,21 @@ def test_a_failed_launch_prints_how_to_try_again(step, has_uploaded_keys, builds
 def test_an_instance_that_this_run_did_not_create_is_not_named_for_deletion(builds, tmp_path):
     server = Server(tmp_path)
     (server.state / "a").write_text("data")
-    failed = server.launch(builds[0], fail="info")
+    failed = server.launch(builds[0], fail="list")
     assert failed.returncode != 0
     assert "delete" not in failed.stderr
+
+
+def test_an_instance_is_found_while_its_host_is_down(builds, tmp_path):
+    server = Server(tmp_path)
+    (server.state / "a").write_text("data")
+    assert "instance a already exists" in server.launch(builds[0], fail="info").stderr
+
+
+def test_the_volumes_are_created_on_the_instances_host(builds, tmp_path):
+    server = Server(tmp_path)
+    assert server.launch(builds[0], host="host2").returncode == 0
+    server.assert_has(builds[0])
 
 
 def test_the_ways_out_keep_an_earlier_instance_and_its_data(builds, tmp_path):

@@ -103,6 +103,20 @@ def test_an_unfinished_vm_keeps_its_data_disk_and_loses_unused_keys(run, tmp_pat
     assert ("scsi2" in first, "scsi2" in vm) == (True, False)
 
 
+def test_a_completed_vm_releases_its_isos_while_it_runs(run, tmp_path):
+    write_spec(tmp_path, SPLIT)
+    _, [first] = run(EXAMPLE, without="VM.PowerMgmt", status=1)
+    first["boot"] = "order=virtio0;scsi1;net0"
+    (tmp_path / "vms.json").write_text(json.dumps({"100": first}))
+    removal = (
+        f"curl --fail --cacert pve-root-ca.pem --header 'Authorization: PVEAPIToken={TOKEN}' -X PUT"
+        " --data delete=scsi1,scsi2 https://127.0.0.1:8006/api2/json/nodes/pve1/qemu/100/config"
+    )
+    _, [vm, *_] = run(EXAMPLE, removal)
+    assert (vm["status"], vm["boot"]) == ("running", "order=virtio0;net0")
+    assert not {"scsi1", "scsi2"} & vm.keys()
+
+
 def test_the_vms_of_an_earlier_cluster_are_kept_and_reported(run, tmp_path):
     write_spec(tmp_path, SPLIT)
     run(interrupt_after_first_line(EXAMPLE))

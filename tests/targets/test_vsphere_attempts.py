@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.docs.pages import read_section
 from tests.targets.hypervisors import BACKUP, SPLIT, write_program, write_spec
 from tests.targets.isolation import interrupt_after_first_line
 from tests.targets.vcenter import COMPUTE, DATASTORE, EXAMPLE, TEMPLATE, run_with_vcenter
@@ -90,6 +91,31 @@ def test_the_drive_gets_the_current_keys(datastore, folder, run, tmp_path):
 def test_keys_are_removed_from_a_folder_whose_name_json_escapes(run, tmp_path):
     run(BUILD, CLONE, f"FOLDER='R&D' {SET}", record("inserted"), REMOVE, record("removed"))
     assert (count_keys(tmp_path, "inserted"), count_keys(tmp_path, "removed")) == (1, 0)
+
+
+@pytest.mark.parametrize("removal", ["script", "manual", "new build"])
+def test_no_drive_of_the_host_is_left_connected(removal, run, tmp_path):
+    """Such a drive would keep the machine from migrating."""
+    manual = "\n".join(re.findall(r"\$ (govc device.*)", read_section("api", "vSphere")))
+    drive = "$(govc device.ls -vm c-1 | awk '/^cdrom-/ { last = $1 } END { print last }')"
+    steps = {
+        "script": ("govc vm.power -on c-1", REMOVE),
+        "manual": (
+            "govc vm.power -on c-1",
+            manual.replace("demo-1", "c-1").replace("DRIVE", drive),
+        ),
+        "new build": (f"{BUILD} --secrets embed --allow-secrets-over-network", SET),
+    }
+    run(BUILD, CLONE, SET, record("inserted"), *steps[removal], record("removed"))
+    [key] = (
+        device["key"]
+        for device in read_config(tmp_path, "inserted")["hardware"]["device"]
+        if "keys.iso" in str(device)
+    )
+    devices = read_config(tmp_path, "removed")["hardware"]["device"]
+    [state] = (device["connectable"] for device in devices if device["key"] == key)
+    assert (state["connected"], state["startConnected"]) == (False, False)
+    assert not list_inserted(tmp_path, "removed")
 
 
 def test_a_failure_names_the_uploaded_keys(run, tmp_path):
