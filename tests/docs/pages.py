@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
+from imagegen.cli import manual
 from imagegen.specification.reference import format_spec_reference
 from tests.conftest import ROOT, TEMPLATES
 from tests.docs.cli_reference import write_cli_reference
@@ -108,8 +109,8 @@ def list_repository_paths(text: str) -> Iterator[str]:
 
 
 def read_section(page: str, heading: str) -> str:
-    """Return the text below a heading of a page in docs/, with its subsections."""
-    text = read(Path(f"docs/{page}.md"))
+    """Return the text below a heading of a page, with its subsections."""
+    text = read(Path(manual.find_pages()[page]))
     start = re.search(rf"^(#+) {re.escape(heading)}\n", text, re.MULTILINE)
     assert start, f"{page} does not have the section {heading}"
     rest = text[start.end() :]

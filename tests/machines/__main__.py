@@ -43,6 +43,7 @@ from .half_broken.scenarios import HALF_BROKEN
 from .kept_programs import KEPT_PROGRAMS
 from .later_seeds import LATER_SEEDS
 from .life import LIFE, restored
+from .new_image import NEW_IMAGES
 from .own_template import OWN_TEMPLATES
 from .policies import POLICIES
 from .production import PRODUCTION
@@ -66,6 +67,7 @@ WITH_OWN_GUEST = (
     | ATTEMPTS
     | BORROWED
     | OWN_TEMPLATES
+    | NEW_IMAGES
     | CAUSES
     | POLICIES
     | PRODUCTION

@@ -129,7 +129,7 @@ def from_installer(testbed: Testbed) -> str:
     return f"last of 3 healthy after {max(member.healthy for member in figures):.0f} s"
 
 
-def _boot_build_machine(cluster: ContainerCluster) -> dict[str, str]:
+def boot_build_machine(cluster: ContainerCluster) -> dict[str, str]:
     """Start a machine that accepts only the build's key. Return the null builder's settings."""
     spec, key = json.loads(json.dumps(cluster.spec)), cluster.folder / "build-key"
     cluster.spec["ssh_authorized_keys"] = [create_key(key).strip()]
@@ -148,7 +148,7 @@ def _boot_as_member(cluster: ContainerCluster) -> None:
 def in_container(testbed: Testbed, provisioners: str, user: str = "debian") -> str:
     """Run provisioners twice with the null builder, and boot that machine as a member."""
     with ContainerCluster(testbed, 1, install=INSTALL) as cluster:
-        source = _boot_build_machine(cluster)
+        source = boot_build_machine(cluster)
         (machine,), address, key = (
             cluster.machines,
             source["ssh_host"],
@@ -211,7 +211,7 @@ echo 'ops ALL=(ALL) NOPASSWD:ALL' >>/etc/sudoers.d/90-cloud-init-users
 def with_leftovers(testbed: Testbed) -> str:
     """Seal an installer's leftovers, and renew as the seed's user and as the image's own."""
     with ContainerCluster(testbed, 1, install=INSTALL) as cluster:
-        source = _boot_build_machine(cluster)
+        source = boot_build_machine(cluster)
         cluster.machines[0].sh(_LEFTOVERS.format(*cluster.spec["ssh_authorized_keys"]))
         block = BLOCK.replace("{ SUDO", '{ KEEP_USERS = "ops", SUDO')
         build(testbed, cluster.folder, "null", source, block)
@@ -228,7 +228,7 @@ def locked_out(testbed: Testbed) -> str:
     """Build as root on a machine without sudo, whose sshd admits only root."""
     limit = "/etc/ssh/sshd_config.d/10-limit.conf"
     with ContainerCluster(testbed, 1, no_power_cut="it never has a member") as cluster:
-        address = _boot_build_machine(cluster)["ssh_host"]
+        address = boot_build_machine(cluster)["ssh_host"]
         cluster.machines[0].sh(_OPEN_ROOT.format(PASSWORD))
         cluster.machines[0].sh(f"dpkg --purge sudo; echo AllowUsers root >{limit}")
         source = {"ssh_host": address, "ssh_username": "root", "ssh_password": PASSWORD}

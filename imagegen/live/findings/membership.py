@@ -17,6 +17,7 @@ from imagegen.live.findings.context import (
 )
 from imagegen.live.messages import ListedMember
 from imagegen.store.identity import explain_removed, explain_renamed
+from imagegen.store.record import ClusterRecord
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
@@ -111,6 +112,14 @@ def _report_unexpected_member(context: FindingContext, entry: ListedMember) -> F
     return error("not-in-spec", context.known.cluster.name, message, hint)
 
 
+def format_joining_command(record: ClusterRecord, name: str) -> str:
+    """Return the command that lets a member of the spec join, even if the store is old."""
+    joined = record.joined_members.get(name)
+    is_being_added = joined and not (joined.replaced_count or joined.promoted)
+    verb = "replace" if name in record.current_members and not is_being_added else "add"
+    return f"imagegen member {verb} SPEC {name}"
+
+
 def _report_learner(context: FindingContext, entry: ListedMember) -> Finding:
     name, member_id = entry.name or ", ".join(entry.peer_urls), entry.member_id
     status = context.view.statuses.get(member_id)
@@ -118,10 +127,10 @@ def _report_learner(context: FindingContext, entry: ListedMember) -> Finding:
     message = f"{name} ({format_id(member_id)}) is a learner, without a vote"
     entries = "entry" if behind == 1 else "entries"
     message += "" if behind is None else f", {behind:,} {entries} behind the leader"
+    known = context.known
     command = context.format_etcdctl(f"member promote {format_id(member_id)}")
-    for joined_name, joined in context.known.record.joined_members.items():
-        if joined.member_id == member_id:
-            verb = "replace" if joined.replaced_count else "add"
-            command = f"imagegen member {verb} SPEC {joined_name}"
+    for member in known.cluster.specified_members:
+        if member.peer_url in entry.peer_urls or known.member_ids.get(member.name) == member_id:
+            command = format_joining_command(known.record, member.name)
     hint = f"promote it once it has caught up: {command}"
     return error("learner", context.known.cluster.name, message, hint)

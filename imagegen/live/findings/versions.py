@@ -42,7 +42,10 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     elif len({version.branch for version in running.values()}) > 1:
         versions = ", ".join(f"{name} {version}" for name, version in running.items())
         message = f"members run different minor versions: {versions}"
-        yield warning("versions", where, message, "Finish the upgrade: imagegen upgrade SPEC")
+        hint = "Finish the upgrade: imagegen upgrade SPEC"
+        if known.cluster.spec.install.mode == "preinstalled":
+            hint = "Move all members to the same image: imagegen docs packer move-to-a-new-image"
+        yield warning("versions", where, message, hint)
         older = {name: v for name, v in running.items() if v.minor < newest.minor}
         for message, hint in check_upgrade_step(older, newest):
             yield error("versions", where, message, hint)

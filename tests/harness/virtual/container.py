@@ -56,7 +56,8 @@ class Container:
     """A new machine with the seed in a member's folder. It has the name of that folder.
 
     The folder may instead have the files of a config drive. The machine's disk is the image with
-    additional ``files``, or a copy of the ``original``'s.
+    additional ``files``, or a copy of the ``original``'s, which may be a saved disk. Its data disk
+    is blank, or a saved one.
     """
 
     def __init__(
@@ -64,14 +65,15 @@ class Container:
         testbed: Testbed,
         seed: Path,
         files: Mapping[str, str] = {},
-        original: Self | None = None,
-        has_data_disk: bool = False,
+        original: Self | Path | None = None,
+        data_disk: bool | Path = False,
     ) -> None:
         self.name = seed.name
         self._testbed, self._folder = testbed, testbed.work / f"container-{self.name}"
         if original:
             self._folder.mkdir()
-            run("cp", "--archive", str(original._folder / "upper"), str(self._folder))
+            disk = original if isinstance(original, Path) else original._folder / "upper"
+            run("cp", "--archive", str(disk), str(self._folder / "upper"))
         write_files(self._folder / "upper", files)
         _copy_seed(seed, self._folder / "upper")
         for name in ("lower", "work", "root", "upper/etc"):
@@ -79,8 +81,30 @@ class Container:
         (self._folder / "upper/etc/fstab").touch()  # a container does not have a root disk
         self._disks: dict[Path, tuple[str, ...]] = {}
         (self._folder / "disks").touch()
-        if has_data_disk:
+        if data_disk:
             self.attach_blank_disk()
+        if isinstance(data_disk, Path):
+            data_disk.replace(self._folder / "data-disk")
+
+    def shut_down(self) -> None:
+        """Power the machine off, and wait for that."""
+        self.sh("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl poweroff")
+        self._process.wait(timeout=300)
+
+    def save_disk(self, path: Path) -> Path:
+        """Shut down, and return a copy of the root disk."""
+        self.shut_down()
+        run("cp", "--archive", str(self._folder / "upper"), str(path))
+        return path
+
+    def save_data_disk(self, path: Path) -> None:
+        """Shut down, and move the data disk away."""
+        self.shut_down()
+        (self._folder / "data-disk").replace(path)
+
+    def read_file(self, path: str) -> str:
+        """Return a file that the disk has in addition to the image, also during a boot."""
+        return (self._folder / f"upper{path}").read_text()
 
     def attach_blank_disk(self, path: str = DATA_DISK) -> None:
         """Give the machine a new data disk from its next boot on."""

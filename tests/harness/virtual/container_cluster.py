@@ -52,6 +52,7 @@ class ContainerCluster:
         self.source = ROOT
         self.machines: list[Container] = []
         self._power = ExitStack()
+        self._switches: dict[Container, ExitStack] = {}
 
     def __enter__(self) -> Self:
         return self
@@ -85,14 +86,22 @@ class ContainerCluster:
 
     def boot(self, seed: Path, **disk: Any) -> Container:
         """Start a new machine; ``disk`` has further arguments of :class:`Container`."""
-        self.machines.append(self._power.enter_context(Container(self.testbed, seed, **disk)))
-        return self.machines[-1]
+        power = self._power.enter_context(ExitStack())
+        machine = power.enter_context(Container(self.testbed, seed, **disk))
+        self.machines.append(machine)
+        self._switches[machine] = power
+        return machine
+
+    def discard(self, machine: Container) -> None:
+        """Kill a machine, and delete its disks, so that another one can take its name."""
+        self.machines.remove(machine)
+        self._switches.pop(machine).close()
 
     def build_and_boot(self) -> None:
         """Start a new machine for each member."""
         self.imagegen("build")
         for member in self.spec["members"]:
-            self.boot(self.get_seed(member["name"]), has_data_disk="data_disk" in self.spec)
+            self.boot(self.get_seed(member["name"]), data_disk="data_disk" in self.spec)
 
     def boot_existing(self) -> None:
         """Start machines that imagegen has not set up, and change the spec to that target."""
