@@ -35,6 +35,7 @@ FIXED_SIZES: Mapping[str, Callable[[Testbed], str]] = {
     "config-drive": hypervisors.boot_config_drive,
     "gce": clouds.boot_gce,
     "incus": incus.follow_steps,
+    "incus-hosts": incus.use_two_hosts,
     "incus-older": incus.repair_older_member,
     "lab": lab.boot_lab,
     "libvirt-steps": libvirt.follow_printed_steps,

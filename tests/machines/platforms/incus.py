@@ -1,5 +1,6 @@
 """Follow the printed steps for `incus` with a real daemon. Containers stand in for VMs."""
 
+import json
 import re
 import shlex
 
@@ -13,7 +14,7 @@ from tests.harness.virtual.testbed import Testbed
 from tests.helpers.git import export
 
 from ..drill import require
-from .incus_host import run_daemon
+from .incus_host import run_daemon, run_host
 
 _IN_INCUS = "its members are instances of Incus, which the harness cannot kill"
 _READ_PID = "systemctl show --value --property=MainPID etcd"
@@ -102,3 +103,41 @@ def repair_older_member(testbed: Testbed) -> str:
         cluster.sh("\n".join(("incus stop demo-1", *retirement)))
         cluster.sh(re.findall("IMAGE=.*", steps)[0])
     return "apply hid the keys, and etcd kept its PID; new keys and the retirement worked"
+
+
+_FIRST_HOST, _SECOND_HOST = "127.0.0.1:8443", "127.0.0.1:8444"
+
+
+def _join_hosts(cluster: ContainerCluster) -> None:
+    cluster.sh(f"incus config set core.https_address {_FIRST_HOST}; incus cluster enable host1")
+    token = cluster.sh("incus cluster add --quiet host2").strip()
+    joining = {"enabled": True, "server_address": _SECOND_HOST, "cluster_token": token}
+    (cluster.folder / "preseed").write_text(json.dumps({"cluster": joining}))
+    cluster.sh("second admin init --preseed <preseed")
+
+
+def use_two_hosts(testbed: Testbed) -> str:
+    """Launch on the other host of a cluster, and then try to reuse the name while it is down."""
+    settings = {"targets": ["incus"], "secrets": "split"}
+    cluster = ContainerCluster(testbed, 1, no_power_cut="its member never starts", **settings)
+    launch = "IMAGE=images:debian/13/cloud out/demo/members/demo-1/incus/launch"
+    with cluster, run_daemon(cluster):
+        with run_host(cluster, "second"):
+            _join_hosts(cluster)
+            for kind, disk in (("keys", None), ("data", load_target("incus").data_disk_device)):
+                if disk:
+                    cluster.sh(
+                        "incus delete demo-1; incus storage volume delete default demo-1-keys"
+                    )
+                    cluster.spec["data_disk"] = {"device": disk}
+                cluster.imagegen("build --force")
+                # Incus finds the volume, but only a VM can use it.
+                errors = cluster.try_sh(f"{launch} --target host2").stderr
+                require("containers" in errors and "not found" not in errors, errors)
+                volume = cluster.sh(f"incus storage volume show default demo-1-{kind}")
+                require(yaml.safe_load(volume)["location"] == "host2", volume)
+        errors = cluster.try_sh(f"{launch} --target host1").stderr
+        require("while-an-incus-host-is-down" in errors, errors)
+        renaming = cluster.try_sh("incus rename demo-1 demo-1-old")
+        require(renaming.returncode != 0, "the manual says that Incus cannot do this")
+    return "both volumes were on the instance's host; launch named the host that was down"

@@ -36,6 +36,7 @@ libraries={system}/usr/lib/x86_64-linux-gnu
 client=("$libraries/ld-linux-x86-64.so.2" --library-path "$libraries" {system}/usr/bin/incus)
 case $* in
   "config device remove "*" cloud-init") ;;
+  "admin init --preseed") exec "${{client[@]}}" "$@" ;;
   init*--vm*) sed '/^devices:/,$d' | "${{client[@]}}" init "${{2#images:}}" "$3" "${{@:5}}" ;;
   *) exec "${{client[@]}}" "$@" </dev/null ;;
 esac
@@ -110,9 +111,9 @@ def _install_incus() -> Path:
 
 
 @contextmanager
-def _create_cgroup() -> Iterator[Path]:
+def _create_cgroup(name: str) -> Iterator[Path]:
     [tree, *_] = run("findmnt", "--noheadings", "--types=cgroup2", "--output=TARGET").split()
-    cgroup = Path(tree, f"imagegen-incus-{os.getpid()}")
+    cgroup = Path(tree, f"imagegen-{name}-{os.getpid()}")
     cgroup.mkdir()
     try:
         yield cgroup
@@ -123,18 +124,27 @@ def _create_cgroup() -> Iterator[Path]:
 @contextmanager
 def run_daemon(cluster: ContainerCluster) -> Iterator[None]:
     """Give the operator the command `incus`. All instances end with this context."""
+    with run_host(cluster, "incus"):
+        _configure(cluster)
+        yield
+
+
+@contextmanager
+def run_host(cluster: ContainerCluster, name: str) -> Iterator[None]:
+    """Run a daemon without settings, and give the operator a client of this name for it."""
     system, testbed = _install_incus(), cluster.testbed
-    (folder := testbed.work / "incus").mkdir()
-    write_files(cluster.folder, {"incus": _CLIENT.format(system=system, folder=folder)})
+    cluster.sh('test -z "$(ip route show default)"')
+    (folder := testbed.work / name).mkdir()
+    write_files(cluster.folder, {name: _CLIENT.format(system=system, folder=folder)})
     command = (
         *("nsenter", f"--target={testbed.network.lan.process}", "--net"),
         *("setpriv", "--pdeathsig", "KILL", "unshare", "--mount", "--pid", "--kill-child"),
         *("sh", Path(__file__).with_suffix(".sh"), system),
     )
-    with _create_cgroup() as cgroup, (folder / "log").open("wb") as log:
+    with _create_cgroup(name) as cgroup, (folder / "log").open("wb") as log:
         host = subprocess.Popen((*command, cgroup), cwd=folder, stdout=log, stderr=log)
         try:
-            _configure(cluster)
+            cluster.sh(f"{name} admin waitready --timeout 120")
             yield
         except BootError as error:
             raise BootError(f"{error}\n{(folder / 'log').read_text()[-3000:]}") from None
@@ -149,8 +159,6 @@ def _configure(cluster: ContainerCluster) -> None:
     image = cluster.testbed.image
     alias = image.release.distribution.replace("-", "/") + "/cloud"
     cluster.sh(f"""
-        test -z "$(ip route show default)"
-        incus admin waitready --timeout 120
         incus storage create default dir
         incus profile device add default root disk path=/ pool=default
         incus profile device add default eth0 nic nictype=bridged parent={BRIDGE} name=enp5s0

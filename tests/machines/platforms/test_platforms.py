@@ -15,6 +15,7 @@ def test_only_targets_that_boot_are_called_booted() -> None:
     assert booted == {name for name, t in list_targets().items() if t.proof is Proof.BOOTED}
     assert booted == {*TARGETS, "existing", "nocloud-dir", "nocloud-iso"} - {
         "incus",
+        "incus-hosts",
         "incus-older",
         "lab",
         "libvirt-api",
