@@ -69,7 +69,7 @@ class ImageCluster(EditedCluster):
             "original": self._images[image],
             "data_disk": data_disk or "data_disk" in self.spec,
         }
-        self.boot(seed, files={_MARK: image}, **disks)
+        self.boot(seed, files={_MARK.lstrip("/"): image}, **disks)
         (self.folder / "known-hosts").unlink(missing_ok=True)
 
     def change_root_disk(self, name: str, image: str, seed: Path) -> None:
@@ -186,7 +186,7 @@ def _go_back(cluster: ImageCluster, job: Job) -> None:
 
 
 def _can_write(cluster: ImageCluster, client: Path) -> bool:
-    files = f"--cacert {client}/ca.pem --cert {client}/client.pem --key {client}/client-key.pem"
+    files = f"--cacert {client}/ca.pem --cert {client}/gone.pem --key {client}/gone-key.pem"
     return not cluster.try_sh(f"etcdctl {files} --endpoints 10.240.0.12:2379 put a b").returncode
 
 
@@ -201,20 +201,24 @@ def _going_back(cluster: ImageCluster) -> Iterator[None]:
     cluster.wait_for_boots()
 
 
-def _repair(cluster: ImageCluster, command: str) -> None:
+def _check_failure(cluster: ImageCluster, command: str) -> None:
     done = cluster.try_sh(f"imagegen {command}")
     output = done.stdout + done.stderr
     require(done.returncode == 1 and "gone-back" in list_kinds(output), output)
     require("`imagegen apply cluster.yaml --ssh --member demo-2`" in output, output)
+
+
+def _repair(cluster: ImageCluster, command: str) -> None:
+    _check_failure(cluster, command)
     cluster.imagegen(f"{APPLY} --member demo-2")
 
 
 def _lose_revocation(cluster: ImageCluster) -> None:
-    client = shutil.copytree(cluster.folder / "out/demo/clients/gone", cluster.folder / "gone")
+    client = shutil.copytree(cluster.folder / "out/demo/client", cluster.folder / "gone")
     with _going_back(cluster):
         cluster.imagegen("certs revoke --client gone --ssh --yes")
     require(_can_write(cluster, client), "the old seed has not brought the client back")
-    cluster.fail("status", "gone-back")
+    _check_failure(cluster, "status")
     _repair(cluster, "status --wait 10s")
     require(not _can_write(cluster, client), "the revoked client still writes")
     cluster.imagegen("status --ssh")
@@ -233,6 +237,14 @@ def _lose_quota(cluster: ImageCluster) -> None:
     cluster.etcdctl("put one more")
 
 
+def _update_programs(cluster: ImageCluster) -> None:
+    """Take the step for a new version of imagegen, which must not restart etcd."""
+    show_start = "systemctl show --property=InvocationID etcd"
+    starts = cluster.read_everywhere(show_start)
+    cluster.imagegen(APPLY)
+    require(cluster.read_everywhere(show_start) == starts, "etcd has restarted")
+
+
 def new_root_disks(testbed: Testbed) -> str:
     """Keep the data disks of a cluster of the last release: with new seeds, and with old ones."""
     image = bake(testbed, OLD_ETCD)
@@ -243,6 +255,7 @@ def new_root_disks(testbed: Testbed) -> str:
             cluster.start("january")
             cluster.imagegen("certs revoke --serial 7 --ssh --yes")
         cluster.imagegen("status --ssh")
+        _update_programs(cluster)
         *before, wait, compare = list_shell_lines(read_section("packer", "Keep the data disk"))
         with cluster.writing():
             for name in ("demo-1", "demo-2", "demo-3"):
