@@ -64,7 +64,7 @@ def test_incus_accepts_the_arguments_of_every_command(tmp_path):
     wrapper = tmp_path / "client"
     wrapper.write_text(
         f'#!/bin/sh\n{incus} "$@" >>{tmp_path}/log 2>&1\n'
-        'case "$*" in info* | "storage volume show"*) exit 1 ;; esac\n'
+        'case "$*" in "storage volume show"*) exit 1 ;; esac\n'
     )
     wrapper.chmod(0o755)
     launch, *removal = list_printed(tmp_path, "incus", "(?:incus|IMAGE=)")
@@ -72,7 +72,7 @@ def test_incus_accepts_the_arguments_of_every_command(tmp_path):
     done = run_isolated(tmp_path, "bash", "-euc", script, CLIENT=str(wrapper), INCUS_DIR="/none")
     assert done.returncode == 0, done.stderr
     errors = re.findall(r"(?m)^Error: .*", (tmp_path / "log").read_text())
-    assert len(errors) == 8
+    assert len(errors) == 9
     assert all("/none/unix.socket" in error for error in errors), errors
 
 
