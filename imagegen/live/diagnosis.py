@@ -30,6 +30,8 @@ _STARTING, _READY = re.compile(r"Starting etcd\b"), re.compile(r"Started etcd\b"
 _EXITED = re.compile(r"Main process exited, code=exited")
 #: The units that start etcd, at first boot or later.
 _STARTERS = ("etcd.service", "cloud-final.service", "imagegen-firstboot.service")
+#: A restart is listed as a start once etcd has stopped.
+_STOPPING = re.compile(r"\betcd\.service +(stop|restart) +running")
 _LINES_OF_ONE_START = 10
 _LOG_LINES, _LINE_LENGTH = 3, 240
 
@@ -56,6 +58,8 @@ class Diagnosis:
     last_directory: str = ""
     #: Whether each of systemd's jobs is "running" or "waiting", by its unit.
     jobs: Mapping[str, str] = field(default_factory=dict)
+    #: Whether systemd is waiting for etcd's process to end.
+    is_stopping: bool = False
 
     @classmethod
     def parse(cls, output: str) -> Diagnosis:
@@ -83,6 +87,7 @@ class Diagnosis:
             log=select("log"),
             has_idle_data=bool(select("data")),
             jobs=dict(re.findall(r"(\S+) +start +(running|waiting)", "\n".join(select("job")))),
+            is_stopping=any(map(_STOPPING.search, select("job"))),
         )
 
     @property

@@ -11,6 +11,10 @@ from imagegen.live.findings.context import HIDDEN_DATA, Finding
 #: Without --no-block, the command would not return before there is a quorum.
 START_ETCD = "sudo systemctl start --no-block etcd"
 _WAITS_FOR_TIME = "systemd-time-wait-sync.service"
+_STOPPING = (
+    "systemd is still stopping etcd, and kills it if that takes too long. On the member,"
+    " `systemctl list-jobs` shows that. Wait for it, and check again."
+)
 
 
 def explain_unit(finding: Finding, diagnosis: Diagnosis, *, is_running: bool) -> str:
@@ -20,6 +24,8 @@ def explain_unit(finding: Finding, diagnosis: Diagnosis, *, is_running: bool) ->
         return _describe_exit(error)
     if finding.kind != "unreachable":
         return finding.hint
+    if diagnosis.is_stopping:
+        return _STOPPING
     if units := diagnosis.list_awaited_units():
         return _describe_wait(units)
     log = "".join(f"\n  {line}" for line in diagnosis.summarize_log())
