@@ -9,6 +9,7 @@ from functools import partial
 from imagegen.live.client import Caller
 from imagegen.live.errors import UnreachableError
 from imagegen.live.findings.context import Finding, error
+from imagegen.live.kinds import Kind
 from imagegen.live.probe import MemberProbe
 from imagegen.live.revocation_check import accepts_certificate
 from imagegen.pki.model import Role
@@ -22,7 +23,7 @@ def find_open_members(caller: Caller, members: Sequence[MemberProbe]) -> Iterato
     for member, answers in zip(members, results, strict=True):
         if answers:
             yield error(
-                "open-to-anyone",
+                Kind.OPEN_TO_ANYONE,
                 member.name,
                 f"answers clients without a certificate at {member.client_url}",
                 "Restore its settings with `imagegen apply SPEC --ssh`, and find out who has"

@@ -5,16 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Set
 
 from imagegen.base.problems import Problem
+from imagegen.live.kinds import Kind
 from imagegen.live.report import StatusReport
-
-#: The kinds of findings that can be warnings.
-WARNING_KINDS = (
-    *("backup", "certificate-expiry", "clock-skew", "crashes", "data-lost", "database"),
-    *("disk-full", "etcd-release", "ignored-seed", "lag", "member-id", "member-programs", "name"),
-    *("old-members", "old-store", "peer-certificate", "rejected-client", "revocation-list"),
-    *("second-cluster", "server-certificate", "site-error", "slow", "slow-disk", "stalled-disk"),
-    *("unfinished-run", "unsafe-setting", "versions"),
-)
 
 
 def list_failures(report: StatusReport, kinds: Set[str]) -> Iterator[Problem]:
@@ -25,13 +17,13 @@ def list_failures(report: StatusReport, kinds: Set[str]) -> Iterator[Problem]:
 
     if reported := {finding.kind for finding in report.findings} & kinds:
         yield fail(f"has warnings that --fail-on names: {', '.join(sorted(reported))}")
-    if "backup" in kinds and report.backups and report.backups.unknown:
+    if Kind.BACKUP in kinds and report.backups and report.backups.unknown:
         yield fail(
             f"cannot check the backups: {report.backups.unknown}",
             "This machine needs restic, the secret files of `backup`, and access to the repository",
         )
     unchecked = {probe.name for probe in report.view.probes} - report.machines.free_space.keys()
-    if "disk-full" in kinds and unchecked:
+    if Kind.DISK_FULL in kinds and unchecked:
         yield fail(
             f"cannot check the disks of {', '.join(sorted(unchecked))}",
             "That needs --ssh, and a login on each member. Adopted members cannot be checked",

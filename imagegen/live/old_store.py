@@ -25,6 +25,7 @@ from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import UnreachableError
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.handshake import Chain
+from imagegen.live.kinds import Kind
 from imagegen.live.machine_check import MachineFacts, MemberStamp, check_machines
 from imagegen.live.probe import MemberProbe
 from imagegen.live.revocation_check import accepts_certificate
@@ -37,8 +38,6 @@ from imagegen.store.record import ClusterRecord
 from imagegen.store.stamps import StampHistory
 from imagegen.store.store import Store, parse_stored_certificate
 
-KIND = "old-store"
-ABANDONED = "abandoned-cluster"
 USE_NEWEST_COPY = (
     "Use the newest copy of the store, such as after `git pull`. If that copy is lost, run"
     " `imagegen store catch-up SPEC --ssh`"
@@ -49,7 +48,7 @@ _OWN_RULES = ("ETCD_CLIENT_CRL_FILE", "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME")
 
 def _report(expected: ExpectedCluster, evidence: str) -> Problem:
     where, message = str(expected.store_path), f"is out of date: {evidence}"
-    return Problem(where=where, what=message, hint=USE_NEWEST_COPY, kind=KIND)
+    return Problem(where=where, what=message, hint=USE_NEWEST_COPY, kind=Kind.OLD_STORE.value)
 
 
 @frozen
@@ -154,7 +153,7 @@ def find_unknown_cluster(expected: ExpectedCluster, view: ClusterState) -> Itera
                 " not know that cluster. The store is probably older than a restore; otherwise the"
                 " members' data is from an earlier bootstrap"
             )
-            yield replace(_report(expected, evidence), kind="unknown-cluster")
+            yield replace(_report(expected, evidence), kind=Kind.UNKNOWN_CLUSTER.value)
 
 
 def find_abandoned_cluster(
@@ -172,7 +171,7 @@ def find_abandoned_cluster(
             what=f"etcd runs as cluster {format_id(old.cluster_id)}, which this store described"
             " before it started over",
             hint=suggest_leaving_old_cluster(record, number),
-            kind=ABANDONED,
+            kind=Kind.ABANDONED_CLUSTER.value,
         )
 
 
@@ -273,4 +272,4 @@ def note_unchecked_store(expected: ExpectedCluster, caller: Caller) -> Problem:
         reason = "no member's stamp could be read over SSH"
         hint = "To see the reason, run `imagegen diff SPEC --ssh`"
     message = f"imagegen could not check that this is the newest copy: {reason}"
-    return create_note(str(expected.store_path), message, hint, kind="store-unchecked")
+    return create_note(str(expected.store_path), message, hint, kind=Kind.STORE_UNCHECKED.value)

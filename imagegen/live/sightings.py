@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from imagegen.base.problems import ImagegenError
-from imagegen.live import old_store
 from imagegen.live.client import CallerFactory
+from imagegen.live.kinds import Kind
 from imagegen.store.former_members import remember_running
 from imagegen.store.store import Store
 
@@ -20,7 +20,7 @@ def record_sightings(store: Store, who: CallerFactory) -> Iterator[CallerFactory
     try:
         yield lambda path: replace(who(path), note_cluster=cluster_ids.add)
     except ImagegenError as error:
-        if any(problem.kind == old_store.KIND for problem in error.problems):
+        if any(problem.kind == Kind.OLD_STORE for problem in error.problems):
             cluster_ids.clear()  # a new file would block the `git pull` that this copy needs
         raise
     finally:

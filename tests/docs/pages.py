@@ -13,6 +13,7 @@ from imagegen.cli import manual
 from imagegen.specification.reference import format_spec_reference
 from tests.conftest import ROOT, TEMPLATES
 from tests.docs.cli_reference import write_cli_reference
+from tests.docs.findings import insert_findings
 from tests.docs.template_variables import insert_variables
 from tests.docs.user_data import insert_bootcmd, insert_user_data
 
@@ -22,6 +23,7 @@ GENERATED: Mapping[str, Callable[[], str]] = {
     "docs/spec.md": format_spec_reference,
     "docs/seeds.md": partial(insert_bootcmd, ROOT / "docs/seeds.md"),
     "docs/concepts.md": partial(insert_user_data, ROOT / "docs/concepts.md"),
+    "docs/troubleshooting.md": partial(insert_findings, ROOT / "docs/troubleshooting.md"),
     "cloud_init_templates/README.md": partial(insert_variables, TEMPLATES / "README.md"),
 }
 #: Folders of the repository; a path that begins with one of them must exist.

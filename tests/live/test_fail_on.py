@@ -2,14 +2,14 @@
 
 import json
 
-from imagegen.live.fail_on import WARNING_KINDS
 from tests.harness.simulation.operator import STATUS, add_backups
 from tests.helpers.kinds import list_kinds
-from tests.live.kinds import find_kinds_in_code, find_warning_kinds
 
 
-def test_every_kind_of_warning_can_be_named():
-    assert find_warning_kinds() <= {*WARNING_KINDS} <= find_kinds_in_code()
+def test_only_kinds_that_can_be_warnings_can_be_named(simulated):
+    simulated.imagegen(*STATUS, "--fail-on", "clock-skew,old-store,slow-disk")
+    for kind in ("link", "ca-rotation"):
+        assert f"'{kind}'" in simulated.imagegen(*STATUS, "--fail-on", kind, status=2)
 
 
 def test_only_the_named_warnings_fail(simulated):

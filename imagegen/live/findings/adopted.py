@@ -18,6 +18,7 @@ from imagegen.live.findings.context import (
     note,
     warning,
 )
+from imagegen.live.kinds import Kind
 from imagegen.pki.pem import parse_certificates
 
 RENEW_YOURSELF = (
@@ -55,7 +56,7 @@ def _report_departure(context: FindingContext, old: MemberAdopted) -> Finding:
     else:
         removal = give_advice(Advice.FORGET_DEPARTED, evidence, name=quote(old.name))
         hint = f"Record its removal: {removal}"
-    return warning("old-members", old.name, "is no longer in the cluster", hint)
+    return warning(Kind.OLD_MEMBERS, old.name, "is no longer in the cluster", hint)
 
 
 def _check_certificates(context: FindingContext) -> Iterator[Finding]:
@@ -65,7 +66,7 @@ def _check_certificates(context: FindingContext) -> Iterator[Finding]:
             continue
         where = f"{probe.name}: server certificate"
         if get_cause(probe.error) is Cause.SERVER_CERTIFICATE:
-            yield error("server-certificate", where, describe_error(probe.error), RENEW_YOURSELF)
+            yield error(Kind.SERVER_CERTIFICATE, where, describe_error(probe.error), RENEW_YOURSELF)
         for certificate in probe.certificates[:1]:
             yield from warn_before_expiry(context.at, where, certificate, RENEW_YOURSELF)
 
@@ -73,10 +74,10 @@ def _check_certificates(context: FindingContext) -> Iterator[Finding]:
 def _report_remaining(context: FindingContext, remaining: list[MemberAdopted]) -> Iterator[Finding]:
     where, names = context.known.cluster.name, ", ".join(old.name for old in remaining)
     message = f"imagegen did not build these old members and does not modify them: {names}"
-    yield note("old-members", where, message, _suggest_next_step(context, remaining))
+    yield note(Kind.OLD_MEMBERS, where, message, _suggest_next_step(context, remaining))
     if context.known.stored.pki.crl_pem:
         message = "old members do not receive the CRL, so they still accept revoked certificates"
-        yield warning("revocation-list", names, message, "Move them to new machines.")
+        yield warning(Kind.REVOCATION_LIST, names, message, "Move them to new machines.")
 
 
 def _suggest_next_step(context: FindingContext, remaining: list[MemberAdopted]) -> str:
@@ -115,7 +116,7 @@ def _check_shared_ca(context: FindingContext) -> Iterator[Finding]:
     client_ca, peer_ca = (parse_certificates(ca.certificate_pem)[0] for ca in (pki.ca, pki.peer_ca))
     if client_ca.public_key() == peer_ca.public_key() and not (pki.has_one_ca or pki.rotation):
         yield note(
-            "shared-ca",
+            Kind.SHARED_CA,
             context.known.cluster.name,
             "all old members have been replaced, but clients and peers still share a CA, so the "
             "peer port accepts every client certificate",

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 
 from imagegen.base.values import frozen
 from imagegen.live.findings.context import Finding, note, warning
+from imagegen.live.kinds import Kind
 
 #: Members test a backup every week, so an older proof means that at least one test has failed.
 PROVEN_LIMIT = timedelta(days=14)
@@ -30,20 +31,22 @@ def find_backup_problems(
 ) -> Iterator[Finding]:
     """Report the age of the newest proven backup; warn if it, or the newest backup, is too old."""
     if ages.unknown:
-        yield note("backup", name, f"the age of the newest backup is unknown: {ages.unknown}", "")
+        message = f"the age of the newest backup is unknown: {ages.unknown}"
+        yield note(Kind.BACKUP, name, message, "")
         return
     if ages.newest and at - ages.newest > timedelta(seconds=2 * interval):
         yield warning(
-            "backup", name, f"the newest backup is {_format_age(at - ages.newest)} old", _HINT
+            Kind.BACKUP, name, f"the newest backup is {_format_age(at - ages.newest)} old", _HINT
         )
     if not ages.proven:
-        yield warning(
-            "backup", name, "the repository does not have a proven (restore-tested) backup", _HINT
-        )
+        message = "the repository does not have a proven (restore-tested) backup"
+        yield warning(Kind.BACKUP, name, message, _HINT)
         return
     message = f"the newest proven (restore-tested) backup is {_format_age(at - ages.proven)} old"
-    is_old = at - ages.proven > max(PROVEN_LIMIT, timedelta(seconds=2 * interval))
-    yield warning("backup", name, message, _HINT) if is_old else note("backup", name, message, "")
+    if at - ages.proven > max(PROVEN_LIMIT, timedelta(seconds=2 * interval)):
+        yield warning(Kind.BACKUP, name, message, _HINT)
+    else:
+        yield note(Kind.BACKUP, name, message, "")
 
 
 def _format_age(age: timedelta) -> str:

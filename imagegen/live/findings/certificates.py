@@ -19,6 +19,7 @@ from imagegen.live.errors import Cause, describe_error, get_cause
 from imagegen.live.findings.context import Finding, FindingContext, error, note, warning
 from imagegen.live.findings.trust import CHECK_STORE
 from imagegen.live.handshake import Chain
+from imagegen.live.kinds import Kind
 from imagegen.live.old_store import USE_NEWEST_COPY
 from imagegen.live.probe import MemberProbe
 from imagegen.live.renewal_advice import (
@@ -75,7 +76,7 @@ def _check_client_certificate(context: FindingContext) -> Iterator[Finding]:
         hint = suggest_importing_ca(context.known, role, context.at) or hint
     for fault in context.known.find_client_certificate_faults(context.at):
         message = f"imagegen's client certificate {fault}"
-        yield error("client-certificate", where, message, _choose_remedy(fault, hint))
+        yield error(Kind.CLIENT_CERTIFICATE, where, message, _choose_remedy(fault, hint))
     for file, certificate in certificates.items():
         yield from warn_before_expiry(context.at, file, certificate, hint)
 
@@ -96,7 +97,7 @@ def _check_other_clients(context: FindingContext) -> Iterator[Finding]:
                 continue
             if certificate.not_valid_after_utc < context.at:
                 message = f"its certificate expired on {certificate.not_valid_after_utc:%Y-%m-%d}"
-                yield warning("certificate-expiry", where, message, hint)
+                yield warning(Kind.CERTIFICATE_EXPIRY, where, message, hint)
             yield from warn_before_expiry(context.at, where, certificate, hint)
 
 
@@ -113,7 +114,7 @@ def warn_before_expiry(
     if timedelta() <= remaining < SOON:
         days = format_count(remaining.days, "day")
         message = f"expires on {certificate.not_valid_after_utc:%Y-%m-%d}, in {days}"
-        yield warning("certificate-expiry", where, message, hint)
+        yield warning(Kind.CERTIFICATE_EXPIRY, where, message, hint)
 
 
 @frozen
@@ -128,8 +129,8 @@ class _Port:
     stored: Chain
 
     @property
-    def kind(self) -> str:
-        return f"{self.role}-certificate"
+    def kind(self) -> Kind:
+        return Kind.PEER_CERTIFICATE if self.role is Role.PEER else Kind.SERVER_CERTIFICATE
 
     @property
     def where(self) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, fields
 from datetime import datetime, timedelta
 from functools import cached_property, partial
 
@@ -16,6 +16,7 @@ from imagegen.live.cluster_state import ClusterState, is_joining
 from imagegen.live.errors import Cause, get_cause
 from imagegen.live.etcdctl import format_etcdctl
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.kinds import Kind
 from imagegen.live.messages import ListedMember
 from imagegen.live.probe import MemberProbe
 from imagegen.pki.pem import name_certificate_file
@@ -39,14 +40,15 @@ class Finding(Problem):
     """A problem of a running cluster; docs/troubleshooting.md explains each ``kind``."""
 
     @classmethod
-    def from_problem(cls, problem: Problem, *, kind: str) -> Finding:
+    def from_problem(cls, problem: Problem, *, kind: Kind) -> Finding:
         """Convert a problem from a package that does not know the kinds of findings."""
         values = {item.name: getattr(problem, item.name) for item in fields(problem)}
-        return replace(cls(**values), kind=kind)
+        values["kind"] = kind.value
+        return cls(**values)
 
 
-def _create(severity: Severity, kind: str, where: str, what: str, hint: str) -> Finding:
-    return Finding(kind=kind, where=where, what=what, hint=hint, severity=severity)
+def _create(severity: Severity, kind: Kind, where: str, what: str, hint: str) -> Finding:
+    return Finding(kind=kind.value, where=where, what=what, hint=hint, severity=severity)
 
 
 #: Create a finding that makes the cluster unhealthy.

@@ -12,6 +12,7 @@ from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.facts import Fact, bad, good, unknown
 from imagegen.live.findings.context import Finding, FindingContext, error, note
+from imagegen.live.kinds import Kind
 from imagegen.live.leader_data import explain_doubtful_leader
 
 RETRY = "Run `imagegen status SPEC` again."
@@ -33,10 +34,10 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         for member_id in sorted(view.different_ids, key=view.get_name):
             yield _report_different_member(view, member_id)
     elif view.data.is_different:
-        yield error("data-differs", where, _describe_difference(view), _suggest_choice(context))
+        yield error(Kind.DATA_DIFFERS, where, _describe_difference(view), _suggest_choice(context))
     elif view.hash_problem:
         message = f"the members' data was not compared: {view.hash_problem.what}"
-        yield note("data-not-compared", where, message, view.hash_problem.hint or RETRY)
+        yield note(Kind.DATA_NOT_COMPARED, where, message, view.hash_problem.hint or RETRY)
 
 
 def describe_data(view: ClusterState) -> Fact:
@@ -69,7 +70,7 @@ def _report_different_member(view: ClusterState, member_id: int) -> Finding:
     hint = give_advice(
         Advice.REPLACE_DIFFERENT, evidence, name=name, id=number, otherwise=CHECK_AGAIN
     )
-    return error("data-differs", name, message, hint)
+    return error(Kind.DATA_DIFFERS, name, message, hint)
 
 
 def _describe_difference(view: ClusterState) -> str:
@@ -106,7 +107,7 @@ def postpone_new_members(context: FindingContext, findings: Iterable[Finding]) -
     for finding in findings:
         doubts = (_find_doubt(context, command) for command in _NEW_MEMBER.finditer(finding.hint))
         # The hint for a learner only promotes it.
-        if finding.kind == "learner" or not (doubt := next(filter(None, doubts), "")):
+        if finding.kind == Kind.LEARNER or not (doubt := next(filter(None, doubts), "")):
             yield finding
             continue
         sentences = re.split(r"(?<=\.) ", finding.hint)

@@ -9,12 +9,13 @@ from imagegen.live.cluster_state import ClusterState, get_faults
 from imagegen.live.commit_check import compute_write_timeout
 from imagegen.live.findings.context import Finding, FindingContext, error, warning
 from imagegen.live.findings.restore import NO_QUORUM
+from imagegen.live.kinds import Kind
 from imagegen.live.peer_check import get_member_id
 
 _SEE_MTU = "see `imagegen docs troubleshooting large-packets-are-lost`."
 #: The findings whose hints only guess, once a fault of their member or of any member is known.
-_MEMBER_SYMPTOMS = ("cut-off", "first-boot", "unreachable")
-_CLUSTER_SYMPTOMS = (*NO_QUORUM, "writes-stuck")
+_MEMBER_SYMPTOMS = (Kind.CUT_OFF, Kind.FIRST_BOOT, Kind.UNREACHABLE)
+_CLUSTER_SYMPTOMS = (*NO_QUORUM, Kind.WRITES_STUCK)
 
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
@@ -56,7 +57,7 @@ def _find_narrow_links(view: ClusterState) -> Iterator[Finding]:
             f" {_SEE_MTU}"
         )
         message = f"TCP connects, but large packets are lost {routes}"
-        yield error("mtu", ", ".join(members), message, hint)
+        yield error(Kind.MTU, ", ".join(members), message, hint)
 
 
 def _find_faulty_members(view: ClusterState) -> Iterator[Finding]:
@@ -68,14 +69,14 @@ def _find_faulty_members(view: ClusterState) -> Iterator[Finding]:
                 "Check the disk and its storage, and read `sudo dmesg` on the member. A snapshot of"
                 " the VM can also leave a file system frozen. A restart of etcd does not help."
             )
-            yield create("stalled-disk", name, "etcd hangs in a request to its disk", hint)
+            yield create(Kind.STALLED_DISK, name, "etcd hangs in a request to its disk", hint)
         if count := faults.crashes.get(member_id):
             message = f"etcd has crashed {count} times, the last time in the past ten minutes"
             hint = (
                 "On the member, `journalctl --unit=etcd` shows why, such as a lack of memory. If"
                 " that is fixed, wait ten minutes, or restart this member."
             )
-            yield warning("crashes", name, message, hint)
+            yield warning(Kind.CRASHES, name, message, hint)
 
 
 def _find_stuck_writes(context: FindingContext) -> Iterator[Finding]:
@@ -89,4 +90,4 @@ def _find_stuck_writes(context: FindingContext) -> Iterator[Finding]:
             "The members' MTU may be larger than the network's, or their disks may have stalled."
             f" `imagegen status SPEC --ssh` tests both. For the MTU, {_SEE_MTU}"
         )
-        yield error("writes-stuck", context.known.cluster.name, message, hint)
+        yield error(Kind.WRITES_STUCK, context.known.cluster.name, message, hint)

@@ -9,6 +9,7 @@ from imagegen.documents import guest
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.findings.context import Finding, error, note, warning
+from imagegen.live.kinds import Kind
 from imagegen.live.machine_check import FirstBootResult, MachineFacts
 
 ASK_FIRST_BOOT = "`imagegen status SPEC --ssh` shows what the machine reports. "
@@ -31,7 +32,7 @@ def explain_by_first_boot(
     """Yield the findings, with the member's own reason instead of each guess about its silence."""
     unfinished = list_unfinished(view, machines)
     for finding in findings:
-        if finding.kind in ("unreachable", "first-boot") and finding.where in unfinished:
+        if finding.kind in (Kind.UNREACHABLE, Kind.FIRST_BOOT) and finding.where in unfinished:
             yield _report_result(view, finding.where, unfinished[finding.where])
         elif finding.where in machines.stamps:  # SSH has already been used
             yield replace(finding, hint=finding.hint.replace(ASK_FIRST_BOOT, ""))
@@ -46,7 +47,7 @@ def _report_result(view: ClusterState, name: str, result: FirstBootResult) -> Fi
     if result.cluster_id != format_id(view.cluster_id):
         hint = f"This machine has the seed of another cluster ({result.cluster_id})."
         hint += " If that is a mistake, see `imagegen docs seeds a-wrong-seed`."
-    kind = "refused-start" if result.state == "refused" else "first-boot"
+    kind = Kind.REFUSED_START if result.state == "refused" else Kind.FIRST_BOOT
     return error(kind, name, f"first boot: {result.state}: {result.reason}", hint)
 
 
@@ -55,7 +56,9 @@ def find_site_problems(machines: MachineFacts) -> Iterator[Finding]:
     hint = f"{_READ_LOG} Repeat what has failed, then empty `site_errors` in {guest.RESULT}."
     for name, result in machines.first_boots.items():
         for problem in result.site_errors:
-            yield warning("site-error", name, f"at first boot, {problem}", hint)
+            yield warning(Kind.SITE_ERROR, name, f"at first boot, {problem}", hint)
         if result.step == "scrub" and result.state != "healthy":
             message = f"cloud-init's copies of the private keys still exist: {result.reason}"
-            yield note("first-boot", name, message, "First boot waits at most 5 minutes for that.")
+            yield note(
+                Kind.FIRST_BOOT, name, message, "First boot waits at most 5 minutes for that."
+            )

@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 from imagegen.etcd.destructive_advice import RESCUE, SAVE
 from imagegen.etcd.ids import format_id
 from imagegen.live.findings.context import Finding, FindingContext, error, warning
+from imagegen.live.kinds import Kind
 from imagegen.live.probe import MemberProbe
 
 SHUT_DOWN = "shut down these machines, and prevent them from starting again"
@@ -34,7 +35,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
             "Give all clients the current endpoints. Save the second cluster's data: "
             f"`{save}`. Then {SHUT_DOWN}."
         )
-        yield error("second-cluster", _join_names(running), message, hint)
+        yield error(Kind.SECOND_CLUSTER, _join_names(running), message, hint)
     elif running:
         message = (
             "etcd is running on former members, which could form a second cluster if more of them "
@@ -45,7 +46,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
             f"They may have writes that this cluster lacks, so save their data: `{rescue}`. "
             f"Then {SHUT_DOWN}."
         )
-        yield warning("second-cluster", _join_names(running), message, hint)
+        yield warning(Kind.SECOND_CLUSTER, _join_names(running), message, hint)
 
 
 def _join_names(probes: Sequence[MemberProbe]) -> str:

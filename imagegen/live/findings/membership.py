@@ -15,6 +15,7 @@ from imagegen.live.findings.context import (
     note,
     warning,
 )
+from imagegen.live.kinds import Kind
 from imagegen.live.messages import ListedMember
 from imagegen.store.identity import explain_removed, explain_renamed
 from imagegen.store.record import ClusterRecord
@@ -26,7 +27,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         if moved := context.known.moved_names:
             message = "the addresses in the spec differ from those recorded in the store"
             hint = suggest_move(moved, context.known.record.current_members)
-            yield error("not-listed", ", ".join(moved), message, hint)
+            yield error(Kind.NOT_LISTED, ", ".join(moved), message, hint)
         return
     entries = {url: entry for entry in context.view.members for url in entry.peer_urls}
     names = {entry.name for entry in context.view.members}
@@ -48,7 +49,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
                 " started"
             )
             hint = suggest_first_start(context, member.name, entry)
-            yield error("not-started", member.name, message, hint)
+            yield error(Kind.NOT_STARTED, member.name, message, hint)
         elif entry.name and entry.name != member.name:
             message = f"is called {entry.name} in the cluster"
             hint = (
@@ -57,7 +58,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
             )
             if entry.name in context.known.record.current_members:
                 hint = explain_renamed({entry.name: member.name})
-            yield warning("name", member.name, message, hint)
+            yield warning(Kind.NAME, member.name, message, hint)
     for entry in dict.fromkeys(entries.values()):
         if entry.name not in missing and entry.name not in context.known.adopted:
             yield _report_unexpected_member(context, entry)
@@ -71,14 +72,14 @@ def _report_missing_member(context: FindingContext, member: Member, *, is_listed
     name, recorded = member.name, context.known.record.current_members.get(member.name)
     if not (recorded or is_listed):
         message = "is in the spec, but not in the cluster yet"
-        return note("not-listed", name, message, f"imagegen member add SPEC {name}")
+        return note(Kind.NOT_LISTED, name, message, f"imagegen member add SPEC {name}")
     message = f"is in the spec, but the cluster has no member at {member.peer_url}"
     hint = give_advice(Advice.REJOIN, {Evidence.UNLISTED}, name=name)
     if is_listed or (recorded and recorded.peer_url != member.peer_url):
         hint = suggest_move(
             {name, *context.known.moved_names}, context.known.record.current_members
         )
-    return error("not-listed", name, message, hint)
+    return error(Kind.NOT_LISTED, name, message, hint)
 
 
 def suggest_first_start(context: FindingContext, name: str, entry: ListedMember) -> str:
@@ -109,7 +110,7 @@ def _report_unexpected_member(context: FindingContext, entry: ListedMember) -> F
         else ""
     )
     hint += explain_removed([entry.name or urls])
-    return error("not-in-spec", context.known.cluster.name, message, hint)
+    return error(Kind.NOT_IN_SPEC, context.known.cluster.name, message, hint)
 
 
 def format_joining_command(record: ClusterRecord, name: str) -> str:
@@ -133,4 +134,4 @@ def _report_learner(context: FindingContext, entry: ListedMember) -> Finding:
         if member.peer_url in entry.peer_urls or known.member_ids.get(member.name) == member_id:
             command = format_joining_command(known.record, member.name)
     hint = f"promote it once it has caught up: {command}"
-    return error("learner", context.known.cluster.name, message, hint)
+    return error(Kind.LEARNER, context.known.cluster.name, message, hint)

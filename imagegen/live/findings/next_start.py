@@ -8,6 +8,7 @@ from imagegen.etcd.quota import QUOTA
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.context import Finding, warning
+from imagegen.live.kinds import Kind
 from imagegen.live.machine_check import MachineFacts
 from imagegen.live.probe import MemberProbe
 from imagegen.on_member.common.hazards import DIRECTORIES, find_hazards, suggest_undoing
@@ -32,7 +33,7 @@ def find_unsafe_settings(
         if probe.status:  # for a stopped member, findings.causes reports this
             hazards += find_edited_directories(known, machines, probe)
         for finding, hint in hazards:
-            yield warning("unsafe-setting", probe.name, finding, hint)
+            yield warning(Kind.UNSAFE_SETTING, probe.name, finding, hint)
 
 
 def find_edited_directories(

@@ -8,7 +8,8 @@ from dataclasses import replace
 from imagegen.base.problems import Problem, Severity, soften_errors
 from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.findings.restore import NO_QUORUM, OTHER_CLUSTER
-from imagegen.live.old_store import KIND, find_abandoned_cluster, find_unknown_cluster
+from imagegen.live.kinds import Kind
+from imagegen.live.old_store import find_abandoned_cluster, find_unknown_cluster
 
 
 def explain_by_old_store(
@@ -24,15 +25,15 @@ def explain_by_old_store(
     if signs:
         findings = [item for item in findings if item.kind not in (*OTHER_CLUSTER, *NO_QUORUM)]
     signs += soften_errors(newer_changes)
-    if any(sign.kind == KIND for sign in signs):
+    if any(sign.kind == Kind.OLD_STORE for sign in signs):
         findings = [_postpone(item) for item in findings]
-    return [*(Finding.from_problem(sign, kind=sign.kind) for sign in signs), *findings]
+    return [*(Finding.from_problem(sign, kind=Kind(sign.kind)) for sign in signs), *findings]
 
 
 def _postpone(finding: Finding) -> Finding:
     """Return a finding about a change of members with a hint that puts the store first."""
-    if finding.kind == "member-id" and finding.severity is Severity.WARNING:
-        return replace(finding, hint=f"Fix `{KIND}` first.")
-    if finding.kind == "learner":
-        return replace(finding, hint=f"Fix `{KIND}` first. Then {finding.hint}")
+    if finding.kind == Kind.MEMBER_ID and finding.severity is Severity.WARNING:
+        return replace(finding, hint=f"Fix `{Kind.OLD_STORE}` first.")
+    if finding.kind == Kind.LEARNER:
+        return replace(finding, hint=f"Fix `{Kind.OLD_STORE}` first. Then {finding.hint}")
     return finding

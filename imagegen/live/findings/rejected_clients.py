@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from imagegen.live.client_advice import HELP_REJECTED
 from imagegen.live.findings.context import Finding, note, warning
+from imagegen.live.kinds import Kind
 from imagegen.live.rejections import Rejection, RejectionReason
 from imagegen.pki.model import Pki
 
@@ -26,9 +27,9 @@ def find_rejected_clients(rejections: Sequence[Rejection], pki: Pki) -> Iterator
         members = ", ".join(sorted({item.member for item in selected}))
         message = f"a client has failed to connect, because {reason}: {_format_addresses(selected)}"
         if reason is RejectionReason.NO_CERTIFICATE and not is_dropping_client_ca(pki):
-            yield note("rejected-client", members, message, HELP_REJECTED)  # like a health check
+            yield note(Kind.REJECTED_CLIENT, members, message, HELP_REJECTED)  # like a health check
         else:
-            yield warning("rejected-client", members, message, HELP_REJECTED)
+            yield warning(Kind.REJECTED_CLIENT, members, message, HELP_REJECTED)
 
 
 def _format_addresses(rejections: Iterable[Rejection]) -> str:
@@ -51,4 +52,4 @@ def note_unread_logs(names: Sequence[str]) -> Iterator[Finding]:
             "The SSH user needs the group adm or systemd-journal, or sudo without a password."
             " etcd's log level must be warn or lower"
         )
-        yield note("rejected-client", ", ".join(names), message, hint)
+        yield note(Kind.REJECTED_CLIENT, ", ".join(names), message, hint)

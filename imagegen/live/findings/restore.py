@@ -8,16 +8,17 @@ from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.live.cluster_state import ClusterState, find_name
 from imagegen.live.findings.context import Finding, FindingContext, error
+from imagegen.live.kinds import Kind
 from imagegen.live.old_store import USE_NEWEST_COPY
 from imagegen.store.former_members import find_generation, list_replaced_ids
 from imagegen.store.runs import Run
 
 #: Findings that only say, with a wrong cause, that some members are still in the old cluster.
 OTHER_CLUSTER = (
-    *("foreign-cluster", "wrong-token", "second-cluster", "member-id", "accidental-cluster"),
-    *("not-started", "link", "unknown-cluster", "abandoned-cluster"),
+    *(Kind.FOREIGN_CLUSTER, Kind.WRONG_TOKEN, Kind.SECOND_CLUSTER, Kind.ACCIDENTAL_CLUSTER),
+    *(Kind.MEMBER_ID, Kind.NOT_STARTED, Kind.LINK, Kind.UNKNOWN_CLUSTER, Kind.ABANDONED_CLUSTER),
 )
-NO_QUORUM = ("no-quorum", "quorum-unknown")
+NO_QUORUM = (Kind.NO_QUORUM, Kind.QUORUM_UNKNOWN)
 
 
 def find_unexpected_clusters(context: FindingContext, run: Run) -> Iterator[Finding]:
@@ -32,7 +33,7 @@ def find_unexpected_clusters(context: FindingContext, run: Run) -> Iterator[Find
                 " probably out of date"
             )
             hint = f"Do not continue that restore. {USE_NEWEST_COPY}"
-            yield error("unknown-cluster", ", ".join(p.name for p in probes), message, hint)
+            yield error(Kind.UNKNOWN_CLUSTER, ", ".join(p.name for p in probes), message, hint)
 
 
 def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:

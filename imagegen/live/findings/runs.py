@@ -13,19 +13,24 @@ from imagegen.live.findings.restore import (
     find_unexpected_clusters,
     is_caused_by_restore,
 )
+from imagegen.live.kinds import Kind
 from imagegen.live.machine_check import MachineFacts
 from imagegen.pki.model import Pki
 from imagegen.store.runs import RESTORE_COMMAND, ROTATION, Run, UnfinishedRuns, read_runs
 
-KIND = "unfinished-run"
-_CERTIFICATES = ("server-certificate", "peer-certificate", "certificate-expiry", "revocation-list")
-_DOWN = ("unreachable", "cut-off", "lag", "link")
+_CERTIFICATES = (
+    Kind.SERVER_CERTIFICATE,
+    Kind.PEER_CERTIFICATE,
+    Kind.CERTIFICATE_EXPIRY,
+    Kind.REVOCATION_LIST,
+)
+_DOWN = (Kind.UNREACHABLE, Kind.CUT_OFF, Kind.LAG, Kind.LINK)
 #: The kinds of findings that each command causes until it has changed all members.
 _SYMPTOMS = {
     "certs renew": _CERTIFICATES,
     "certs rotate-ca": _CERTIFICATES,
-    "certs revoke": ("revocation-list",),
-    "upgrade": ("versions",),
+    "certs revoke": (Kind.REVOCATION_LIST,),
+    "upgrade": (Kind.VERSIONS,),
 }
 
 
@@ -58,17 +63,22 @@ def explain_by_runs(
     try:
         unfinished = read_runs(known.store_path, known.record)
     except ImagegenError as failure:
-        yield from (warning(KIND, item.where, item.what, item.hint) for item in failure.problems)
+        yield from (
+            warning(Kind.UNFINISHED_RUN, item.where, item.what, item.hint)
+            for item in failure.problems
+        )
     unfinished = confirm_runs(context, machines, unfinished)
     for run in unfinished.runs:
         where = f"imagegen {run.task.command}"
         if run is unfinished.restore:
             unexpected = list(find_unexpected_clusters(context, run))
-            yield from unexpected or [error(KIND, where, *describe_restore(context, run))]
+            yield from unexpected or [
+                error(Kind.UNFINISHED_RUN, where, *describe_restore(context, run))
+            ]
         else:
             hint = f"Unless it is still running, continue it: {run.task}"
             hint = _explain_blocked_run(context, run) or hint
-            yield warning(KIND, where, _describe_progress(run), hint)
+            yield warning(Kind.UNFINISHED_RUN, where, _describe_progress(run), hint)
     if all(run.task != ROTATION for run in unfinished.runs):
         yield from _find_paused_rotation(known.stored.pki)
     for finding in findings:
@@ -84,9 +94,10 @@ def _find_paused_rotation(pki: Pki) -> Iterator[Finding]:
     name, message = pki.rotation.name, f"its rotation is at step {pki.rotation.step} of 3"
     if name == pki.ca.name:
         hint = "To see what clients need now, run `imagegen certs rotate-ca SPEC --dry-run`"
-        yield note("ca-rotation", name, message, hint)
+        yield note(Kind.CA_ROTATION, name, message, hint)
     else:
-        yield warning(KIND, name, message, f"Unless it is still running, continue it: {ROTATION}")
+        hint = f"Unless it is still running, continue it: {ROTATION}"
+        yield warning(Kind.UNFINISHED_RUN, name, message, hint)
 
 
 def _explain_blocked_run(context: FindingContext, run: Run) -> str:

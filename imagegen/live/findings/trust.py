@@ -9,6 +9,7 @@ from imagegen.live.cluster_state import ClusterState
 from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.handshake import Chain
+from imagegen.live.kinds import Kind
 from imagegen.pki.model import Role
 from imagegen.pki.pem import parse_certificates
 from imagegen.store.renamed import explain_old_name, find_other_names
@@ -26,7 +27,7 @@ CHECK_STORE = (
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report a store that is older than its cluster, or belongs to another one."""
     for problem in find_unknown_cas(context.known, context.view):
-        yield Finding.from_problem(problem, kind="wrong-store")
+        yield Finding.from_problem(problem, kind=Kind.WRONG_STORE)
 
 
 def find_unknown_cas(expected: ExpectedCluster, view: ClusterState) -> Iterator[Problem]:

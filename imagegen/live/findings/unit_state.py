@@ -7,6 +7,7 @@ import re
 from imagegen.live.diagnosis import Diagnosis
 from imagegen.live.findings.connectivity import IF_LOST, OTHER_CLUSTER_GUESS
 from imagegen.live.findings.context import HIDDEN_DATA, Finding
+from imagegen.live.kinds import Kind
 
 #: Without --no-block, the command would not return before there is a quorum.
 START_ETCD = "sudo systemctl start --no-block etcd"
@@ -20,9 +21,9 @@ _STOPPING = (
 def explain_unit(finding: Finding, diagnosis: Diagnosis, *, is_running: bool) -> str:
     """Return the hint for a member whose etcd systemd does not report as ready."""
     error = "" if is_running else diagnosis.find_exit_error()
-    if finding.kind == "first-boot" and error:
+    if finding.kind == Kind.FIRST_BOOT and error:
         return _describe_exit(error)
-    if finding.kind != "unreachable":
+    if finding.kind != Kind.UNREACHABLE:
         return finding.hint
     if diagnosis.is_stopping:
         return _STOPPING

@@ -7,6 +7,7 @@ import pytest
 from imagegen.base.problems import ImagegenError
 from imagegen.live.findings import runs
 from imagegen.live.findings.context import warning
+from imagegen.live.kinds import Kind
 from imagegen.live.machine_check import MachineFacts, MemberStamp
 from imagegen.store.runs import Run, Task, UnfinishedRuns
 from tests.live.builders import answering, build_report, build_status, silent
@@ -52,7 +53,7 @@ def test_only_the_newest_stamp_of_the_same_command_ends_a_turn(arguments, stamp,
 )
 def test_a_run_explains_only_its_own_symptoms(monkeypatch, kind, where, hint):
     unfinished = begin("certs renew", finished=("a",), begun={"b": ""})
-    symptom = warning(kind, where, "", "its own hint")
+    symptom = warning(Kind(kind), where, "", "its own hint")
     run, explained = explain(monkeypatch, unfinished, build_report(), symptom)
     assert run.what.endswith("has finished on a, but not on b, c")
     assert explained.hint.startswith(hint)
