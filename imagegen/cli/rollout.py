@@ -16,7 +16,7 @@ from imagegen.cli.display.screen import SCREEN
 from imagegen.cli.display.terminal import escape_controls
 from imagegen.cli.hints import REBUILD
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2.rollout.events import KINDS_VARIABLE, MemberEvent, Observer, Progress
+from imagegen.day2.rollout.events import CONNECTING, KINDS_VARIABLE, MemberEvent, Observer, Progress
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.day2.rollout.ssh import SshHosts, describe_owner
 from imagegen.inputs.load import LoadedSpec
@@ -41,8 +41,8 @@ def describe_interruption(busy: Sequence[str], hint: str) -> str:
 class Display(Observer):
     """Asks before the first change, and shows the last message about each member."""
 
-    def __init__(self, *, yes: bool, as_json: bool) -> None:
-        self._is_confirmed, self._as_json = yes, as_json
+    def __init__(self, *, yes: bool, as_json: bool, dry_run: bool = False) -> None:
+        self._is_confirmed, self._as_json, self._is_dry_run = yes, as_json, dry_run
         self._events: dict[str, MemberEvent | None] = {}
         self._failures: dict[str, MemberEvent] = {}
         self._warnings: list[MemberEvent] = []
@@ -54,8 +54,11 @@ class Display(Observer):
 
     def show_order(self, names: Sequence[str], leader: str) -> None:
         """Print the order in which the members would be changed now."""
-        lines = [f"  {name}{'  (leader)' if name == leader else ''}" for name in names]
-        self.say("\n".join(("over SSH, one member at a time:", *lines)))
+        if self._is_dry_run:
+            order = "".join(f"\n  {name}{'  (leader)' if name == leader else ''}" for name in names)
+        else:
+            order = ",".join(f" {name}{' (leader)' if name == leader else ''}" for name in names)
+        self.say(f"over SSH, one member at a time:{order}")
 
     def show_removals(self, removals: Mapping[str, Sequence[str]]) -> None:
         """Print each setting and file that members would lose."""
@@ -104,9 +107,10 @@ class Display(Observer):
             print(json.dumps(event.to_json()), file=sys.__stdout__, flush=True)
         elif self._live:
             self._live.update(self._format_states())
-        elif event.kind and os.environ.get(KINDS_VARIABLE) == "1":
-            print_message(f"{event.member}: {event.message} [{event.kind}]", flush=True)
-        else:
+        elif os.environ.get(KINDS_VARIABLE) == "1":
+            kind = f" [{event.kind}]" if event.kind else ""
+            print_message(f"{event.member}: {event.message}{kind}", flush=True)
+        elif event.message != CONNECTING:
             print_message(f"{event.member}: {event.message}", flush=True)
 
     def _format_states(self) -> Text:
@@ -142,7 +146,8 @@ def open_rollout(
     as_json: bool,
 ) -> Iterator[Rollout]:
     """Open connections to the cluster, over SSH where its ports are unreachable from here."""
-    session, display = Session(loaded, options), Display(yes=yes, as_json=as_json)
+    session = Session(loaded, options)
+    display = Display(yes=yes, as_json=as_json, dry_run=options.dry_run)
     check_not_renamed(loaded.spec, session.store)
     with (
         keep_proof(loaded.spec, options.pki, who) as who,

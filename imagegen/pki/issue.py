@@ -43,6 +43,8 @@ from imagegen.specification.model import PkiSpec
 NEEDS_REISSUE, NEEDS_NEW_CAS = "needs-reissue", "needs-new-cas"
 #: The kind of warning about keys that the operator may expect a command to replace.
 KEPT_KEYS = "kept-keys"
+#: The parts of a note on a signed certificate: what happened to its key, and the usual reason.
+SAME_KEY, NEW_KEY, RENEWED = "reissued with the same key", "new key and certificate", "renewed"
 SAVE_HINT = "run `imagegen build SPEC --refresh`, which creates and saves what is missing"
 
 
@@ -339,7 +341,7 @@ class _Issuer:
                 certificate, slot.key, leaf, issuer, algorithm, self.now
             )
             if is_renewed:
-                slot.reasons.append("renewed")
+                slot.reasons.append(RENEWED)
             if not slot.reasons:
                 self.check_expiry(slot, certificate)
         # Several members still have the same key after layout shared.
@@ -390,7 +392,7 @@ class _Issuer:
         if slot.key and slot.key.public_key() in self.revoked_keys:
             slot.reasons.append("an earlier certificate for the previous key is revoked")
             slot.key = None
-        action = "reissued with the same key" if slot.key else "new key and certificate"
+        action = SAME_KEY if slot.key else NEW_KEY
         action = action if slot.stored else "new"
         key = slot.key or pem.KEY_MAKERS[self.settings.algorithm]()
         certificate_pem = slot.authority.sign(leaf, key, self.now, _parse_leaf(slot.stored))

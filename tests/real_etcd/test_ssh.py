@@ -252,7 +252,7 @@ def test_peer_ca_behind_a_firewall(rollouts: Rollouts) -> None:
             output = rollouts.run("certs", "rotate-ca", "cluster.yaml", "--peer")
     finally:
         rollouts.cluster.operator.run("nft", "delete table inet t")
-    assert output.count("  (leader)") == 3
+    assert output.count(" (leader)") == 3
 
 
 def test_upgrade(rollouts: Rollouts) -> None:

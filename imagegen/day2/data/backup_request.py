@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from imagegen.base.problems import ImagegenError, Problem, ProblemsError
-from imagegen.day2.rollout.events import Progress
+from imagegen.day2.rollout.events import CONNECTING, Progress
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.documents import guest
 from imagegen.documents.backup_files import find_creator
@@ -66,7 +66,7 @@ def _ask_member(rollout: Rollout, name: str, request: str) -> Problem | None:
             # The rest of this result names the command that is running.
             rollout.report(name, _NEVER_SEEN if line.startswith(_NEVER_SEEN) else line)
 
-    rollout.report(name, "connecting")
+    rollout.report(name, CONNECTING)
     try:
         rollout.hosts[name].connect(say)
         command = compose_shell_program("request-backup", guest.BACKUP_PROGRAM, request)

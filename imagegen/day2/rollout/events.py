@@ -11,6 +11,8 @@ from imagegen.base.values import frozen
 
 #: If this variable is 1, the progress lines of runs and scripts end with their kind in brackets.
 KINDS_VARIABLE = "IMAGEGEN_KINDS"
+#: The message before each login.
+CONNECTING = "connecting"
 
 
 class Progress(StrEnum):

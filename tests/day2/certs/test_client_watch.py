@@ -111,6 +111,6 @@ def test_without_the_journal_it_warns_before_it_asks(cluster):
 
 def test_it_watches_the_first_member_whose_journal_it_can_read(cluster):
     order = cluster.try_imagegen(*ROTATE, "--next", "--ssh", typed="y\nn\n").stdout
-    _, second, _ = re.findall(r"(?m)^  ([abc])\b", order)
+    _, second, _ = re.search(r"at a time: (\w), (\w), (\w)", order).groups()
     write_journal(cluster[second])
     assert re.findall(r"(\w+): watching", take_step_3(cluster).stdout) == [second]
