@@ -119,7 +119,7 @@ def _lay_out(tokens: list[Token]) -> Iterator[str]:
 
 
 def _join_short_blocks(lines: list[str]) -> Iterator[str]:
-    """Yield the lines, with each block of one statement directly after its colon."""
+    """Move each single-statement block onto its header line, as in `if x:y`."""
     depths = [0, *(len(line) - len(line.lstrip("\t")) for line in lines), 0]
     is_alone = [depths[at] < depths[at + 1] > depths[at + 2] for at in range(len(lines))]
     for line, is_body, is_head in zip(lines, is_alone, [*is_alone[1:], False], strict=False):

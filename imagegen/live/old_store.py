@@ -39,7 +39,7 @@ from imagegen.store.stamps import StampHistory
 from imagegen.store.store import Store, parse_stored_certificate
 
 USE_NEWEST_COPY = (
-    "Use the newest copy of the store, such as after `git pull`. If that copy is lost, run"
+    "Get the newest copy of the store, for example with `git pull`. If that copy is lost, run"
     " `imagegen store catch-up SPEC --ssh`"
 )
 #: With these settings, etcd also rejects clients that are not in imagegen's CRL.

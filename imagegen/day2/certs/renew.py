@@ -303,7 +303,7 @@ def _name_crls(session: Session, pki: Pki) -> Pki:
 
 
 def _extend_crls(session: Session, pki: Pki) -> Pki:
-    """Sign each CRL again that expires before its CA, because the operator has renewed that CA."""
+    """After an imported CA is renewed, re-sign the CRLs that would expire before it."""
     imported, options = session.loaded.imported, session.options
     if not imported:
         return pki

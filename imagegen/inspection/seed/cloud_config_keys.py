@@ -49,7 +49,7 @@ KEYS: Mapping[str, tuple[str, ...]] = {
     }.items()
     for key in names.split()
 }
-#: The first cloud-init that supports a key, if 22.4 does not.
+#: Keys added after cloud-init 22.4, with the version that added each.
 SINCE = {"create_hostname_file": "23.4", "ubuntu_pro": "24.1", "rpi": "25.2"}
 #: The allowed keys in the most common settings, or in each entry if the setting is a list.
 NESTED: Mapping[str, list[str]] = {

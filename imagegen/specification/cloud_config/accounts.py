@@ -98,7 +98,7 @@ def _normalize(entry: object) -> dict[str, Any]:
 
 
 def _list_names(value: object) -> list[str]:
-    """Return the names in a text with commas, in the keys of a mapping, or in a list of both."""
+    """Return the names from a comma-separated string, a mapping's keys, or a list of either."""
     items = value if isinstance(value, list) else [value]
     texts = [text for item in items for text in (item if isinstance(item, Mapping) else [item])]
     names = (name.strip() for text in texts if isinstance(text, str) for name in text.split(","))
