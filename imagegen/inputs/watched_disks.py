@@ -20,8 +20,8 @@ _HINT = (
     "on each member, add --collector.filesystem.mount-points-exclude="
     "^/(dev|proc|run|sys|var/lib/docker/.+|var/lib/containers/storage/.+)($|/)"
     f" to ARGS in {_SETTINGS_FILE}, and run `sudo systemctl restart {_PACKAGE}`. For machines that"
-    " boot from seeds, write that file in `extra_user_data`: see `imagegen docs monitoring"
-    " disks-below-mnt-and-media`"
+    " boot from seeds, write that file in `extra_user_data`: see `imagegen docs"
+    " monitoring-details disks-below-mnt-and-media`"
 )
 
 

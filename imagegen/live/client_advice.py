@@ -77,7 +77,7 @@ def describe_revoked_clients(names: Sequence[str]) -> str:
 
 GATEWAY_NEEDS_LOGIN = (
     "Clients of etcd's JSON gateway, such as Patroni, APISIX, etcd3gw and curl, lose access unless"
-    " they log in with a password: see `imagegen docs clients passwords`."
+    " they log in with a password: see `imagegen docs authentication passwords`."
 )
 LOGINS_END = (
     "This change ends all logins. Afterwards, restart these clients unless they log in again"

@@ -39,7 +39,7 @@ def _warn_of_other_peer_name(session: Session, new: Pki) -> Iterator[Problem]:
             f"the members accept only the common name {name!r} from each other, so they would"
             f" reject certificates with {new.peer_common_name!r}",
             f"Undo the edit of `pki`, or put certificates with the common name {name!r} into"
-            " `pki.imports`. See `imagegen docs certificates change-what-members-check`",
+            " `pki.imports`. See `imagegen docs authorities change-what-members-check`",
             kind=WOULD_REJECT,
         )
 
@@ -75,7 +75,7 @@ def _warn_of_other_user(session: Session, old: Pki, new: Pki) -> Iterator[Proble
             f"imagegen will connect as user {after!r} instead of {before!r}. If authentication is"
             " enabled, etcd denies its requests unless that user has the role root",
             "In that case undo the edit, and run `imagegen certs renew SPEC`. Then follow"
-            " `imagegen docs certificates change-imagegens-own-client`",
+            " `imagegen docs authorities change-imagegens-own-client`",
             kind="other-user",
         )
 

@@ -94,6 +94,6 @@ def _warn_of_patroni(session: Session) -> Problem:
         session.spec.cluster,
         "is used by Patroni. The snapshot contains an outdated leader key, so a replica could "
         "promote itself and PostgreSQL could lose committed rows",
-        "Stop Patroni first, and follow `imagegen docs restore patroni`",
+        "Stop Patroni first, and follow `imagegen docs other-restores patroni`",
         kind="patroni-restore",
     )

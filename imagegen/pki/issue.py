@@ -152,11 +152,11 @@ class _Issuer:
         """Warn if the leaves get a new algorithm, but a CA that signs them keeps its own."""
         signers = {s.authority.authority.name: s.authority for s in slots if s.has_new_algorithm}
         hint = (
-            "To replace it with `imagegen certs rotate-ca SPEC`, see `imagegen docs certificates"
+            "To replace it with `imagegen certs rotate-ca SPEC`, see `imagegen docs authorities"
             " replace-a-ca`"
         )
         if self.settings.imports:  # `rotate-ca` refuses such a spec
-            hint = "To replace it, see `imagegen docs certificates replace-your-own-ca`"
+            hint = "To replace it, see `imagegen docs authorities replace-your-own-ca`"
         for name, signer in signers.items():
             algorithm = pem.get_key_algorithm(signer.certificate.public_key())
             if algorithm != self.settings.algorithm:
@@ -189,7 +189,7 @@ class _Issuer:
                 f"`layout: {self.settings.layout}` requires {'two CAs' if one_ca else 'one CA'}, "
                 f"but the store has {'one' if one_ca else 'two'}",
                 "revert pki.layout, because a running cluster cannot change the number of its CAs."
-                " To leave `shared`, see `imagegen docs certificates leave-layout-shared`. For a"
+                " To leave `shared`, see `imagegen docs authorities leave-layout-shared`. For a"
                 " new cluster, use different --pki and --output directories",
                 kind=NEEDS_NEW_CAS,
             )
@@ -269,7 +269,7 @@ class _Issuer:
                     "pki.imports",
                     f"{imported.name} is not the CA that signed the stored certificates",
                     "import the CA that members already trust. To replace it in a running cluster,"
-                    " see `imagegen docs certificates replace-your-own-ca`. If no member has booted"
+                    " see `imagegen docs authorities replace-your-own-ca`. If no member has booted"
                     " yet: imagegen build SPEC --reissue --force",
                 )
             if stored.certificate_pem != authority.certificate_pem:

@@ -23,17 +23,17 @@ class Outcome(Enum):
     RENEW = Wording(
         label="`certs renew`",
         meaning="Run `imagegen certs renew SPEC --ssh`, and then `apply`. Some edits need"
-        " [another order, or two steps](certificates.md#change-what-members-check).",
+        " [another order, or two steps](authorities.md#change-what-members-check).",
     )
     ROTATE = Wording(
         label="new CA",
-        meaning="It takes effect when you [replace the CA](certificates.md#replace-a-ca), or"
-        " [your own CA](certificates.md#replace-your-own-ca).",
+        meaning="It takes effect when you [replace the CA](authorities.md#replace-a-ca), or"
+        " [your own CA](authorities.md#replace-your-own-ca).",
     )
     UPGRADE = Wording(label="`upgrade`", meaning="`imagegen upgrade SPEC --ssh` installs it.")
     AUTH = Wording(
         label="`auth apply`",
-        meaning="Follow [Authentication](clients.md#authentication), which ends with `imagegen auth"
+        meaning="Follow [Authentication](authentication.md), which ends with `imagegen auth"
         " apply SPEC --ssh`.",
     )
     NEW_SEED = Wording(

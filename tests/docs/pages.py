@@ -22,7 +22,7 @@ GENERATED: Mapping[str, Callable[[], str]] = {
     "docs/cli.md": write_cli_reference,
     "docs/spec.md": format_spec_reference,
     "docs/seeds.md": partial(insert_bootcmd, ROOT / "docs/seeds.md"),
-    "docs/concepts.md": partial(insert_user_data, ROOT / "docs/concepts.md"),
+    "docs/first-boot.md": partial(insert_user_data, ROOT / "docs/first-boot.md"),
     "docs/troubleshooting.md": partial(insert_findings, ROOT / "docs/troubleshooting.md"),
     "cloud_init_templates/README.md": partial(insert_variables, TEMPLATES / "README.md"),
 }

@@ -1,4 +1,4 @@
-"""Extend a spec as "A running cluster" in docs/production.md describes."""
+"""Extend a spec as docs/running-cluster.md describes."""
 
 import re
 
@@ -9,7 +9,7 @@ from tests.docs.pages import list_blocks, list_inline_code, read_section
 
 def extend_spec(spec: dict, example: dict) -> dict:
     """Return the spec with what it lacks of the example's settings that the page names."""
-    section = read_section("production", "Extend the spec")
+    section = read_section("running-cluster", "Extend the spec")
     keys = list_inline_code(re.search(r"what your spec lacks of (.*?)\. ", section)[1])
     applies = {
         "machines that exist": "existing" in spec.get("targets", ()),
@@ -20,8 +20,8 @@ def extend_spec(spec: dict, example: dict) -> dict:
             keys = [key for key in keys if key not in list_inline_code(left_out)]
     spec = _add_missing(spec, {key: example[key] for key in keys})
     if spec.get("authentication") and "backup" in spec:
-        assert "backups.md#with-authentication" in section
-        addition = dict(list_blocks(read_section("backups", "With authentication")))["yaml"]
+        assert "backup-storage.md#with-authentication" in section
+        addition = dict(list_blocks(read_section("backup-storage", "With authentication")))["yaml"]
         spec = _add_missing(spec, yaml.safe_load(addition))
     return spec
 

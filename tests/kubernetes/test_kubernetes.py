@@ -125,8 +125,8 @@ def test_replacement_of_the_ca(kubernetes):
 
 def test_restored_snapshot(kubernetes):
     """The watch drops the objects that the restore has removed, and reports all later ones."""
-    [restore] = (
-        ("$", line) for line in list_shell_lines(read_section("restore", "Running machines"))
+    restore, *_ = (
+        ("$", line) for line in list_shell_lines(read_section("restore", "Restore the data"))
     )
     save = ("$", "imagegen snapshot save cluster.yaml demo.db")
     process = kubernetes.machines["cp-1"].api_server
@@ -188,7 +188,7 @@ def test_restore_without_a_raised_revision(kubernetes):
 
 @pytest.mark.full
 def test_authentication(kubernetes):
-    """Follow docs/clients.md."""
+    """Follow docs/authentication.md."""
     clients = [{"name": "kube-apiserver", "for": "kube-apiserver"}, {"name": "stolen"}]
     kubernetes.edit_spec(authentication=True, clients=clients)
     with kubernetes.losing_nothing():

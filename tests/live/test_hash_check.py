@@ -69,7 +69,7 @@ def test_a_large_database_is_hashed_only_on_request(cluster: Simulated) -> None:
 
 def test_the_page_has_the_size() -> None:
     text = f"{HASHED_SIZE // 1024**2} MiB"
-    assert text in read_section("monitoring", "Compare the data")
+    assert text in read_section("monitoring-details", "Compare the data")
 
 
 def test_a_difference_is_found_without_hashes(cluster: Simulated) -> None:

@@ -1,4 +1,4 @@
-"""The kinds of findings stand in one place."""
+"""The kinds of findings are declared in one place."""
 
 import re
 

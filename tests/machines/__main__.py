@@ -39,6 +39,7 @@ from .edits.settings import SETTING_EDITS
 from .edits.storage import STORAGE_EDITS
 from .edits.timers import TIMER_EDITS
 from .events import EVENT_SCENARIOS
+from .guide import guide
 from .half_broken.scenarios import HALF_BROKEN
 from .kept_programs import KEPT_PROGRAMS
 from .later_seeds import LATER_SEEDS
@@ -81,7 +82,7 @@ WITH_OWN_GUEST = (
     | DETACHED_SEEDS
     | WITHDRAWN_SEEDS
     | DISK_ORDERS
-    | {"text-programs": text_programs}
+    | {"guide": guide, "text-programs": text_programs}
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 

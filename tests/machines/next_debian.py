@@ -1,6 +1,6 @@
 """Upgrade a member to the next Debian release and then its etcd, while the others are running.
 
-The steps are those of docs/etcd-versions.md.
+The steps are those of docs/install-etcd.md.
 """
 
 import json

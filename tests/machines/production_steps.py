@@ -20,7 +20,7 @@ from .install import pin_files, serve_folder
 from .production_site import ADDRESSES, S3, STEPS, ProductionSite
 from .workstation import Workstation
 
-NIGHTLY_CHECK = tuple(list_shell_lines(read_section("maintenance", "A nightly check")))
+NIGHTLY_CHECK = tuple(list_shell_lines(read_section("automation", "A nightly check")))
 NEW_SECRET = "another+secret"
 
 

@@ -29,14 +29,12 @@ from .workstation import Workstation
 DATABASE_PORT, UNLISTED_PORT = 5432, 8080
 #: The members' network, without the workstation's address.
 MEMBERS = "10.240.0.8/29"
-OPEN_TUNNEL, USE_TUNNEL, CLOSE_TUNNEL = list_shell_lines(
-    read_section("maintenance", "etcdctl through SSH")
-)
+OPEN_TUNNEL, USE_TUNNEL, CLOSE_TUNNEL = list_shell_lines(read_section("ssh", "etcdctl through SSH"))
 
 
 def _list_steps(heading: str) -> list[list[str]]:
     """Return the inline code of each numbered step in a section of the page."""
-    steps = re.findall(r"(?m)^\d\. (.*)", read_section("production", heading))
+    steps = re.findall(r"(?m)^\d\. (.*)", read_section("running-cluster", heading))
     return [list_inline_code(step.replace("SPEC", "cluster.yaml")) for step in steps]
 
 
@@ -101,7 +99,7 @@ def _apply_spec(person: Workstation) -> None:
 
 
 def _add_firewall(site: ProductionSite, person: Workstation, name: str, base: dict) -> None:
-    machine, section = site.machines[name], read_section("production", "Add the firewall")
+    machine, section = site.machines[name], read_section("running-cluster", "Add the firewall")
     list_ports, _, list_rules = list_inline_code("\n".join(re.findall(r"(?m)^\* .*", section)))
     require(f":{DATABASE_PORT} " in machine.sh(list_ports), "the service is not listed")
     require("-A " not in machine.sh(list_rules), "the machine has a firewall")
@@ -129,7 +127,7 @@ def _run_through_tunnel(person: Workstation, arguments: str) -> str:
 
 def _get_prefix_back(person: Workstation) -> None:
     _run_through_tunnel(person, "del --prefix /app/")
-    recipe = read_section("restore", "Get a prefix back")
+    recipe = read_section("other-restores", "Get a prefix back")
     (person.folder / "put-back.py").write_text(dict(list_blocks(recipe))["python"])
     backups = person.type("imagegen backup list cluster.yaml")
     [backup] = re.findall(r"(?m)^([0-9a-f]{8}) ", backups)

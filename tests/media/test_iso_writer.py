@@ -221,7 +221,7 @@ def test_each_size_is_right_in_both_byte_orders() -> None:
 
 
 def test_the_manual_has_the_largest_size_of_a_snapshot_on_a_disk():
-    assert f"{iso_writer.DISC_LIMIT / 2**20:g} MiB" in (ROOT / "docs/restore.md").read_text()
+    assert f"{iso_writer.DISC_LIMIT / 2**20:g} MiB" in (ROOT / "docs/other-restores.md").read_text()
     assert iso_writer.DISC_LIMIT < SIZE_LIMIT  # each image is read back
 
 

@@ -318,7 +318,7 @@ def test_alerts_for_silent_members_name_both_causes(monitoring):
 
 def test_the_manual_has_each_alert(monitoring):
     documented = re.findall(
-        r"^\| `(Etcd\w+)`", (ROOT / "docs/monitoring.md").read_text(), re.MULTILINE
+        r"^\| `(Etcd\w+)`", (ROOT / "docs/monitoring-details.md").read_text(), re.MULTILINE
     )
     assert set(documented) == {alert["alert"] for alert in list_alerts(monitoring)}
 

@@ -234,7 +234,9 @@ def test_machines_stay_after_a_restore_with_the_command_of_the_page(folder, terr
     terraform.apply()
     edit(folder / "cluster.yaml", "name: demo-2,", "name: demo-2, generation: 2,")
     warning = build(folder, "--replace-machines").err
-    [command] = re.findall(r"`terraform (state .*?)`", (ROOT / "docs/restore.md").read_text())
+    [command] = re.findall(
+        r"`terraform (state .*?)`", (ROOT / "docs/other-restores.md").read_text()
+    )
     assert command in warning
     terraform.run(*command.split())
     assert apply_to_machines(terraform) == {}

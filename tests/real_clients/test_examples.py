@@ -1,4 +1,4 @@
-"""Run the examples of docs/clients.md, and give imagegen's certificates to Java."""
+"""Run the examples of docs/client-examples.md, and give imagegen's certificates to Java."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ def run_beside_files(cluster, *command: str) -> str:
 
 
 def list_curl_lines() -> list[str]:
-    return list(list_shell_lines(read_section("clients", "curl")))
+    return list(list_shell_lines(read_section("client-examples", "curl")))
 
 
 @pytest.mark.parametrize("version", MAIN_VERSIONS)
 def test_each_example_writes_and_reads(version, tmp_path):
     commands = [("sh", "-ec", "\n".join(list_curl_lines()))]
     for name, (interpreter, file) in READERS.items():
-        [(_, source)] = list_blocks(read_section("clients", name.capitalize()))
+        [(_, source)] = list_blocks(read_section("client-examples", name.capitalize()))
         (tmp_path / file).write_text(source)
         commands.append((require_program(interpreter), str(tmp_path / file)))
     with formed(format_spec() + "clients: [{name: app}]\n", version, tmp_path) as cluster:
@@ -48,7 +48,7 @@ def test_each_example_writes_and_reads(version, tmp_path):
 
 def test_the_gateway_accepts_a_login(tmp_path):
     spec = f"{format_spec()}authentication: true\n{WITH_PASSWORD}"
-    lines = (*list_curl_lines()[:2], *list_shell_lines(read_section("clients", "Passwords")))
+    lines = (*list_curl_lines()[:2], *list_shell_lines(read_section("authentication", "Passwords")))
     with formed(spec, MAIN_VERSIONS[-1], tmp_path) as cluster:
         cluster.imagegen("auth", "apply")
         cluster.etcdctl("put", "/app/greeting", "hello")

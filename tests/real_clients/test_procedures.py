@@ -49,7 +49,7 @@ def restart_named(site: Site, advice: str, output: str) -> None:
 
 
 def enable_authentication(site: Site) -> None:
-    """Take the seven steps of docs/clients.md. Two of the clients get a password."""
+    """Take the seven steps of docs/authentication.md. Two of the clients get a password."""
     with_password = ("java", "node")
     with site.edit_spec() as spec:
         spec["authentication"] = True

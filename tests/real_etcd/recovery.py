@@ -27,7 +27,9 @@ from tests.helpers.programs import PYTHON
 SECTIONS = dict(
     section.split("\n", 1) for section in (ROOT / "docs/recovery.md").read_text().split("\n## ")[1:]
 )
-SECTIONS["Restore a snapshot"] = read_section("restore", "New machines")
+del SECTIONS["Before you replace a machine"]  # it has no commands
+SECTIONS["One machine is lost"] = read_section("maintenance", "Replace a lost machine")
+SECTIONS["Restore a snapshot"] = read_section("other-restores", "New machines")
 #: Seconds for a step that takes a few on an idle machine.
 PATIENCE = 300
 

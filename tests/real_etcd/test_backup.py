@@ -241,8 +241,8 @@ def test_running_members_get_and_lose_backups(tmp_path: Path) -> None:
 
 
 def test_no_secret_of_a_stolen_seed_works_after_the_steps_of_the_page(tmp_path: Path) -> None:
-    keys = read_section("certificates", "2. Replace and revoke the member's keys")
-    client = read_section("certificates", "3. Replace the secrets for backups")
+    keys = read_section("certificate-repair", "2. Replace and revoke the member's keys")
+    client = read_section("certificate-repair", "3. Replace the secrets for backups")
     backups = read_section("lost-workstation", "6. Replace the backups' secrets")
     backup = BACKUP.replace("REPOSITORY", SERVER)
     with running(f"clients: [{{name: backup}}]\n{backup}  client: backup\n", tmp_path) as cluster:

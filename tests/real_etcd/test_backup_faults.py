@@ -132,7 +132,7 @@ def test_a_backup_on_demand_and_its_age(storage: Storage) -> None:
 
 
 def test_one_key_comes_back_as_the_page_describes(storage: Storage) -> None:
-    commands = list(list_shell_lines(read_section("restore", "Get one key back")))
+    commands = list(list_shell_lines(read_section("other-restores", "Get one key back")))
     newest = list_backup_ids(storage.cluster)[-1]
     storage.cluster.etcdctl("del", "/app/setting")
     imagegen(storage.cluster, *commands[0].replace("ID", newest).split()[1:])
@@ -164,7 +164,7 @@ def test_a_damaged_repository_is_reported_and_repaired(storage: Storage) -> None
         assert "last_success_timestamp_seconds" not in metrics
     assert before == set(storage.list_ids())
 
-    # The repair in docs/backups.md.
+    # The repair in docs/backup-storage.md.
     assert pack.name[:8] in read_log(others[0])
     pack.unlink()
     subprocess.run(storage.restic("rebuild-index"), check=True, capture_output=True)

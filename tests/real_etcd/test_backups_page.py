@@ -1,4 +1,4 @@
-"""Follow docs/backups.md as typed, with members that run systemd, restic and an S3 server.
+"""Follow the pages on backups as typed, with members that run systemd, restic and an S3 server.
 
 Only the address of the repository differs from the page.
 """
@@ -27,7 +27,8 @@ from .typist import Typist
 pytestmark = pytest.mark.etcd
 
 SERVER = "192.0.2.1:7070"
-PAGE = read(Path("docs/backups.md")).replace("https://s3.example.org", f"http://{SERVER}")
+_PAGES = (Path("docs/backups.md"), Path("docs/backup-storage.md"))
+PAGE = "".join(map(read, _PAGES)).replace("https://s3.example.org", f"http://{SERVER}")
 PROGRAMS = {"restic": "restic-0.18"} | {
     name: f"{name}-{NEWEST_3_5}" for name in ("etcd", "etcdctl", "etcdutl")
 }
@@ -73,7 +74,7 @@ def test_the_page(tmp_path: Path) -> None:
         assert b"/app/setting" in (tmp_path / "demo.db").read_bytes()
 
         cluster.etcdctl("del", "/app/setting")
-        typist.follow(read_section("restore", "Get one key back").replace(*choice))
+        typist.follow(read_section("other-restores", "Get one key back").replace(*choice))
         assert cluster.etcdctl("get", "/app/setting", "--print-value-only") == "kept"
 
         typist.type("imagegen backup now cluster.yaml --ssh")

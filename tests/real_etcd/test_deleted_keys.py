@@ -1,4 +1,4 @@
-"""Delete keys between two backups, and get them back as docs/restore.md describes."""
+"""Delete keys between two backups, and get them back as docs/other-restores.md describes."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def test_a_prefix_comes_back(minor, is_from_timer, authentication, releases, tmp
         typist.type("imagegen backup now --ssh")
 
         _, needed, too_late = list_backup_ids(cluster)
-        recipe = read_section("restore", "Get a prefix back")
+        recipe = read_section("other-restores", "Get a prefix back")
         recipe = recipe.replace("out/demo", "out/small")
         (tmp_path / "put-back.py").write_text(dict(list_blocks(recipe))["python"])
         with cluster.written_to():

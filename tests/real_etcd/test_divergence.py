@@ -31,7 +31,7 @@ GOOD, WRONG = "the-good-value", "the-evil-value"
 AT_START = {"ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true"}
 # Without the field's name, this would also match "stopped serving peer traffic".
 SERVES_PEERS = '"msg":"serving peer traffic"'
-RECIPE = read_section("monitoring", "Let etcd compare the data")
+RECIPE = read_section("monitoring-details", "Let etcd compare the data")
 FOR_3_5, FOR_NEWER = (
     yaml.safe_load(text)["etcd"] for kind, text in list_blocks(RECIPE) if kind == "yaml"
 )

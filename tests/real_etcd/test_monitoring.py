@@ -191,7 +191,7 @@ def cause_faults_of_timers(cluster: NamespaceCluster, server: Prometheus, folder
 
 def report_client_file(machine: Member, certificate: Path) -> None:
     """Run the commands that the manual gives to a client's machine."""
-    page = (ROOT / "docs/monitoring.md").read_text()
+    page = (ROOT / "docs/monitoring-details.md").read_text()
     [script] = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
     script = script.replace("/etc/app/app.pem", str(certificate)).replace("demo", "small")
     done = machine.run("sh", "-ec", script)

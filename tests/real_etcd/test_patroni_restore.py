@@ -1,4 +1,4 @@
-"""Follow "Patroni" in docs/restore.md with real Patroni and PostgreSQL."""
+"""Follow "Patroni" in docs/other-restores.md with real Patroni and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.real_etcd.specs import spec_with
 
 pytestmark = [pytest.mark.etcd, pytest.mark.full]
 
-SECTION = read_section("restore", "Patroni")
+SECTION = read_section("other-restores", "Patroni")
 COMMANDS = re.findall(r"^ *(\$|primary#|replica#) (.*)", SECTION, re.MULTILINE)
 
 

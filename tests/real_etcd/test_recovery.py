@@ -47,13 +47,12 @@ def test_every_section_has_a_test():
 
 @on_main_versions
 def test_one_machine_is_lost(etcd, tmp_path):
-    [replace] = list_commands("One machine is lost")
+    [replace] = (line for line in list_commands("One machine is lost") if " replace " in line)
     with open_recovery(etcd, tmp_path) as recovery, recovery.cluster.written_to():
         recovery.cluster["demo-2"].kill()
         output = recovery.replace(replace, "demo-2")
-        assert output.index("snapshot rescue cluster.yaml FILE --from demo-2") < output.index(
-            "removed"
-        )
+        rescue = "snapshot rescue cluster.yaml --ssh FILE --from demo-2"
+        assert output.index(rescue) < output.index("removed")
         recovery.wait_until_healthy()
 
 

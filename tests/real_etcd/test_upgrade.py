@@ -309,7 +309,8 @@ def test_the_documented_steps_work(releases, tmp_path):
     """Run every command of the manual in its order, and change the spec as described."""
     archive, new = releases("3.6")
     # The page's example may be a newer patch release than the tests build.
-    page = re.sub(r"etcd-v3\.6\.\d+", f"etcd-v{new}", read_section("etcd-versions", "Upgrade"))
+    steps = read_section("by-hand", "Upgrade etcd") + read_section("stopped-changes", "Downgrade")
+    page = re.sub(r"etcd-v3\.6\.\d+", f"etcd-v{new}", steps)
     commands = re.findall(r"^(first#|each#|\$) (\S+) (.*)$", page, re.MULTILINE)
     assert {program for _, program, _ in commands} == {"imagegen", "sh", "etcdctl"}
     with running(tmp_path, releases, "3.5.35") as upgrades:

@@ -8,13 +8,16 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from imagegen.cli.manual import find_pages
 from imagegen.documents.released_templates import DIGESTS_FILE, compute_digest
 from tests.conftest import ROOT
+from tests.docs.pages import list_anchors
 from tests.helpers.git import export, git
 from tests.releases.files import (
     COMMITS,
     COMPATIBILITY,
     FIXTURES,
+    SECTIONS,
     TABLE,
     read_templates,
     read_tree,
@@ -55,6 +58,16 @@ def record_files(version: str, commit: str) -> None:
             run_quietly(sys.executable, script, source, result)
         for script, result in results.items():
             store_release(script.parent / version, read_tree(result))
+        add_sections(source)
+
+
+def add_sections(source: Path) -> None:
+    sections = json.loads(SECTIONS.read_text())
+    for name, path in find_pages().items():
+        if (source / path).exists():
+            anchors = list_anchors((source / path).read_text(encoding="utf-8"))
+            sections[name] = " ".join(sorted({*anchors, *sections.get(name, "").split()}))
+    SECTIONS.write_text(json.dumps(sections, indent=1, sort_keys=True) + "\n")
 
 
 def add_template_digests(version: str) -> None:

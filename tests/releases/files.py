@@ -15,6 +15,8 @@ TABLE = Path(__file__).with_name("commits.json")
 #: The commit of each version, the oldest first.
 COMMITS: dict[str, str] = json.loads(TABLE.read_text())
 FIXTURES, COMPATIBILITY = TABLE.parents[1] / "fixtures", TABLE.parents[1] / "compatibility"
+#: The anchors that each page of the manual has had in any release, separated by blanks.
+SECTIONS = TABLE.with_name("sections.json")
 _REPEATED = "repeated.json"
 
 

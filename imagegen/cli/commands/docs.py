@@ -56,12 +56,12 @@ def docs(
 
 
 def _print_contents(width: int) -> None:
-    name_width = max(map(len, manual.find_pages()))
-    for heading, pages in manual.list_contents():
+    for heading, entries in manual.list_contents():
         print(f"{heading}:")
-        for name, subject in pages:
+        name_width = max(len(name) for name, _ in entries)
+        for name, subject in entries:
             start = f"  {name:{name_width}}  "
-            print(wrap(subject, width, " " * len(start), start))
+            print(wrap(subject, max(width, len(start) + _NARROWEST // 2), " " * len(start), start))
         print()
     print(_USAGE)
 

@@ -63,7 +63,7 @@ def _find_unknown_cluster(expected: ExpectedCluster, states: Mapping[str, Member
         f"the members have the data of different clusters: {', '.join(map(format_id, counts))}",
         where=expected.cluster.name,
         hint="Start the machines that are off, and run this command again. If a restore was"
-        " interrupted, see `imagegen docs restore an-unknown-cluster`",
+        " interrupted, see `imagegen docs other-restores an-unknown-cluster`",
     )
 
 
@@ -98,7 +98,8 @@ def _describe_restored_cluster(
     raise ImagegenError(
         f"the members' settings do not show how cluster {format_id(cluster_id)} was bootstrapped",
         where=expected.cluster.name,
-        hint="Move its data to a new cluster: see `imagegen docs restore an-unknown-cluster`",
+        hint="Move its data to a new cluster: see `imagegen docs other-restores"
+        " an-unknown-cluster`",
     )
 
 

@@ -340,7 +340,7 @@ def _list_shared_secrets(spec: Spec) -> Iterator[Problem]:
         spec.cluster,
         "clients do not check a member's certificate for revocation",
         "If the member's keys were stolen, also replace the CAs and its SSH host key: see `imagegen"
-        " docs certificates a-stolen-machine-or-seed`",
+        " docs certificate-repair a-stolen-machine-or-seed`",
     )
     if spec.authentication:
         remedy = "run `imagegen certs renew SPEC --new-keys`, if you have not already done so"

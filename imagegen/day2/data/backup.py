@@ -26,8 +26,9 @@ CLOCK_TOLERANCE = timedelta(minutes=5)  # the same value as on the members
 #: Seconds that `imagegen status` waits for the repository.
 STATUS_TIMEOUT = 15
 _REPAIR = (
-    "If the repository is damaged, see `imagegen docs backups a-damaged-or-lost-repository`. To try"
-    " another backup, choose it from `imagegen backup list SPEC`, and pass it with --id ID"
+    "If the repository is damaged, see `imagegen docs backup-storage"
+    " a-damaged-or-lost-repository`. To try another backup, choose it from `imagegen backup list"
+    " SPEC`, and pass it with --id ID"
 )
 
 

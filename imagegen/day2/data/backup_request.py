@@ -19,7 +19,7 @@ _THIS_COMMAND = "run: imagegen backup now SPEC --ssh"
 _DENIED = "etcdserver: permission denied"
 _GRANT_ROLE = (
     "etcd's authentication is enabled, so the user of `backup.client` needs the role root. To"
-    " create that user, run `imagegen auth apply SPEC --ssh`. See `imagegen docs backups"
+    " create that user, run `imagegen auth apply SPEC --ssh`. See `imagegen docs backup-storage"
     " with-authentication`"
 )
 

@@ -191,7 +191,8 @@ def _check_members(session: Session) -> None:
         raise ImagegenError(
             "imagegen does not modify old (adopted) members, so it cannot replace their data",
             where=", ".join(adopted),
-            hint="Restore the snapshot onto new machines: see `imagegen docs restore new-machines`",
+            hint="Restore the snapshot onto new machines: see `imagegen docs other-restores"
+            " new-machines`",
         )
     if planned := sorted(session.cluster.identity.planned):
         hint = "remove it from the spec, and add it after the restore"

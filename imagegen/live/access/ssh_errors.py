@@ -23,7 +23,7 @@ _CHANGE_USER = (
 _ADD_KEY = "If the member lacks your key, see `imagegen docs lost-workstation`"
 _TYPE_PASSWORD = (
     "Run this command on a terminal, where it asks for the password, or allow {user} to run sudo"  # noqa: S105
-    ' without a password. See also "By hand" in `imagegen docs maintenance`'
+    " without a password. See also `imagegen docs by-hand`"
 )
 _ALLOW_SUDO = "Allow {user} to run sudo, or change ssh.user in the spec"
 _TRY_LOGIN = "Check that `{login}` works"

@@ -15,7 +15,7 @@ from imagegen.on_member.common.hazards import DIRECTORIES, find_hazards, suggest
 from imagegen.store.received import Item
 
 #: For the cases in which it is unknown which directory has the newest data.
-CHANGED_DIRECTORY = "see `imagegen docs maintenance a-changed-data-directory`"
+CHANGED_DIRECTORY = "see `imagegen docs stopped-changes a-changed-data-directory`"
 _DATA = "ETCD_DATA_DIR"
 
 

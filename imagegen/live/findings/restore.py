@@ -52,7 +52,7 @@ def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
             f"To abandon the restore and keep the current data, run `imagegen store use {number} "
             f"SPEC`. To continue the restore: {run.task}"
         )
-    way_back = "To return to the earlier data, see `imagegen docs restore go-back`."
+    way_back = "To return to the earlier data, see `imagegen docs other-restores go-back`."
     replacements = (suggest_replacing_unrestored(context.view, name) for name in run.remaining)
     return message, " ".join((way_back, *filter(None, replacements), hint))
 

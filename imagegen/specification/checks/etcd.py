@@ -114,7 +114,7 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
             ("authentication",),
             f"etcd {version} has known authentication bypasses",
             f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older versions, so install an"
-            " upstream release instead; see `imagegen docs etcd-versions use-a-release`",
+            " upstream release instead; see `imagegen docs install-etcd use-a-release`",
         )
     section = draft.get(BackupSpec, "backup")
     clients = [client for _, client in draft.iterate(Client, "clients", int)]

@@ -24,7 +24,7 @@ def check_layout(draft: Draft) -> Iterator[SettingProblem]:
         return
     hint = (
         "for a new cluster, use layout lab or separate. For a running one, see `imagegen docs"
-        " certificates leave-layout-shared`"
+        " authorities leave-layout-shared`"
     )
     severity = Severity.WARNING
     if not pki.allow_shared_key:

@@ -1,6 +1,8 @@
 """``imagegen docs`` lists, prints and searches the manual."""
 
+import json
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -10,10 +12,12 @@ from imagegen.cli import manual
 from imagegen.cli.command_list import COMMANDS
 from imagegen.cli.display.plain_text import format_table
 from imagegen.cli.entry import app
+from imagegen.cli.former_names import FORMER_PAGES, MOVED_SECTIONS
 from tests.conftest import ROOT
 from tests.docs.pages import list_anchors, list_shell_lines
 from tests.helpers.command import Run, run_on_terminal
 from tests.helpers.quotations import not_prose
+from tests.releases.files import SECTIONS
 
 every_page = pytest.mark.parametrize("name", manual.find_pages())
 
@@ -29,10 +33,15 @@ def read_source(name: str) -> str:
 
 
 def test_every_page_is_listed_in_a_group() -> None:
-    printed = print_docs()
-    assert printed.startswith("Start:\n  getting-started ")
-    listed = re.findall(r"^  (\S+)", printed, re.MULTILINE)
+    listed = re.findall(r"^  (\S+)", print_docs().partition("\nGuide:\n")[2], re.MULTILINE)
     assert sorted(listed) == sorted(manual.find_pages()), "add the page to docs/README.md"
+
+
+def test_the_contents_begin_with_the_tasks() -> None:
+    heading, *lines = print_docs().partition("\n\n")[0].splitlines()
+    assert (heading, len(lines)) == ("Tasks:", 12)
+    for line in lines:
+        assert "\n$ imagegen " in re.sub("\n +", "\n", print_docs(*line.split("  ")[1].split()))
 
 
 @pytest.mark.parametrize(
@@ -43,7 +52,7 @@ def test_every_page_is_listed_in_a_group() -> None:
         ("benchmarks", "make bench"),
         ("change-settings", "imagegen diff"),
         ("existing-vms", "member install"),
-        ("health", "--compare-data"),
+        ("health compare-the-data", "--compare-data"),
         ("lab", "lose-majority"),
         ("members", "member replace"),
         ("offline", "make airgap"),
@@ -53,6 +62,7 @@ def test_every_page_is_listed_in_a_group() -> None:
         ("scripts with-ssh", "jump host"),
         ("sizing disk", "IOPS"),
         ("upgrades downgrade", "downgrade enable"),
+        ("changelog 0110-not-yet-released", "0.11.0"),
         ("user-data", "#cloud-config"),
     ],
 )
@@ -60,10 +70,25 @@ def test_the_name_of_a_former_page_leads_to_its_text(arguments: str, text: str) 
     assert text in print_docs(*arguments.split())
 
 
-@pytest.mark.parametrize(("page", "section"), manual.MOVED_SECTIONS)
-def test_a_section_that_has_moved_is_found(page: str, section: str) -> None:
-    new_page, anchor = manual.MOVED_SECTIONS[page, section]
-    assert print_docs(page, section) == print_docs(new_page, *filter(None, [anchor]))
+@pytest.fixture
+def _cache_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manual, "load_page", cache(manual.load_page))
+
+
+@pytest.mark.usefixtures("_cache_pages")
+def test_each_section_of_a_released_manual_is_found() -> None:
+    for page, anchors in json.loads(SECTIONS.read_text()).items():
+        for anchor in anchors.split():
+            assert manual.find_sections(page, anchor)[1]
+
+
+@pytest.mark.usefixtures("_cache_pages")
+def test_a_former_name_leads_to_its_place_and_does_not_hide_a_section() -> None:
+    for (page, anchor), (new_page, new_anchor) in MOVED_SECTIONS.items():
+        found, [first, *_] = manual.find_sections(page, anchor)
+        assert (found.name, first.anchor) == (new_page, new_anchor or found.sections[0].anchor)
+        assert page in FORMER_PAGES or anchor not in list_anchors(read_source(page))
+    assert not FORMER_PAGES.keys() & manual.find_pages().keys()
 
 
 def test_only_a_long_page_uses_the_pager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -111,8 +136,10 @@ def test_sections_have_the_anchors_of_links(name: str) -> None:
 
 
 def test_links_become_commands() -> None:
-    assert not_prose("(`imagegen docs certificates renew`)") in print_docs("recovery")
-    assert "(`imagegen docs examples/release.yaml`)" in print_docs("etcd-versions")
+    assert not_prose("(`imagegen docs certificates renew`)") in print_docs(
+        "production", columns=100
+    )
+    assert "(`imagegen docs examples/release.yaml`)" in print_docs("install-etcd")
 
 
 def test_links_within_a_page_are_commands_only_if_their_section_is_not_printed() -> None:

@@ -205,7 +205,7 @@ def test_a_cluster_for_patroni_gets_a_warning_first(cluster, sign):
         edit(cluster.path, "{name: app}", "{name: app}, {name: patroni}")
     else:
         (cluster.folder / "saved.db").write_bytes(make_snapshot("/service/db/initialize"))
-    assert "imagegen docs restore patroni" in refuse(cluster)
+    assert "imagegen docs other-restores patroni" in refuse(cluster)
     build = ("build", "cluster.yaml", "--from-snapshot", "saved.db", "--new-cluster", "--offline")
     assert "Stop Patroni first" in cluster.imagegen(*build, "--force", "--dry-run")
 

@@ -35,7 +35,7 @@ def test_the_manual_replaces_a_supplied_ca(tmp_path):
     cluster.imagegen("build", "cluster.yaml", "--refresh")
     shutil.rmtree(cluster.output / "members")
     first = handed_out = read_pki(cluster).clients["app"]
-    steps = re.split(r"(?m)^\d\. ", read_section("certificates", "Replace your own CA"))[1:]
+    steps = re.split(r"(?m)^\d\. ", read_section("authorities", "Replace your own CA"))[1:]
     for step, authorities in zip(steps, ((old, new), (new, old), (new,)), strict=True):
         write_ca(tmp_path, *authorities)
         for _imagegen, *arguments in map(shlex.split, list_shell_lines(step)):
@@ -53,4 +53,4 @@ def test_the_manual_replaces_a_supplied_ca(tmp_path):
 def test_the_revocation_of_a_member_points_to_the_remaining_steps(simulated):
     simulated.imagegen("certs", "renew", "cluster.yaml", "--member", "b", "--new-keys", *SSH)
     output = simulated.imagegen("certs", "revoke", "cluster.yaml", "--member", "b", *SSH)
-    assert "certificates a-stolen-machine-or-seed" in " ".join(output.split())
+    assert "certificate-repair a-stolen-machine-or-seed" in " ".join(output.split())

@@ -7,7 +7,7 @@ from tests.docs.pages import list_shell_lines, read_section
 from .company import Company
 from .operator import APPLY, RENEW, Operator
 
-_OWN_CA = list(list_shell_lines(read_section("certificates", "Replace your own CA")))
+_OWN_CA = list(list_shell_lines(read_section("authorities", "Replace your own CA")))
 _OWN_CA_STEPS = {1: _OWN_CA[:2], 2: _OWN_CA[2:5], 3: _OWN_CA[5:]}
 
 

@@ -147,14 +147,14 @@ def _build_from_survivor(operator, _, match):
     assert "(restore.md)" in read_section(match[2], match[1])
     for server in operator.etcd.servers:
         operator.etcd.stop(server.name)
-    lines = list_shell_lines(read_section("restore", "New machines"))
+    lines = list_shell_lines(read_section("other-restores", "New machines"))
     [build] = (line for line in lines if line.startswith("imagegen build"))
     _run(operator, re.sub(r"\S+\.db", "FILE", build.removeprefix("imagegen ")))
 
 
-@_step(r"`imagegen docs certificates a-member-with-an-old-crl`")
+@_step(r"`imagegen docs certificate-repair a-member-with-an-old-crl`")
 def _revoke_again(operator, *_):
-    section = read_section("certificates", "A member with an old CRL")
+    section = read_section("certificate-repair", "A member with an old CRL")
     command = list_inline_code(section.partition("Without SSH")[2])[0].removeprefix("imagegen ")
     serial = min(Store(operator.cluster.pki, "life").load_existing().pki.revoked)
     _run(operator, fill_in(command.replace("NUMBER", f"{serial:x}")))

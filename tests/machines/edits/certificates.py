@@ -38,7 +38,7 @@ def leave_shared(testbed: Testbed) -> str:
             own.let_imagegen_sign()
             require("'kubernetes'" in cluster.refuse(RENEW), "the hint lacks the common name")
             own.issue_each("kubernetes")
-            steps = read_section("certificates", "Leave layout shared")
+            steps = read_section("authorities", "Leave layout shared")
             _type_commands(cluster, list_shell_lines(steps))
             keys = cluster.read_everywhere("sha256sum /etc/etcd/kubernetes-key.pem")
             require(len({*keys}) == 3, "the members still share a key")
@@ -69,7 +69,7 @@ def other_names(testbed: Testbed) -> str:
 
 def same_ca_name(testbed: Testbed) -> str:
     """Revoke a client, and replace the operator's CA by one with the same name."""
-    steps = list(list_shell_lines(read_section("certificates", "Replace your own CA")))
+    steps = list(list_shell_lines(read_section("authorities", "Replace your own CA")))
     with EditedCluster(testbed, clients=[{"name": "app"}]) as cluster:
         OwnCertificates(cluster.folder, cluster.spec).let_imagegen_sign()
         file, new_folder = cluster.folder / "ca.pem", cluster.folder / "new"

@@ -122,7 +122,7 @@ def save_snapshot(_: object, file: Path) -> str:
 
 def list_repairs(heading: str = "A damaged or lost repository") -> list[list[str]]:
     """Return restic's arguments in the manual's steps."""
-    section = read_section("backups", heading)
+    section = read_section("backup-storage", heading)
     return [words.split() for words in re.findall(r"-p restic-password (.*)\)", section)]
 
 

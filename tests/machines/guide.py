@@ -1,0 +1,229 @@
+"""Follow the twelve tasks of the guide as printed. Pass --cloud-image.
+
+The spec differs only in the NIC's name, and in the addresses of S3 and of etcd's releases.
+"""
+
+import re
+import shutil
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import yaml
+
+from tests.docs.guide import TASKS, Task
+from tests.docs.pages import list_blocks, list_inline_code
+from tests.harness.virtual import power_cut
+from tests.harness.virtual.container import INTERFACE
+from tests.harness.virtual.host import wait_for
+from tests.harness.virtual.testbed import Testbed
+from tests.helpers.releases import real_archive
+from tests.helpers.s3_server import CREDENTIALS, SECRET
+
+from .drill import require
+from .install import ARCHIVE, serve_folder
+from .production_site import S3, ProductionSite
+from .workstation import Workstation
+
+_RESTARTS = "systemctl show --property=InvocationID etcd"
+
+
+class Reader:
+    """Types the guide's commands, and takes its other steps."""
+
+    def __init__(self, site: ProductionSite) -> None:
+        self.site, self.person = site, Workstation(site.testbed, "reader")
+        self.spec_file = self.person.folder / "cluster.yaml"
+
+    def type(self, *commands: str) -> str:
+        output = self.person.type(*commands)
+        print(*(f"$ {command}" for command in commands), output, sep="\n", flush=True)
+        return output
+
+    def extend_spec(self, addition: Mapping[str, object]) -> None:
+        spec = yaml.safe_load(self.spec_file.read_text())
+        self.spec_file.write_text(yaml.safe_dump(spec | addition))
+
+    @property
+    def members(self) -> list[dict[str, str]]:
+        return yaml.safe_load(self.spec_file.read_text())["members"]
+
+    def set_members(self, members: list[dict[str, str]]) -> None:
+        self.extend_spec({"members": [member | {"interface": INTERFACE} for member in members]})
+
+    def is_done(self, task: Task) -> bool:
+        return all(self.person.try_typing(check).returncode == 0 for check in task.checks)
+
+    def finish(self, task: Task, *commands: str) -> None:
+        """Type a task's last commands. Its checks must fail before each of them."""
+        for command in commands:
+            require(not self.is_done(task), f"the checks pass before {command}")
+            self.type(command)
+
+    def boot_during(self, command: str, name: str) -> None:
+        """Create a member's machine while a command waits for it."""
+        seed = self.person.output / "members" / name
+        with ThreadPoolExecutor() as pool:
+            typed = pool.submit(self.type, command)
+            wait_for(lambda: typed.done() or (seed / "seed.iso").exists(), what=name, timeout=600)
+            if not typed.done():
+                self.site.boot(seed)
+            typed.result()
+
+    def read_everywhere(self, script: str) -> set[str]:
+        return {machine.sh(script) for machine in self.site.machines.values()}
+
+    def hand_out(self) -> None:
+        """Copy the client's three files to its program."""
+        self.person.type("mkdir -p ../app; cd out/demo/client; cp ca.pem app*.pem ../../../../app")
+
+    def ask_as_app(self, arguments: str) -> str:
+        """Return the output of etcdctl with the program's files, or nothing after a failure."""
+        files = "--cacert ca.pem --cert app.pem --key app-key.pem"
+        command = f"cd ../app; etcdctl --endpoints 10.240.0.11:2379 {files} {arguments}"
+        done = self.person.try_typing(command)
+        return "" if done.returncode else done.stdout
+
+
+def _read_yaml(task: Task) -> dict:
+    return yaml.safe_load(dict(list_blocks(task.text))["yaml"])
+
+
+def _create(reader: Reader, task: Task) -> None:
+    (keys := reader.person.home / ".ssh").mkdir()
+    (keys / "id_ed25519.pub").write_text(reader.person.public_key)
+    init, check, build, back_up, *after_boot = task.commands
+    reader.type(init)
+    reader.set_members(reader.members)
+    reader.type(check, build, back_up)
+    for member in reader.members:
+        reader.site.boot(reader.person.output / "members" / member["name"])
+    reader.type(*after_boot)
+
+
+def _check_health(reader: Reader, task: Task) -> None:
+    require(bool(re.search(r"(?m)^demo +healthy", reader.type(*task.commands))), "not healthy")
+
+
+def _change_setting(reader: Reader, task: Task) -> None:
+    reader.extend_spec(_read_yaml(task))
+    reader.finish(task, *task.commands)
+    require(reader.read_everywhere("grep -c =4294967296 /etc/default/etcd") == {"1\n"}, "no quota")
+
+
+def _add_client(reader: Reader, task: Task) -> None:
+    reader.extend_spec(_read_yaml(task))
+    reader.type(*task.commands)
+    reader.hand_out()
+    require(bool(reader.ask_as_app("put /app/setting on")), "the client cannot write")
+
+
+def _renew(reader: Reader, task: Task) -> None:
+    certificates, starts = map(reader.read_everywhere, ("cat /etc/etcd/server.pem", _RESTARTS))
+    old = (reader.person.output / "client/app.pem").read_text()
+    reader.type(*task.commands)
+    require((reader.person.output / "client/app.pem").read_text() != old, "app.pem is the same")
+    require(not certificates & reader.read_everywhere("cat /etc/etcd/server.pem"), "not renewed")
+    require(starts == reader.read_everywhere(_RESTARTS), "etcd has restarted")
+    reader.hand_out()
+
+
+def _revoke(reader: Reader, task: Task) -> None:
+    revoke, refresh, *rest = task.commands
+    reader.type(revoke, refresh)
+    require(not reader.ask_as_app("get /app/setting"), "the revoked certificate works")
+    reader.hand_out()
+    starts = reader.read_everywhere(_RESTARTS)
+    reader.type(*rest)
+    require(not starts & reader.read_everywhere(_RESTARTS), "a member has kept its connections")
+
+
+def _upgrade(reader: Reader, task: Task) -> None:
+    download, pin, *rest = task.commands
+    [version] = re.findall(r"/v([\d.]+)/", download)
+    with serve_folder(reader.site.testbed, "guide") as (served, url):
+        real_archive(served, version)
+        reader.type(re.sub(r"https://\S+/", f"{url}/", download))
+        section = yaml.safe_load(reader.type(f"{pin} 2>/dev/null"))
+        section["install"]["release"]["url"] = f"{url}/{ARCHIVE}"
+        reader.extend_spec(section)
+        reader.finish(task, *rest)
+    require(reader.person.type(task.checks[-1]).count(f" {version} ") >= 3, "an old etcd runs")
+
+
+def _reboot(reader: Reader, task: Task) -> None:
+    machines = reader.site.machines
+    machines["demo-2"].sh("touch /run/reboot-required")
+    reader.type(*task.commands)
+    boots = {name: machine.boots for name, machine in machines.items()}
+    require(boots == {"demo-1": 1, "demo-2": 2, "demo-3": 1}, f"{boots}")
+
+
+def _replace(reader: Reader, task: Task) -> None:
+    forget, replace, *rest = task.commands
+    reader.site.power_off("demo-2")
+    reader.finish(task, forget)
+    reader.boot_during(replace, "demo-2")
+    reader.type(*rest)
+
+
+def _add_member(reader: Reader, task: Task) -> None:
+    add, *rest = task.commands
+    [entry] = (yaml.safe_load(code) for code in list_inline_code(task.text) if code[0] == "{")
+    reader.set_members([*reader.members, entry])
+    reader.boot_during(add, entry["name"])
+    reader.type(*rest)
+
+
+def _set_up_backups(reader: Reader, task: Task) -> None:
+    create_secrets, *rest = task.commands
+    reader.type(create_secrets)
+    (reader.person.folder / "restic.env").write_text(CREDENTIALS)
+    shutil.copy(reader.site.storage / "server.pem", reader.person.folder / "s3-ca.pem")
+    section = _read_yaml(task)["backup"] | {"ca_file": "s3-ca.pem"}
+    section["repository"] = section["repository"].replace("s3.example.org", S3)
+    reader.extend_spec({"backup": section})
+    [proof] = (code for code in list_inline_code(task.text) if code.startswith("test restore"))
+    require(bool(re.search(proof.replace("...", ".*"), reader.type(*rest))), "no proven backup")
+
+
+def _restore(reader: Reader, task: Task) -> None:
+    require(bool(reader.ask_as_app("del /app/setting")), "the client cannot write")
+    list_backups, *rest = task.commands
+    *_, newest = re.findall(r"(?m)^[0-9a-f]{8,}", reader.type(list_backups))
+    reader.type(*(command.replace("--id ID", f"--id {newest}") for command in rest))
+    require("on" in reader.ask_as_app("get /app/setting").split(), "the key is still missing")
+
+
+_STEPS: dict[str, Callable[[Reader, Task], None]] = {
+    "Create a cluster": _create,
+    "Check its health": _check_health,
+    "Change a setting": _change_setting,
+    "Add a client": _add_client,
+    "Renew the certificates": _renew,
+    "Revoke a client": _revoke,
+    "Reboot for updates": _reboot,
+    "Replace a lost machine": _replace,
+    "Upgrade etcd": _upgrade,
+    "Set up backups": _set_up_backups,
+    "Restore a backup": _restore,
+    "Add a member": _add_member,
+}
+
+
+def guide(testbed: Testbed) -> str:
+    """Take each task, and the checks of its "You are done when"."""
+    require(_STEPS.keys() == TASKS.keys(), "the contents have other tasks")
+    with ExitStack() as resources:
+        site = ProductionSite(testbed, resources)
+        site.start_s3(SECRET)
+        reader = Reader(site)
+        for title, take_steps in _STEPS.items():
+            print(f"== {title}", flush=True)
+            take_steps(reader, TASKS[title])
+            reader.person.type(*TASKS[title].checks, "test ! -e out/demo/members")
+        if power_cut.is_requested():
+            urls = [f"https://{member['address']}:2379" for member in reader.members]
+            machines, store = [*site.machines.values()], reader.person.folder / "pki/demo"
+            power_cut.survive_power_cut(testbed.network, machines, store, urls)
+    return f"{len(TASKS)} tasks"
