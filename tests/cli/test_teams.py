@@ -190,7 +190,7 @@ def test_the_recipes_for_a_team_and_for_a_nightly_check(simulated, tmp_path):
         git(tmp_path, "clone", str(remote), name)
         operator.folder = tmp_path / name
         subprocess.run(("chmod", "-R", "go=", operator.pki), check=True)
-    check = partial(follow_recipe, night, "maintenance", "A nightly check")
+    check = partial(follow_recipe, night, "automation", "A nightly check")
 
     ann.write_spec(ann.path.read_text() + "etcd: {quota: 4GiB}\n")
     bob.imagegen("status", "cluster.yaml")

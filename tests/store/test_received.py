@@ -94,7 +94,7 @@ def test_a_script_for_the_operator_is_only_written(running):
     add(running, SETTING)
     running.imagegen("apply", "cluster.yaml")
     assert get_received(running, "a").settings["ETCD_MAX_WALS"] == Item(value="7", others=("",))
-    assert "unless you have already run its scripts" in running.imagegen(*BUILD)
+    assert "unless they already have the new values" in running.imagegen(*BUILD)
     assert "old values" not in running.imagegen(*BUILD)
     running.imagegen(*APPLY)
     received = get_received(running, "a")

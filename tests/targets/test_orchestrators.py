@@ -457,9 +457,15 @@ work, words = Path({str(work)!r}), sys.argv[1:]
 if words[-1] == "--help":
     print("" if (work / "old").exists() else "--type  Import type, backup or iso")
     sys.exit()
+existing = [path.name.removeprefix("has-") for path in work.glob("has-*")]
+if words[0] == "list":
+    print(*existing, sep="\\n")
+    sys.exit()
 asked = words[0] == "info" or words[:3] == ["storage", "volume", "show"]
 if asked:
-    sys.exit(0 if (work / ("has-" + words[-1])).exists() else 1)
+    sys.exit(0 if words[-1] in existing else 1)
+if words[0] == "init":
+    (work / ("has-" + words[2])).touch()
 stdin = sys.stdin.read() if words[0] == "init" else ""
 paths = [str(Path(word).resolve()) for word in words if word.endswith(".iso")]
 with (work / "calls").open("a") as calls:

@@ -131,6 +131,7 @@ def _repeat(operator, finding, _):
     r"|If the members' addresses have changed|If you meant to remove|Correct https:"
     r"|run the generated script"  # the operator runs scripts together with their command
     r"|Restart each client|Repeat what has failed"  # the simulation lacks both
+    r"|If a program uses a copy of it, .*"  # in the simulation, none does
     r"|If this machine has no route to the members, .*"  # in the simulation, it has one
 )
 def _continue_elsewhere(*_):
