@@ -31,8 +31,9 @@ _RESTARTS = "systemctl show --property=InvocationID etcd"
 class Reader:
     """Types the guide's commands, and takes its other steps."""
 
-    def __init__(self, site: ProductionSite) -> None:
+    def __init__(self, site: ProductionSite, resources: ExitStack) -> None:
         self.site, self.person = site, Workstation(site.testbed, "reader")
+        self.resources = resources
         self.spec_file = self.person.folder / "cluster.yaml"
 
     def type(self, *commands: str) -> str:
@@ -141,13 +142,14 @@ def _revoke(reader: Reader, task: Task) -> None:
 def _upgrade(reader: Reader, task: Task) -> None:
     download, pin, *rest = task.commands
     [version] = re.findall(r"/v([\d.]+)/", download)
-    with serve_folder(reader.site.testbed, "guide") as (served, url):
-        real_archive(served, version)
-        reader.type(re.sub(r"https://\S+/", f"{url}/", download))
-        section = yaml.safe_load(reader.type(f"{pin} 2>/dev/null"))
-        section["install"]["release"]["url"] = f"{url}/{ARCHIVE}"
-        reader.extend_spec(section)
-        reader.finish(task, *rest)
+    # The server stays, because each later machine downloads this release at its first boot.
+    served, url = reader.resources.enter_context(serve_folder(reader.site.testbed, "guide"))
+    real_archive(served, version)
+    reader.type(re.sub(r"https://\S+/", f"{url}/", download))
+    section = yaml.safe_load(reader.type(f"{pin} 2>/dev/null"))
+    section["install"]["release"]["url"] = f"{url}/{ARCHIVE}"
+    reader.extend_spec(section)
+    reader.finish(task, *rest)
     require(reader.person.type(task.checks[-1]).count(f" {version} ") >= 3, "an old etcd runs")
 
 
@@ -217,7 +219,7 @@ def guide(testbed: Testbed) -> str:
     with ExitStack() as resources:
         site = ProductionSite(testbed, resources)
         site.start_s3(SECRET)
-        reader = Reader(site)
+        reader = Reader(site, resources)
         for title, take_steps in _STEPS.items():
             print(f"== {title}", flush=True)
             take_steps(reader, TASKS[title])
