@@ -260,6 +260,7 @@ def test_formats_of_a_serial_number(place, text):
     """Accept the formats of `certs list`, openssl and browsers."""
     run = Run("certs", "revoke", place.spec, "--serial", text, cwd=place.folder)
     assert run.status == 0, run.err
+    assert run.out.count("serial ") == 1
     assert 0xBAD in lists(place)[0]
 
 
