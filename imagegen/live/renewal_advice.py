@@ -6,7 +6,7 @@ from datetime import datetime
 
 from imagegen.base.timestamps import SOON
 from imagegen.live.expected import ExpectedCluster
-from imagegen.pki.model import Role
+from imagegen.pki.model import Pki, Role
 from imagegen.specification.model import Spec
 from imagegen.store.store import parse_stored_certificate
 
@@ -15,6 +15,7 @@ _IMPORT = (
     " run: imagegen certs renew SPEC"
 )
 IMPORT_CERTIFICATE = _IMPORT.format(subject="certificate")
+IMPORT_CA = _IMPORT.format(subject="CA certificate with the same key")
 
 
 def is_member_imported(spec: Spec, name: str) -> bool:
@@ -23,15 +24,20 @@ def is_member_imported(spec: Spec, name: str) -> bool:
     return bool(imports and (imports.shared or name in imports.members))
 
 
+def is_ca_imported(spec: Spec, pki: Pki, name: str) -> bool:
+    """Tell whether the store's CA with this name comes from `pki.imports`."""
+    if not (imports := spec.pki.imports):
+        return False
+    if name == pki.ca.name:
+        return bool(imports.ca or imports.ca_certificate)
+    return bool(imports.peer_ca or imports.peer_ca_certificate)
+
+
 def suggest_importing_ca(known: ExpectedCluster, role: Role, at: datetime) -> str:
     """Return the hint if the CA for this role is imported and expires soon; else an empty text."""
-    imports, pki = known.cluster.spec.pki.imports, known.stored.pki
-    if not imports:
+    pki = known.stored.pki
+    authority = pki.get_authority_of(role)
+    if not is_ca_imported(known.cluster.spec, pki, authority.name):
         return ""
-    authority, file = pki.get_authority_of(role), imports.ca or imports.ca_certificate
-    if authority.name != pki.ca.name:
-        file = imports.peer_ca or imports.peer_ca_certificate
     certificates = parse_stored_certificate(authority.certificate_pem)
-    if file and any(item.not_valid_after_utc - at < SOON for item in certificates):
-        return _IMPORT.format(subject="CA certificate with the same key")
-    return ""
+    return IMPORT_CA if any(item.not_valid_after_utc - at < SOON for item in certificates) else ""

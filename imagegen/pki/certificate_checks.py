@@ -189,12 +189,15 @@ def _check_key(certificate: x509.Certificate) -> Iterator[Problem]:
         yield make_error("has a secp224r1 key, which TLS does not support", "use P-256 or P-384")
 
 
+def has_san(sans: Sequence[San], san: San) -> bool:
+    """Tell whether ``sans`` has a name or an address. A wildcard replaces a name's first part."""
+    return san in sans or f"*.{str(san).partition('.')[2]}" in sans
+
+
 def _check_sans(certificate: x509.Certificate, leaf: Leaf) -> Iterator[Problem]:
     sans = pem.get_sans(certificate)
     expected = (*leaf.sans, *sorted(leaf.required_sans - {*leaf.sans}, key=str))
-    # A wildcard replaces the first part of a name.
-    wildcards = {san: f"*.{str(san).partition('.')[2]}" for san in expected}
-    missing = [san for san in expected if san not in sans and wildcards[san] not in sans]
+    missing = [san for san in expected if not has_san(sans, san)]
     required = [san for san in missing if san in leaf.required_sans]
     as_names = {str(san) for san in required if not isinstance(san, str) and str(san) in sans}
     if as_names:

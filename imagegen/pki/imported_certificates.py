@@ -26,6 +26,7 @@ from imagegen.etcd.variable_combinations import check_cipher_suites
 from imagegen.etcd.versions import Version
 from imagegen.pki import certificate_rules as rules
 from imagegen.pki import pem
+from imagegen.pki.allowed_hostname import check_allowed_hostname
 from imagegen.pki.certificate_checks import check_authority, check_leaf
 from imagegen.pki.chain import (
     add_intermediates,
@@ -121,6 +122,7 @@ class _ImportReader:
         self.check_unused_authorities()
         imported = ImportedPki(ca=ca, peer_ca=peer_ca, members=members, client=client)
         self.check_peer_port(imported)
+        self.problems += check_allowed_hostname(self.cluster, imported)
         return imported
 
     def plan_leaves(self) -> list[Leaf]:

@@ -35,7 +35,7 @@ from imagegen.pki.model import (
 )
 from imagegen.pki.passphrase import Passphrase
 from imagegen.pki.pem import PrivateKey
-from imagegen.pki.sign import Signer, create_authority
+from imagegen.pki.sign import Signer, create_authority, is_ca_name_of
 from imagegen.pki.trust import is_same_ca, keep_trust, warn_of_trusted_issuers
 from imagegen.specification.model import PkiSpec
 
@@ -46,6 +46,7 @@ KEPT_KEYS = "kept-keys"
 #: The parts of a note on a signed certificate: what happened to its key, and the usual reason.
 SAME_KEY, NEW_KEY, RENEWED = "reissued with the same key", "new key and certificate", "renewed"
 SAVE_HINT = "run `imagegen build SPEC --refresh`, which creates and saves what is missing"
+_KEEP_IMPORT = "set it in `pki.imports` again, or the next renewal will fail"
 
 
 @frozen
@@ -238,6 +239,11 @@ class _Issuer:
             )
             faults = check_dates(signer.certificate, self.now, hint)
             self.problems += (replace(fault, where=name) for fault in faults)
+            # The operator may keep the key of a generated CA elsewhere between renewals.
+            is_generated = is_ca_name_of(signer.certificate.issuer, self.cluster.name, name)
+            if not (stored.can_sign or is_generated):
+                message = "is no longer in `pki.imports`, and the store does not have its key"
+                self.report(name, message, _KEEP_IMPORT, Severity.WARNING, kind="missing-ca-key")
             return signer
         algorithm, days = self.settings.algorithm, self.settings.ca_days
         lifetime = format_count(days, "day")

@@ -161,10 +161,10 @@ def create_ca_name(name: str, cluster: str, number: int = 1) -> x509.Name:
     return _create_name(f"{purpose} {number}" if number > 1 else purpose, cluster)
 
 
-def is_ca_name_of(subject: x509.Name, cluster: str) -> bool:
-    """Tell whether :func:`create_ca_name` has made this subject for a CA of clients."""
+def is_ca_name_of(subject: x509.Name, cluster: str, name: str = CLIENT_CA) -> bool:
+    """Tell whether :func:`create_ca_name` has made this subject for the CA with this name."""
     number = re.search(r"CA (\d+)", subject.rfc4514_string())
-    return subject == create_ca_name(CLIENT_CA, cluster, int(number[1]) if number else 1)
+    return subject == create_ca_name(name, cluster, int(number[1]) if number else 1)
 
 
 def sign_request(subject: x509.Name, key: PrivateKey) -> str:

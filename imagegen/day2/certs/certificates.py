@@ -13,12 +13,20 @@ from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.output_names import CLIENT
+from imagegen.live.renewal_advice import (
+    IMPORT_CA,
+    IMPORT_CERTIFICATE,
+    is_ca_imported,
+    is_member_imported,
+)
 from imagegen.output.manifest import read_manifest
 from imagegen.pki.certificate_checks import check_credential
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
 from imagegen.pki.model import CLIENT_CA, DEFAULT_CLIENT, ONE_CA, Pki, Role
 from imagegen.pki.pem import get_common_name, parse_certificates
 from imagegen.specification.model import Spec
+
+_RENEW = "Run `imagegen certs renew SPEC`"
 
 
 @frozen
@@ -40,6 +48,7 @@ class StoredCertificate:
     in_output: bool | None
     #: Whether the certificate is in use: its owner is in the spec, or it is the CA that signs.
     in_use: bool = True
+    renewal_hint: str = _RENEW
 
     @property
     def name(self) -> str:
@@ -72,9 +81,8 @@ class StoredCertificate:
         days = format_count(self.days_left, "day")
         expires = "has expired" if self.days_left < 0 else f"expires in {days}"
         message = f"{expires}, on {self.not_after:%Y-%m-%d}"
-        hint = "Run `imagegen certs renew SPEC`"
         severity = Severity.ERROR if self.days_left < within else Severity.WARNING
-        yield Problem(where=self.name, what=message, hint=hint, severity=severity)
+        yield Problem(where=self.name, what=message, hint=self.renewal_hint, severity=severity)
 
 
 def list_certificates(
@@ -118,9 +126,20 @@ def list_certificates(
                     in_output=None if serials is None else serial in serials,
                     in_use=certificate is certificates[0]
                     and (spec is None or kind == "ca" or (kind, owner) in owners_in_use),
+                    renewal_hint=_suggest_renewal(spec, pki, kind, owner) if spec else _RENEW,
                 )
             )
     return stored
+
+
+def _suggest_renewal(spec: Spec, pki: Pki, kind: str, owner: str) -> str:
+    """Return the hint for an expiring certificate. imagegen cannot renew an imported one."""
+    if kind == "ca":
+        return IMPORT_CA if is_ca_imported(spec, pki, owner) else _RENEW
+    if kind == "member":
+        return IMPORT_CERTIFICATE if is_member_imported(spec, owner) else _RENEW
+    imports = spec.pki.imports
+    return IMPORT_CERTIFICATE if owner == DEFAULT_CLIENT and imports and imports.client else _RENEW
 
 
 def _list_certificate_texts(pki: Pki) -> Iterator[tuple[str, str, str, str]]:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
+from imagegen.base.problems import Problem, create_warning
 from imagegen.day2.certs.revoke import CRL_SETTINGS
 from imagegen.day2.drift.difference import (
     APPLY,
@@ -14,6 +15,7 @@ from imagegen.day2.drift.difference import (
     DifferenceKind,
     MemberPair,
 )
+from imagegen.day2.drift.reports import MemberState
 from imagegen.documents import guest
 from imagegen.etcd.variables import REFUSED, SETTINGS
 from imagegen.etcd.versions import Version
@@ -23,6 +25,7 @@ from imagegen.on_member.common.contract import ProcessReport
 from imagegen.on_member.common.hazards import DIRECTORIES, suggest_undoing
 from imagegen.output.changes import FIRST_START, IDENTITY
 from imagegen.specification.first_boot import FirstBoot
+from imagegen.specification.model import Spec
 from imagegen.store.received import Item
 
 _RESTART = "imagegen apply SPEC --ssh --restart --member NAME"
@@ -139,3 +142,21 @@ def _compare_process(pair: MemberPair, etcd: ProcessReport) -> Iterator[Differen
     if etcd["arguments"]:
         what = f"runs with the arguments {' '.join(etcd['arguments'])}"
         yield pair.differ(DifferenceKind.ARGUMENTS, "etcd", what, _CORRECT_UNIT)
+
+
+def warn_of_older_spec(spec: Spec, states: Iterable[MemberState]) -> Iterator[Problem]:
+    """Warn if new machines would get an older minor version, which cannot join the members.
+
+    If the spec chooses a version, a member with another one is a difference instead.
+    """
+    processes = filter(None, (state.report["etcd"] for state in states))
+    with suppress(ValueError):  # a version is not known, or no member runs
+        running = min(Version.parse(etcd["version"]) for etcd in processes)
+        release = spec.etcd_release
+        if release and release.minor < running.minor and spec.allows_etcd(running):
+            message = f"new machines would get etcd {release}, but the members run {running}"
+            hint = (
+                "A replacement would fail. Correct `install` or `distribution` in the spec. If"
+                " the machines' image or mirror has the newer version, set `etcd.version`"
+            )
+            yield create_warning(spec.cluster, message, hint, kind="older-spec")

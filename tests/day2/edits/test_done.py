@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from imagegen.documents import guest
@@ -67,6 +69,29 @@ def test_imported_keys_are_named_unless_they_are_new(tmp_path):
     assert "apply.sh and private keys" not in output
     own.issue_each("peers")
     assert "kept-keys" not in list_kinds(operator.run(f"{RENEW} --new-keys"))
+
+
+@pytest.mark.parametrize("command", ["build --refresh", "diff --ssh", "apply --dry-run"])
+def test_a_ca_that_leaves_the_spec_is_named_before_the_next_renewal(tmp_path, command):
+    own = OwnCertificates(tmp_path, make_spec())
+    own.let_imagegen_sign()
+    operator = Operator(tmp_path, own.spec)
+    assert "missing-ca-key" not in list_kinds(operator.run(command))
+    del operator.spec["pki"]["imports"]
+    assert "missing-ca-key" in list_kinds(operator.run(command))
+
+
+def test_the_list_advises_a_renewal_only_for_what_imagegen_signs(tmp_path):
+    own = OwnCertificates(tmp_path, make_spec(clients=[{"name": "app"}]))
+    own.issue_each("peers")
+    own.ca.issue("admin", usages=[CLIENT])
+    own.spec["pki"]["imports"]["client"] = name_files("admin")
+    output = Operator(tmp_path, own.spec).run("certs list cluster.yaml --within 9000", status=1)
+    # Errors in a row share their hint.
+    hints = dict(re.findall(r"made: (\w+): expires(?=(?:.*\n)+?hint: (.*))", output))
+    assert {name for name, hint in hints.items() if "issuer" in hint} == {"ca", *"abc", "client"}
+    assert {name for name, hint in hints.items() if "same key" in hint} == {"ca"}
+    assert "certs renew" in hints["app"]
 
 
 def test_a_new_algorithm_names_the_cas_that_stay(tmp_path):

@@ -157,6 +157,16 @@ def test_a_renewal_works_before_apply_has_changed_the_port(tmp_path, options):
     operator.run("status")
 
 
+@pytest.mark.parametrize("changes", [{"install": None}, {"install": {"mode": "preinstalled"}}])
+def test_diff_warns_if_a_new_machine_would_get_an_older_etcd(tmp_path, changes):
+    operator = start(tmp_path, {"install": {"mode": "release", "release": pin("3.6.18")}})
+    assert "older-spec" not in list_kinds(operator.run("diff --ssh"))
+    change(operator.spec, changes)
+    assert "older-spec" in list_kinds(operator.run("diff --ssh"))
+    change(operator.spec, {"etcd.version": "3.6"})
+    assert "older-spec" not in list_kinds(operator.run("diff --ssh"))
+
+
 @pytest.mark.parametrize(
     ("listening", "expected"),
     [
