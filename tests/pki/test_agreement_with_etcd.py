@@ -3,6 +3,7 @@
 import subprocess
 
 import pytest
+import yaml
 
 from tests.conftest import require_program
 from tests.helpers.command import Run
@@ -103,3 +104,22 @@ def test_build_and_etcd_agree(tmp_path, role, case):
     done = build(tmp_path, role, case)
     works = run_isolated(tmp_path, "bash", "-ec", TRY_ETCD).returncode == 0
     assert (done.status == 0) == (works and (role, case) not in STRICTER), done.err
+
+
+@pytest.mark.programs
+@pytest.mark.full
+@pytest.mark.parametrize("allowed", ["127.0.0.1", "a", "other.example.org,192.0.2.1"])
+def test_build_and_etcd_agree_on_an_allowed_hostname(tmp_path, allowed):
+    """The certificate has two addresses, and "a" only as its common name."""
+    for program in ("openssl", "etcd-3.7"):
+        require_program(program)
+    assert build(tmp_path, "leaf", "P-256").status == 0
+    spec = yaml.safe_load((tmp_path / "cluster.yaml").read_text())
+    spec["etcd"] = {"settings": {"ETCD_CLIENT_CERT_ALLOWED_HOSTNAME": allowed}}
+    spec["pki"]["imports"]["client"] = spec["pki"]["imports"]["shared"]
+    (tmp_path / "cluster.yaml").write_text(yaml.safe_dump(spec))
+    done = Run("build", "--dry-run", cwd=tmp_path)
+    assert done.status == 0, done.err
+    script = f"export ETCD_CLIENT_CERT_ALLOWED_HOSTNAME={allowed}{TRY_ETCD}"
+    works = run_isolated(tmp_path, "bash", "-ec", script).returncode == 0
+    assert works == (allowed != "a") == ("ALLOWED_HOSTNAME" not in done.err)
