@@ -116,6 +116,14 @@ class Container:
     def attach_disk(self, file: Path, *paths: str) -> None:
         """Make a file a disk with these paths, from the machine's next boot on."""
         self._disks[file] = paths
+        self._save_disks()
+
+    def detach_disk(self, file: Path) -> None:
+        """Remove a disk from the machine's next boot on."""
+        del self._disks[file]
+        self._save_disks()
+
+    def _save_disks(self) -> None:
         lines = (f"{disk} {' '.join(names)}\n" for disk, names in self._disks.items())
         (self._folder / "disks").write_text("".join(lines))
 

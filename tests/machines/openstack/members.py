@@ -76,7 +76,7 @@ def _count_hosts(operator: Operator) -> int:
     return len({operator.cloud.ask(f"server show {name}")["hostId"] for name in names})
 
 
-def _remove_keys(operator: Operator, name: str, output: str) -> None:
+def _remove_keys(operator: Operator, hypervisor: Hypervisor, name: str, output: str) -> None:
     """Run the commands that create-server has printed for a member."""
     cloud = operator.cloud
     [volume] = (
@@ -85,6 +85,7 @@ def _remove_keys(operator: Operator, name: str, output: str) -> None:
         if cloud.ask(f"volume show {attachment['Volume ID']}")["size"] == 1
     )
     operator.type(*(command.replace("VOLUME", volume) for command in list_commands(output)))
+    hypervisor.machines[name].detach_disk(cloud.folder / f"volume-{volume}")
 
 
 def _move_member(operator: Operator, hypervisor: Hypervisor) -> None:
@@ -112,7 +113,7 @@ def _move_member(operator: Operator, hypervisor: Hypervisor) -> None:
     _boot(operator, hypervisor, "demo-1")
     wait_for(status.exists, what="the end of member replace", timeout=600)
     require(status.read_text() != "1\n", steps.read_text())
-    _remove_keys(operator, "demo-1", output)
+    _remove_keys(operator, hypervisor, "demo-1", output)
     require(cloud.ask(f"server show {old}")["status"] == "SHELVED_OFFLOADED", "no old server")
     require(len(cloud.ask(f"server volume list {old}")) == 2, "the old server has lost a volume")
 
