@@ -17,7 +17,6 @@ from typer.testing import CliRunner
 
 from imagegen.cli.entry import app
 from imagegen.specification.model import Spec
-from tests.compatibility.command_line import list_choices
 from tests.conftest import ROOT
 from tests.docs.cli_reference import find_commands
 from tests.docs.pages import (
@@ -101,8 +100,8 @@ def test_commands_in_code_blocks_are_complete(page: Path) -> None:
             for parameter in command.params:
                 value = values.get(parameter.name)
                 for word in value if isinstance(value, list | tuple) else [value]:
-                    if word and (choices := list_choices(parameter)):
-                        assert word in choices, line
+                    if word and (choices := parameter.type_descriptor.choices):
+                        assert word in map(str, choices), line
         for arguments in find_calls("make", line):
             assert all(map(is_target, arguments)), line
 

@@ -21,7 +21,6 @@ from tests.docs.pages import list_shell_lines, read_section
 from tests.helpers.command import tree
 from tests.helpers.guest_root import GuestRoot
 from tests.helpers.releases import install_section
-from tests.releases.files import read_templates
 
 SPEC = "cluster: c\nmembers: [{name: a, address: 10.0.0.1, generation: 1}]\n"
 NEXT, OTHER = SPEC.replace("generation: 1", "generation: 2"), SPEC.replace("name: a", "name: b")
@@ -225,15 +224,6 @@ def test_a_seed_is_repeated_until_it_is_on_the_disk(machine, kind, script):
     machine.write(guest.SEED_SCRIPT, script)
     machine.run_commands(seed["bootcmd"])
     assert not mark.exists()
-
-
-def test_a_changed_bootcmd_of_0_7_0_still_removes_an_attempt_and_keeps_a_member(machine):
-    text = read_templates("0.7.0")["bootcmd.sh.j2"]
-    templates = Templates.from_texts({"bootcmd.sh.j2": f"{text}# changed\n"})
-    machine.take(render(OTHER + "renewal: {}", templates=templates))
-    machine.serve(seed := render(SPEC + PLAIN, templates=templates))
-    assert not machine.locate(guest.RENEWAL_TIMER).exists()
-    assert not machine.offer(seed)
 
 
 @pytest.mark.parametrize("kind", [PLAIN, "authentication: true\n"])

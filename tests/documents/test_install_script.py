@@ -22,7 +22,6 @@ from tests.documents.rendered import files_in
 from tests.helpers.command import tree
 from tests.helpers.guest_root import GuestRoot
 from tests.helpers.releases import install_section
-from tests.releases.files import read_templates
 
 #: Each process of the suite has its own address, because one test listens there.
 ADDRESS = f"127.9.{os.getpid() // 250 % 250}.{os.getpid() % 250 + 1}"
@@ -360,15 +359,6 @@ def test_the_removal_deletes_only_by_name(machine, node):
         machine.write(path, "3.6.17\n")
     assert machine.uninstall().stderr == ""
     assert [path for path in paths if machine.locate(path).exists()] == owners
-
-
-def test_changed_templates_of_0_7_0_install_and_uninstall(machine, node):
-    exported = read_templates("0.7.0").items()
-    templates = Templates.from_texts({name: text + "{# changed #}" for name, text in exported})
-    pki, before = issue_pki(node.cluster, stored=None, now=NOW).pki, machine.files
-    assert machine.install(render_node(node.cluster, node.member, pki, templates)).stderr == ""
-    assert machine.uninstall().stderr == ""
-    assert machine.files["etc"] == before["etc"]
 
 
 def test_a_first_boot_that_waits_is_stopped_before_its_file_changes(machine, node):

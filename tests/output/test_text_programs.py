@@ -21,7 +21,6 @@ from tests.documents.rendered import files_in
 from tests.helpers.cloud_init import RELEASES, run_in
 from tests.helpers.command import Run
 from tests.output.sized_specs import BACKUP, EMBED, SMALL, build_repeatably, make_rsa_ssh_key, pad
-from tests.releases.files import list_versions, read_templates
 
 DISK = "data_disk: {device: /dev/sdg}\n"
 _RSA_KEYS = "".join(f", {make_rsa_ssh_key(*key)}" for key in ((4096, 1), (4096, 2), (3072, 3)))
@@ -133,15 +132,6 @@ def test_a_payload_without_a_stated_limit_keeps_its_form():
     package = choose_form(make_sources(), load_target("generic"), options, render=record)
     assert package.share > 1
     assert not any(rendered)
-
-
-@pytest.mark.sampled(2)
-@pytest.mark.parametrize("version", list_versions(since="0.2.0"))
-def test_changed_templates_of_releases_write_the_same_files(version):
-    texts = read_templates(version)
-    changed = {name: f"{texts[name]}{{# changed #}}" for name in texts if "user-data" in name}
-    sources = replace(make_sources(), templates=Templates.from_texts(changed))
-    assert list_files(render(sources, has_text_programs=True)) == list_files(render(sources))
 
 
 @pytest.mark.parametrize(

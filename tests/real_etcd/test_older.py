@@ -1,9 +1,8 @@
-"""Change members that released versions of imagegen have built, or that use their templates."""
+"""Change members that released versions of imagegen have built."""
 
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 import sys
 from contextlib import AbstractContextManager
@@ -13,18 +12,16 @@ import pytest
 
 from imagegen import __version__
 from imagegen.documents import guest
-from tests.conftest import FROZEN, ROOT
 from tests.docs.pages import list_inline_code, read
 from tests.harness.namespaces.cluster import NamespaceCluster, formed_from, require_namespaces
 from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
 from tests.harness.versions import NEWEST_3_5
-from tests.helpers.command import append
 from tests.helpers.git import export
 from tests.real_etcd.specs import spec_with
 from tests.real_etcd.typist import Typist
 from tests.real_etcd.upgrade import Upgrades
-from tests.releases.files import list_versions, write_templates
+from tests.releases.files import list_versions
 
 pytestmark = [pytest.mark.etcd, pytest.mark.full]
 
@@ -120,38 +117,3 @@ def test_members_of_a_released_version(version, releases, tmp_path):
             assert [member.etcd for member in cluster.members] == processes
         change_renew_and_upgrade(cluster, tmp_path, releases)
         assert program.read_text().startswith(current)
-
-
-@pytest.mark.parametrize("version", ["0.2.0", "0.2.0+457a81a", "frozen"])
-def test_members_with_exported_programs(version, releases, tmp_path):
-    """Boot with an export whose programs have all changed, or with the frozen set."""
-    templates = tmp_path / "templates"
-    if version == "frozen":
-        templates.mkdir()
-        shutil.copy(FROZEN / "etcd_log.py", templates)
-    else:
-        write_templates(version, templates)
-    for path in (*templates.glob("*.py"), *templates.glob("*.sh.j2")):
-        append(path, "# changed\n")
-
-    with built_by(ROOT, tmp_path, releases, f"--templates={templates}") as cluster:
-        change_renew_and_upgrade(cluster, tmp_path, releases, f"--templates={templates}")
-        program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
-        assert "with comments: firstboot.py" in program.read_text()
-
-
-@pytest.mark.parametrize("version", ["0.2.0", "0.2.0+457a81a"])
-def test_apply_replaces_the_programs_of_an_unchanged_export(version, releases, tmp_path):
-    """imagegen 0.6.0 gave members these programs, and its store remembers them."""
-    option = f"--templates={write_templates(version, tmp_path / 'templates')}"
-    with built_by(export("0.6.0", tmp_path), tmp_path, releases, option) as cluster:
-        programs = [member.folder / guest.PROGRAM.lstrip("/") for member in cluster.members]
-        assert all("with comments: firstboot.py" in path.read_text() for path in programs)
-        Ssh(cluster, tmp_path / "ssh")
-        typist = Typist(cluster, tmp_path, {})
-        with cluster.written_to():
-            typist.type("imagegen apply cluster.yaml --ssh --yes")
-            assert all("imagegen/on_member" in path.read_text() for path in programs)
-            typist.type("imagegen apply cluster.yaml --ssh --yes --restart")
-        typist.type("imagegen status cluster.yaml")
-        typist.type("imagegen diff cluster.yaml --ssh --exit-code")

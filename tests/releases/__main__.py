@@ -1,4 +1,4 @@
-"""Record a commit as a release, so that all later versions are tested against it."""
+"""Record a commit as a release, so that all later versions are tested with its stores."""
 
 import argparse
 import json
@@ -8,24 +8,16 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from imagegen.cli.manual import find_pages
 from imagegen.documents.released_templates import DIGESTS_FILE, compute_digest
 from tests.conftest import ROOT
-from tests.docs.pages import list_anchors
 from tests.helpers.git import export, git
 from tests.releases.files import (
     COMMITS,
-    COMPATIBILITY,
     FIXTURES,
-    SECTIONS,
     TABLE,
-    read_templates,
     read_tree,
     store_release,
 )
-
-#: Each script runs the release's own code, and describes it for the folder that the script is in.
-SCRIPTS = (FIXTURES / "make.py", COMPATIBILITY / "record.py")
 
 
 def run_quietly(*command: str | Path) -> None:
@@ -52,28 +44,17 @@ def find_commit(repository: Path, revision: str, version: str) -> str:
 
 def record_files(version: str, commit: str) -> None:
     with TemporaryDirectory() as work:
-        source = export(commit, Path(work))
-        results = {script: Path(work, script.stem, version) for script in SCRIPTS}
-        for script, result in results.items():
-            run_quietly(sys.executable, script, source, result)
-        for script, result in results.items():
-            store_release(script.parent / version, read_tree(result))
-        add_sections(source)
+        source, result = export(commit, Path(work)), Path(work, "make", version)
+        run_quietly(sys.executable, FIXTURES / "make.py", source, result)
+        store_release(FIXTURES / version, read_tree(result))
+        add_template_digests(source)
 
 
-def add_sections(source: Path) -> None:
-    sections = json.loads(SECTIONS.read_text())
-    for name, path in find_pages().items():
-        if (source / path).exists():
-            anchors = list_anchors((source / path).read_text(encoding="utf-8"))
-            sections[name] = " ".join(sorted({*anchors, *sections.get(name, "").split()}))
-    SECTIONS.write_text(json.dumps(sections, indent=1, sort_keys=True) + "\n")
-
-
-def add_template_digests(version: str) -> None:
+def add_template_digests(source: Path) -> None:
     digests = json.loads(DIGESTS_FILE.read_text())
-    for name, text in read_templates(version).items():
-        digests[name] = list(dict.fromkeys((*digests.get(name, ()), compute_digest(text))))
+    for path in source.glob("cloud_init_templates/*.j2"):
+        known = digests.get(path.name, ())
+        digests[path.name] = list(dict.fromkeys((*known, compute_digest(path.read_text()))))
     DIGESTS_FILE.write_text(json.dumps(digests, indent=1, sort_keys=True) + "\n")
 
 
@@ -86,7 +67,6 @@ def main() -> None:
         parser.error(f"{arguments.version} is already recorded, and a release does not change")
     commit = find_commit(ROOT, arguments.commit, arguments.version)
     record_files(arguments.version, commit)
-    add_template_digests(arguments.version)
     TABLE.write_text(json.dumps(COMMITS | {arguments.version: commit}, indent=1) + "\n")
     print(f"recorded {commit[:8]} as {arguments.version}; commit all new and changed files")
 

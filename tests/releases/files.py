@@ -1,7 +1,7 @@
 """Read and store the files of releases, each content only once.
 
-A release has a folder in tests/fixtures, and one in tests/compatibility. That folder has the files
-with a new content. Its ``repeated.json`` names all others, each with the path of the first copy.
+A release has a folder in tests/fixtures, with the files that have a new content. Its
+``repeated.json`` names all others, each with the path of the first copy.
 """
 
 from __future__ import annotations
@@ -14,9 +14,7 @@ from pathlib import Path
 TABLE = Path(__file__).with_name("commits.json")
 #: The commit of each version, the oldest first.
 COMMITS: dict[str, str] = json.loads(TABLE.read_text())
-FIXTURES, COMPATIBILITY = TABLE.parents[1] / "fixtures", TABLE.parents[1] / "compatibility"
-#: The anchors that each page of the manual has had in any release, separated by blanks.
-SECTIONS = TABLE.with_name("sections.json")
+FIXTURES = TABLE.parents[1] / "fixtures"
 _REPEATED = "repeated.json"
 
 
@@ -47,17 +45,6 @@ def read_release(folder: Path, below: str = "") -> Mapping[str, bytes]:
     for name, original in json.loads(files.pop(_REPEATED)).items():
         files[name] = (folder.parent / original).read_bytes()
     return {n.removeprefix(below): files[n] for n in sorted(files) if n.startswith(below)}
-
-
-def read_templates(version: str) -> dict[str, str]:
-    """Return the templates and programs that a release exports."""
-    files = read_release(COMPATIBILITY / version, "templates/")
-    return {name: content.decode() for name, content in files.items() if name != "README.md"}
-
-
-def write_templates(version: str, folder: Path) -> Path:
-    """Export a release's templates, and return their folder."""
-    return write_tree(folder, read_release(COMPATIBILITY / version, "templates/"))
 
 
 def store_release(folder: Path, files: Mapping[str, bytes]) -> None:

@@ -1,9 +1,6 @@
 """Each content of the releases is stored once, and each release can be read whole."""
 
-import pytest
-
 from tests.releases.files import (
-    COMPATIBILITY,
     FIXTURES,
     list_versions,
     read_release,
@@ -20,6 +17,5 @@ def test_a_release_stores_only_its_new_contents(tmp_path):
     assert (read_release(tmp_path / "1.0"), read_release(tmp_path / "2.0")) == (first, second)
 
 
-@pytest.mark.parametrize(("top", "since"), [(FIXTURES, "0.1.0"), (COMPATIBILITY, "0.2.0")])
-def test_the_table_names_every_recorded_release(top, since):
-    assert {folder.name for folder in top.glob("[0-9]*")} == {*list_versions(since)}
+def test_the_table_names_every_recorded_release():
+    assert {folder.name for folder in FIXTURES.glob("[0-9]*")} == {*list_versions()}

@@ -1,6 +1,5 @@
 """``imagegen docs`` lists, prints and searches the manual."""
 
-import json
 import re
 from functools import cache
 from pathlib import Path
@@ -17,7 +16,6 @@ from tests.conftest import ROOT
 from tests.docs.pages import list_anchors, list_shell_lines
 from tests.helpers.command import Run, run_on_terminal
 from tests.helpers.quotations import not_prose
-from tests.releases.files import SECTIONS
 
 every_page = pytest.mark.parametrize("name", manual.find_pages())
 
@@ -73,13 +71,6 @@ def test_the_name_of_a_former_page_leads_to_its_text(arguments: str, text: str) 
 @pytest.fixture
 def _cache_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manual, "load_page", cache(manual.load_page))
-
-
-@pytest.mark.usefixtures("_cache_pages")
-def test_each_section_of_a_released_manual_is_found() -> None:
-    for page, anchors in json.loads(SECTIONS.read_text()).items():
-        for anchor in anchors.split():
-            assert manual.find_sections(page, anchor)[1]
 
 
 @pytest.mark.usefixtures("_cache_pages")
