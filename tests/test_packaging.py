@@ -22,8 +22,8 @@ from imagegen.base.commit import COMMIT_FILE
 from imagegen.cli.manual import find_examples, find_pages
 from imagegen.documents import guest
 from imagegen.documents.program import join_program
-from imagegen.documents.templates import NAMES, OLD_PROGRAMS
-from tests.conftest import EXAMPLES, FROZEN, ROOT, require_program
+from imagegen.documents.templates import NAMES
+from tests.conftest import EXAMPLES, ROOT, require_program
 from tests.docs.messages import find_checkout_paths, find_docs_arguments, list_texts
 from tests.docs.pages import list_links
 from tests.documents.rendered import files_in
@@ -128,14 +128,6 @@ def test_installed_wheel_works(home, tmp_path):
     program = join_program("firstboot", frozenset())
     assert files_in(user_data)[guest.PROGRAM]["content"] == program
     assert (tmp_path / "out/small/members/small-1/seed.iso").is_file()
-
-
-@pytest.mark.programs
-def test_installed_wheel_has_the_frozen_programs(home, tmp_path):
-    program = "from imagegen.documents.templates import OLD_PROGRAMS; print(*OLD_PROGRAMS)"
-    assert run("-c", program, cwd=tmp_path, path=home).split() == list(OLD_PROGRAMS)
-    for name in OLD_PROGRAMS:
-        assert (home / FROZEN.relative_to(ROOT) / name).read_bytes() == (FROZEN / name).read_bytes()
 
 
 @pytest.mark.programs

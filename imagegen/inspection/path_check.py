@@ -24,7 +24,6 @@ from imagegen.base.problems import (
     soften_errors,
 )
 from imagegen.documents.backup_files import GET_FILE_BACK
-from imagegen.documents.template_faults import check_templates
 from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options, resolve_targets
 from imagegen.inputs.spec_notes import collect_notes, suggest_production_settings
@@ -40,6 +39,7 @@ from imagegen.inspection.seed.source import (
     read_source,
 )
 from imagegen.inspection.site_check import check_extra_user_data
+from imagegen.output.choices import choose_templates
 from imagegen.output.existing_machines import check_existing_machines
 from imagegen.output.kept_networks import UNNAMED_NIC
 from imagegen.output.member_packager import find_oversized_seeds
@@ -50,6 +50,7 @@ from imagegen.output.stale_seeds import DEADLINE_PASSED, check_draft
 from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
 from imagegen.specification.checks.nic_names import lacks_nic_name
+from imagegen.store.last_build import LastBuild
 from imagegen.targets.target import load_target
 
 
@@ -91,6 +92,7 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
         *suggest_production_settings(loaded),
         *check_extra_user_data(loaded),
         *_check_secrets(session),
+        *_check_templates(session),
         *find_oversized_seeds(session),
         *_check_nic_names(session),
         *_list_target_doubts(session),
@@ -105,6 +107,14 @@ def _check_secrets(session: Session) -> Iterator[Problem]:
         if problem.hint == GET_FILE_BACK:
             problem = replace(problem, severity=Severity.NOTE)
         yield problem
+
+
+def _check_templates(session: Session) -> Iterator[Problem]:
+    """Report a directory of templates that no other command would accept."""
+    try:
+        choose_templates(session.loaded, session.options, LastBuild())
+    except ImagegenError as error:
+        yield from error.problems
 
 
 def _check_nic_names(session: Session) -> Iterator[Problem]:
@@ -127,7 +137,6 @@ def _list_target_doubts(session: Session) -> Iterator[Problem]:
 
 def _check_next_boot(session: Session) -> Iterator[Problem]:
     with suppress(ImagegenError):  # as below
-        yield from check_templates(session.templates)
         yield from check_existing_machines(session, [m.name for m in session.spec.members])
         if not session.has_run:
             yield from warn_of_shared_addresses(session.spec, session.store, session.options.output)

@@ -19,7 +19,6 @@ from imagegen.base.problems import (
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.plain_config import check_plain_support
-from imagegen.documents.template_faults import check_templates
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.inputs.spec_notes import collect_notes
@@ -225,7 +224,6 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
         *packaged.warnings,
         *note_running_members(seeds),
         *_warn_of_read_only_store(session, build),
-        *check_templates(session.templates),
         *check_member_programs(loaded.spec, record, session.received.update(received)),
         *check_served_software(prepared.cluster, prepared.pki, session.served),
         *collect_notes(loaded, options.now),

@@ -55,9 +55,6 @@ def _find_obstacles(session: Session) -> Iterator[Problem]:
     if spec.install.mode == "bundle":
         hint = "set install.mode to package, or to release with the URL of your own web server"
         yield Problem(where=where, what="cannot deliver the files of install.bundle", hint=hint)
-    if session.templates.has_old_programs:
-        hint = "remove the files *.py from your templates"
-        yield Problem(where=where, what="cannot use the programs of imagegen 0.2.0", hint=hint)
 
 
 def _list_machine_settings(spec: Spec) -> Iterator[str]:

@@ -22,8 +22,7 @@ def list_texts(package: Path) -> Iterator[tuple[str, str]]:
     """Yield the place and the text of each message, help text, template and example."""
     for path in sorted(package.rglob("*")):
         name = path.relative_to(package).as_posix()
-        is_frozen = name.startswith("compatibility/frozen/")
-        if not path.is_file() or path.suffix in (".md", ".pyc") or is_frozen:
+        if not path.is_file() or path.suffix in (".md", ".pyc"):
             continue
         text = path.read_text(encoding="utf-8")
         if path.suffix == ".py":

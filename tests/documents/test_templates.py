@@ -15,8 +15,10 @@ from imagegen.documents.templates import (
     export_templates,
     format_yaml_block,
     format_yaml_text,
+    read_shipped,
 )
 from tests.conftest import TEMPLATES
+from tests.helpers.command import Run, spec_of
 
 # Neither YAML nor UTF-8 can contain lone surrogates.
 TEXT = st.text(st.characters(exclude_categories=["Cs"]))
@@ -85,15 +87,6 @@ def test_an_undefined_variable_is_an_error(tmp_path):
     (tmp_path / "hosts.j2").write_text("{{ host }}\n")
     with pytest.raises(ImagegenError, match="'host' is undefined"):
         Templates(tmp_path).render("hosts.j2", hosts=[])
-
-
-def test_bytecode_among_templates_is_ignored(tmp_path):
-    """Ignore the bytecode that Python creates if a user imports an exported program."""
-    (tmp_path / "__pycache__").mkdir()
-    assert Templates(tmp_path).text("firstboot.py")
-    (tmp_path / "firstboot.py").write_bytes("# größer\n".encode("latin-1"))
-    with pytest.raises(ImagegenError, match="UTF-8"):
-        Templates(tmp_path).text("firstboot.py")
 
 
 def test_a_broken_template_is_named_with_its_line(tmp_path):
@@ -179,3 +172,30 @@ def test_an_error_names_the_included_template_that_has_it(text, line):
 def test_the_readme_has_the_result_of_each_template():
     results = (TEMPLATES / "README.md").read_text().partition("## Variables")[0]
     assert [name for name in NAMES if f"`{name}`" not in results] == []
+
+
+def test_a_template_must_be_text(tmp_path):
+    (tmp_path / "hosts.j2").write_bytes("# größer\n".encode("latin-1"))
+    with pytest.raises(ImagegenError, match="UTF-8"):
+        Templates(tmp_path)
+
+
+@pytest.mark.parametrize("name", ["firstboot.py", "apply.sh.j2"])
+def test_a_program_among_the_templates_is_an_error(name, tmp_path):
+    (tmp_path / "own").mkdir()
+    (tmp_path / "own" / name).write_text("# changed\n")
+    (tmp_path / "cluster.yaml").write_text(spec_of("c") + "templates: own\n")
+    for command in ("check", "build"):
+        run = Run(command, cwd=tmp_path)
+        assert (run.status, run.err.count(f"{name}: is not a known template")) == (1, 1), run.err
+    with pytest.raises(ImagegenError, match="--forget templates"):  # a copy in the store
+        Templates.from_texts({name: "# changed\n"})
+
+
+def test_a_renewal_must_not_wait_for_etcd(tmp_path):
+    (tmp_path / "own").mkdir()
+    unit = read_shipped(name := "imagegen-renewal.service.j2")
+    (tmp_path / "own" / name).write_text(unit.replace("After=", "After=etcd.service "))
+    (tmp_path / "cluster.yaml").write_text(spec_of("c") + "templates: own\nrenewal: {}\n")
+    run = Run("build", cwd=tmp_path)
+    assert (run.status, "waits for etcd" in run.err) == (1, True)

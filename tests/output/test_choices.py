@@ -333,6 +333,6 @@ def test_the_store_has_a_copy_of_templates_that_are_gone(tmp_path):
     last = LastBuild(templates=TemplateCopy(directory="gone", files={"hosts.j2": "mine"}))
     loaded = load_spec(tmp_path / "c.yaml", now=NOW)
     chosen = choose_templates(loaded, Options(now=NOW, pki=tmp_path), last)
-    assert (chosen.templates.text("hosts.j2"), len(chosen.problems)) == ("mine", 1)
+    assert (chosen.templates.replacements["hosts.j2"], len(chosen.problems)) == ("mine", 1)
     chosen = choose_templates(loaded, Options(now=NOW, pki=tmp_path, forget=("templates",)), last)
     assert not chosen.templates.replacements

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-import shutil
-from pathlib import Path
-
 import pytest
 
 from imagegen import spec_schema
-from tests.conftest import ROOT
 from tests.helpers.command import Run, append, edit
 from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import archive, elf
@@ -102,14 +98,6 @@ def test_a_bundle_is_an_error(spec, tmp_path):
     release = archive(tmp_path, "3.6.17", dict.fromkeys(("etcd", "etcdctl", "etcdutl"), elf()))
     append(spec, Run("pin", "--bundle", release, cwd=tmp_path).out)
     assert_is_refused(spec, ["install.bundle"])
-
-
-def test_the_programs_of_an_old_release_are_an_error(spec, tmp_path):
-    (tmp_path / "own").mkdir()
-    program = shutil.copy(ROOT / "imagegen/compatibility/frozen/firstboot.py", tmp_path / "own")
-    append(Path(program), "# changed")
-    done = Run("build", "--templates", "own", cwd=tmp_path)
-    assert (done.status, "cannot use the programs of imagegen 0.2.0" in done.err) == (1, True)
 
 
 def test_a_mixed_cluster_keeps_such_a_setting_for_its_seeds(spec, tmp_path):

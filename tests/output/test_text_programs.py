@@ -16,7 +16,7 @@ from imagegen.media.encodings import Encoding
 from imagegen.output.forms import choose_form
 from imagegen.pki.issue import issue_pki
 from imagegen.targets.target import PayloadOptions, SizeLimit, load_target
-from tests.conftest import FROZEN, NOW, make_cluster
+from tests.conftest import NOW, make_cluster
 from tests.documents.rendered import files_in
 from tests.helpers.cloud_init import RELEASES, run_in
 from tests.helpers.command import Run
@@ -169,17 +169,12 @@ with tempfile.TemporaryDirectory() as folder, mock.patch.object(util, "chownbyna
         for name, path in paths.items()
     }
 """
-_ODD_LINES = "# Grüße \t \n#\x0c\u2028\x85 {{ a }}\n## template: jinja\n#MIME-Version: 1.0\n\n\n"
 
 
 @pytest.mark.programs
 @pytest.mark.parametrize("version", RELEASES)
-@pytest.mark.parametrize("has_own_program", [False, True])
-def test_cloud_init_writes_the_same_bytes(version, has_own_program):
+def test_cloud_init_writes_the_same_bytes(version):
     sources = make_sources(f"{BACKUP}renewal: {{}}\n")
-    if has_own_program:
-        own = {"backup.py": (FROZEN / "backup.py").read_text() + _ODD_LINES}
-        sources = replace(sources, templates=Templates.from_texts(own))
     usual, text = (
         run_in(
             version,

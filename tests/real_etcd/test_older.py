@@ -76,7 +76,7 @@ def change_renew_and_upgrade(
     assert upgrades.versions() == [NEW, OLD, OLD]
 
 
-@pytest.mark.parametrize("version", list_versions(since="0.2.0+457a81a"))
+@pytest.mark.parametrize("version", list_versions(since="0.3.0"))
 def test_the_upgrade_steps_of_the_manual(version, releases, tmp_path):
     """The user has exported all templates, and has added a variable to one of them."""
     steps = read(Path("docs/upgrade-imagegen.md")).partition("\n## ")[0]

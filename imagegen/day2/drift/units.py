@@ -37,7 +37,7 @@ def compare_unit(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
     # Another unit than the member's own may need programs that the member lacks.
     is_known = compute_digest(item.data) == given.value
     remedy = KEEP_STORAGE if has_other_storage(pair) else _COPY_UNIT
-    if is_known and not pair.sources.templates.has_old_programs:
+    if is_known:
         remedy = APPLY
     if not is_known and kind != pair.sources.cluster.spec.first_boot:
         remedy = f"set `first_boot: {kind}` in the spec, because this member has booted that way"

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import field, replace
 from pathlib import PurePosixPath
 
+from imagegen._version import __version__
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member, format_url_host
 from imagegen.documents import guest
@@ -20,7 +21,6 @@ from imagegen.documents.member_files import (
     list_member_files,
     render_member_files,
 )
-from imagegen.documents.template_faults import get_program_version
 from imagegen.output.session import Session
 from imagegen.pki import pem
 from imagegen.pki.model import Pki
@@ -65,12 +65,11 @@ class MemberUpdate:
         ]
 
     def _includes(self, file: MemberFile) -> bool:
-        # The scripts of imagegen 0.2.0 cannot install these files.
         additions = [guest.NEEDRESTART, *guest.SEED_FILES, guest.UNINSTALL_SCRIPT]
         if self.sources.cluster.spec.install.release_version:
             additions.append(guest.PURGE_GUARD)
         if file.path in additions:
-            return self.has_timers and not self.sources.templates.has_old_programs
+            return self.has_timers
         is_timer = self.has_timers and file.section in TIMER_SECTIONS
         is_named = file.path in (guest.PROGRAM, *self.repaired_paths)
         return file.kind in self.kinds or is_timer or is_named
@@ -90,7 +89,7 @@ class MemberUpdate:
     @property
     def program_version(self) -> str:
         """Return the version of the member's programs, if this update replaces all of them."""
-        return get_program_version(self.sources.templates) if self.has_timers else ""
+        return __version__ if self.has_timers else ""
 
     def describe_delivery(self, files: Collection[RenderedFile]) -> Delivery:
         """Return what the store records of this update."""

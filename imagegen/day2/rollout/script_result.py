@@ -65,7 +65,7 @@ def _split_kind(line: str) -> tuple[str, str]:
 
 
 def _guess_result(lines: Sequence[str], status: int) -> ScriptResult:
-    """Return the result of a script that did not start, was killed, or is one of imagegen 0.2.0."""
+    """Return the result of a script that did not start or was killed."""
     if not status:
         return {"state": "done" if lines[-1] == "done" else "waiting"}
     hints = (line.removeprefix("hint: ") for line in lines if line.startswith("hint: "))

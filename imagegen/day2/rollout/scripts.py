@@ -13,7 +13,6 @@ from pathlib import Path, PurePosixPath
 from imagegen.cluster.cluster import TOKEN_KEY, Cluster, Member
 from imagegen.cluster.identity import MemberAdopted
 from imagegen.day2.rollout.member_update import MemberUpdate
-from imagegen.day2.rollout.old_scripts import render_old_apply_script
 from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
@@ -97,17 +96,14 @@ def _render_folder(
         for item in files
         if item.file.is_secret
     ]
-    if sources.templates.has_old_programs:
-        script = render_old_apply_script(update, files)
-    else:
-        script = render_launcher(
-            sources,
-            "apply",
-            _compose_config(update, files, change),
-            purpose=update.purpose,
-            usage=_USAGE,
-            has_secrets=bool(secrets),
-        )
+    script = render_launcher(
+        sources,
+        "apply",
+        _compose_config(update, files, change),
+        purpose=update.purpose,
+        usage=_USAGE,
+        has_secrets=bool(secrets),
+    )
     return [Artifact(path=folder / SCRIPT, data=script.encode(), mode=0o700), *secrets]
 
 
