@@ -16,7 +16,7 @@ from tests.conftest import MODULE_PATHS, ROOT
 #: The stages, in the order in which data goes through them.
 STAGES = (
     "_version", "base", "on_member", "etcd", "media", "specification", "cluster", "pki", "store",
-    "compatibility", "documents", "targets", "inputs", "output", "inspection", "live", "day2",
+    "documents", "targets", "inputs", "output", "inspection", "live", "day2",
     "lab", "cli", "__main__",
 )  # fmt: skip
 PUBLIC_API = "imagegen"

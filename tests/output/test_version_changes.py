@@ -1,14 +1,11 @@
 """A new version of imagegen alone fails no build and no CI job, but a changed spec is noticed."""
 
-import subprocess
-import sys
-
 import pytest
 
 from imagegen import __version__
 from tests.fixtures.older import NOW, put_in_place
 from tests.helpers.command import Run, append, edit, tree
-from tests.helpers.git import commit_and_clone, export
+from tests.helpers.git import commit_and_clone
 from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import install_section
 
@@ -19,7 +16,7 @@ RELEASE = install_section("3.6.18")
 RHEL = f"{SPEC}distribution: rhel-10\nnetwork: {{prefix: 24}}\n{RELEASE}"
 
 
-@pytest.mark.parametrize("version", ["0.6.0", "0.7.0", "0.8.0"])
+@pytest.mark.parametrize("version", ["0.8.0"])
 @pytest.mark.parametrize("layout", ["separate", "shared"])
 def test_the_job_turns_red_only_for_a_changed_spec(version, layout, tmp_path):
     job = commit_and_clone(
@@ -52,40 +49,12 @@ def test_the_next_version_notices_a_changed_bootcmd(tmp_path):
     assert Run(*DIFF, cwd=tmp_path).status == 2
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("version", "spec"),
-    [
-        pytest.param("0.6.0", RHEL, id="unnamed NIC"),
-        pytest.param("0.6.0", f"{SPEC}first_boot: plain\n", id="plain"),
-        pytest.param("0.7.0", f"{SPEC}first_boot: plain\n{RELEASE}", id="plain release"),
-    ],
-)
-def test_builds_of_the_released_programs(version, spec, tmp_path):
-    (tmp_path / "cluster.yaml").write_text(spec + SITE)
-    build = (sys.executable, "-m", "imagegen", "build", "cluster.yaml", "--now", NOW)
-    subprocess.run(build, cwd=tmp_path, env={"PYTHONPATH": export(version, tmp_path)}, check=True)
-    assert Run(*DIFF, cwd=tmp_path).status == 0
-    edit(tmp_path / "cluster.yaml", "late", "last")
-    assert Run(*DIFF, cwd=tmp_path).status == 2
-    for command in (("check",), ("build", "--force")):
-        assert Run(*command, "--now", NOW, cwd=tmp_path).status == 0
-
-
 @pytest.mark.parametrize(("target", "status"), [("ec2", 0), ("nocloud-iso", 1)])
 def test_a_nic_needs_a_name_only_if_network_config_is_delivered(target, status, tmp_path):
     (tmp_path / "cluster.yaml").write_text(f"{RHEL}targets: [{target}]\nsecrets: external\n")
     for command in ("check", "build"):
         run = Run(command, cwd=tmp_path)
         assert run.status == status, run.err
-
-
-def test_a_build_of_one_member_does_not_turn_the_job_red(tmp_path):
-    put_in_place("0.7.0", "shared", tmp_path)
-    assert Run("build", "--member", "a", "--force", "--now", NOW, cwd=tmp_path).status == 0
-    run = Run(*DIFF, cwd=tmp_path)
-    assert (run.status, "other-version" in list_kinds(run.err)) == (0, True), run.out
-    assert "unknown whether your `bootcmd` or your templates" in run.err
 
 
 def test_a_build_advises_only_the_steps_that_are_left(tmp_path):
