@@ -5,11 +5,8 @@ import re
 
 import pytest
 
-from imagegen.cli.former_names import FORMER_PAGES, MOVED_SECTIONS
-from imagegen.cli.manual import make_anchor
 from tests.conftest import ROOT
 from tests.docs.guide import PAGES, TASKS
-from tests.docs.messages import find_docs_arguments, list_texts
 from tests.docs.pages import list_shell_lines, read_section
 
 CHANGES = re.compile(r"imagegen (apply|upgrade|reboot|member|certs re|snapshot restore|backup now)")
@@ -32,15 +29,6 @@ def test_a_task_begins_soon_and_has_few_commands(title):
     task = TASKS[title]
     assert len(task.text.partition("$ ")[0].split()) <= 100
     assert 1 <= len(task.commands) <= (7 if re.match("Create|Upgrade|Restore", title) else 4)
-
-
-def test_messages_use_the_present_names_of_sections():
-    """The members' programs keep earlier names, so that an update does not rewrite them."""
-    for place, text in list_texts(ROOT / "imagegen"):
-        if not place.startswith("on_member/"):
-            for page, *heading in find_docs_arguments(text):
-                assert page not in FORMER_PAGES, place
-                assert (page, make_anchor("".join(heading))) not in MOVED_SECTIONS, place
 
 
 def test_the_sections_that_slow_tests_follow_exist():

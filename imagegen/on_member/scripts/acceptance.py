@@ -204,5 +204,5 @@ def read_authority(certificate: bytes) -> str:
 
 def create_refusal(finding: str, way: str) -> FailedError:
     """Create the error for a change that would break a link."""
-    page = "imagegen docs certificates change-what-members-check"
+    page = "imagegen docs authorities change-what-members-check"
     return FailedError(finding, f"This member has not changed. {way}. See `{page}`", WOULD_REJECT)

@@ -1,7 +1,6 @@
 """``imagegen docs`` lists, prints and searches the manual."""
 
 import re
-from functools import cache
 from pathlib import Path
 
 import pytest
@@ -11,7 +10,6 @@ from imagegen.cli import manual
 from imagegen.cli.command_list import COMMANDS
 from imagegen.cli.display.plain_text import format_table
 from imagegen.cli.entry import app
-from imagegen.cli.former_names import FORMER_PAGES, MOVED_SECTIONS
 from tests.conftest import ROOT
 from tests.docs.pages import list_anchors, list_shell_lines
 from tests.helpers.command import Run, run_on_terminal
@@ -40,46 +38,6 @@ def test_the_contents_begin_with_the_tasks() -> None:
     assert (heading, len(lines)) == ("Tasks:", 12)
     for line in lines:
         assert "\n$ imagegen " in re.sub("\n +", "\n", print_docs(*line.split("  ")[1].split()))
-
-
-@pytest.mark.parametrize(
-    ("arguments", "text"),
-    [
-        ("authentication", "auth apply"),
-        ("automation", "--exit-code"),
-        ("benchmarks", "make bench"),
-        ("change-settings", "imagegen diff"),
-        ("existing-vms", "member install"),
-        ("health compare-the-data", "--compare-data"),
-        ("lab", "lose-majority"),
-        ("members", "member replace"),
-        ("offline", "make airgap"),
-        ("reboot", "--if-required"),
-        ("reclaim", "NOSPACE"),
-        ("retire", "last.db"),
-        ("scripts with-ssh", "jump host"),
-        ("sizing disk", "IOPS"),
-        ("upgrades downgrade", "downgrade enable"),
-        ("changelog 0110-not-yet-released", "0.11.0"),
-        ("user-data", "#cloud-config"),
-    ],
-)
-def test_the_name_of_a_former_page_leads_to_its_text(arguments: str, text: str) -> None:
-    assert text in print_docs(*arguments.split())
-
-
-@pytest.fixture
-def _cache_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(manual, "load_page", cache(manual.load_page))
-
-
-@pytest.mark.usefixtures("_cache_pages")
-def test_a_former_name_leads_to_its_place_and_does_not_hide_a_section() -> None:
-    for (page, anchor), (new_page, new_anchor) in MOVED_SECTIONS.items():
-        found, [first, *_] = manual.find_sections(page, anchor)
-        assert (found.name, first.anchor) == (new_page, new_anchor or found.sections[0].anchor)
-        assert page in FORMER_PAGES or anchor not in list_anchors(read_source(page))
-    assert not FORMER_PAGES.keys() & manual.find_pages().keys()
 
 
 def test_only_a_long_page_uses_the_pager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
