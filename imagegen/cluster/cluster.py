@@ -10,7 +10,7 @@ from ipaddress import IPv4Address, IPv6Address
 from urllib.parse import urlsplit
 
 from imagegen.base.problems import Problem, raise_errors
-from imagegen.base.values import frozen, renamed
+from imagegen.base.values import frozen
 from imagegen.cluster.endpoints import choose_endpoints, list_shared_hosts
 from imagegen.cluster.identity import (
     Identity,
@@ -63,7 +63,6 @@ class CredentialPaths:
     token_key: str
 
 
-@renamed(advertised_addresses="own_addresses")
 @frozen
 class Member:
     """An etcd server in the cluster, and the machine it runs on."""

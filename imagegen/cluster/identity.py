@@ -9,7 +9,7 @@ from dataclasses import field
 from datetime import datetime
 from typing import ClassVar
 
-from imagegen.base.values import frozen, renamed
+from imagegen.base.values import frozen
 
 
 @frozen
@@ -21,7 +21,6 @@ class RecordedMember:
     member_id: int
 
 
-@renamed(earlier="replaced_count")
 @frozen
 class JoinedMember:
     """A member that joined a running cluster, with data from the cluster's response.

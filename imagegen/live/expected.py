@@ -11,7 +11,6 @@ from functools import cached_property, reduce
 from pathlib import Path
 
 from imagegen.base.problems import ImagegenError, Severity
-from imagegen.base.values import renamed
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.cluster.identity import Identity, MemberAdopted
 from imagegen.live.access.direct import find_source_address, parse_endpoint
@@ -37,7 +36,6 @@ from imagegen.store.store import Store, StoreContents, parse_stored_certificate
 FETCHED_WITHIN = timedelta(days=1, hours=1)
 
 
-@renamed(highest="highest_counters", lost="data_loss", store="store_path")
 @dataclass(frozen=True, kw_only=True)
 class ExpectedCluster:
     """A cluster as its spec and its store describe it."""

@@ -11,7 +11,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from imagegen.base.values import frozen, renamed
+from imagegen.base.values import frozen
 from imagegen.pki.pem import San, get_common_name, parse_certificates, parse_revoked_serials
 
 #: Certificates are valid this long before they are signed, in case a machine's clock is behind.
@@ -146,14 +146,6 @@ class Rotation:
     other: CertificateAuthority
 
 
-@renamed(
-    authority_of="get_authority_of",
-    callers="client_credentials",
-    one_ca="has_one_ca",
-    revoked_at="get_revoked_at",
-    role_at="get_role_at",
-    with_authority="replace_authority",
-)
 @frozen
 class Pki:
     """All certificates and keys of a cluster.

@@ -11,7 +11,7 @@ from unittest.mock import ANY
 import pytest
 
 from imagegen.base.problems import Problem
-from imagegen.base.values import frozen, renamed
+from imagegen.base.values import frozen
 from tests.helpers.quotations import not_prose
 
 
@@ -80,19 +80,3 @@ def test_mypy_reports_assignments_and_missing_arguments(tmp_path):
     )
     assert '3: error: Property "what" defined in "Problem" is read-only' in result.stdout
     assert not_prose('4: error: Missing named argument "what" for "Problem"') in result.stdout
-
-
-def test_an_old_name_returns_the_same_value():
-    """It is not a field: values are created with the new names, and show only these."""
-
-    @renamed(length="size", describe="format")
-    @frozen
-    class Box:
-        size: int
-
-        def format(self) -> str:
-            return f"{self.size} cm"
-
-    box = Box(size=3)
-    assert (box.length, box.describe()) == (3, "3 cm")
-    assert "length" not in repr(box)

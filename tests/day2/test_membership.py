@@ -152,9 +152,9 @@ WAITS = make_listed_member("c", number=NEW, learner=True, started=False)
     ("listed", "known", "joined", "remaining"),
     [
         ([], IDS["c"], False, [StepKind.ADD, StepKind.WAIT, StepKind.PROMOTE]),
-        ([WAITS], IDS["c"], False, [StepKind.ADOPT, StepKind.WAIT, StepKind.PROMOTE]),
+        ([WAITS], IDS["c"], False, [StepKind.RECORD, StepKind.WAIT, StepKind.PROMOTE]),
         ([WAITS], NEW, True, [StepKind.WAIT, StepKind.PROMOTE]),
-        ([LEARNER], IDS["c"], False, [StepKind.ADOPT, StepKind.PROMOTE]),
+        ([LEARNER], IDS["c"], False, [StepKind.RECORD, StepKind.PROMOTE]),
         ([LEARNER], NEW, True, [StepKind.PROMOTE]),
         ([replace(LEARNER, is_learner=False)], NEW, True, []),
     ],
@@ -251,7 +251,7 @@ def test_member_moves_to_another_address() -> None:
     steps = plan_replace(make_state(*list_three_members(), moved, down="c"), subject)
     assert list_step_kinds(steps) == [
         StepKind.REMOVE,
-        StepKind.ADOPT,
+        StepKind.RECORD,
         StepKind.WAIT,
         StepKind.PROMOTE,
     ]
@@ -377,7 +377,7 @@ def test_started_member_that_is_not_in_the_record() -> None:
     subject = PlannedMember(name="d", peer_url=format_url("d", 2380), known_id=None, joined=False)
     for down in ("", "d"):
         view = make_state(*list_three_members(), make_listed_member("d"), down=down)
-        assert list_step_kinds(plan_add(view, subject)) == [StepKind.ADOPT]
+        assert list_step_kinds(plan_add(view, subject)) == [StepKind.RECORD]
     renamed = replace(make_listed_member("d"), name="x")
     refused = get_refusal(plan_add, make_state(*list_three_members(), renamed), subject)
     assert "x, at https://192.0.2.14:2380" in refused.what
@@ -856,7 +856,7 @@ def test_store_restored_from_before_a_member_joined(place: SimulatedCluster) -> 
     shutil.rmtree(place.options.pki)
     older.rename(place.options.pki)
     assert list_step_kinds(plan_addition(loaded, place.options, "d", who=place.who).steps) == [
-        StepKind.ADOPT
+        StepKind.RECORD
     ]
     assert add_member(loaded, place.options, "d", who=place.who).promoted
     assert place.etcd.listed == before

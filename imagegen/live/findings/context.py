@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from functools import cached_property, partial
 
 from imagegen.base.problems import Problem, Severity
-from imagegen.base.values import frozen, renamed
+from imagegen.base.values import frozen
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.versions import Version
@@ -59,7 +59,6 @@ warning = partial(_create, Severity.WARNING)
 note = partial(_create, Severity.NOTE)
 
 
-@renamed(names="member_names", skew_of="get_clock_skew", trusts_others="explain_peer_rejection")
 @dataclass(frozen=True, kw_only=True)
 class FindingContext:
     """The expected state of a cluster, and its members' answers at one point in time."""
